@@ -17,7 +17,7 @@ from tests.support.browsers import chromium, open_page, watch_for_faults
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.console_scene import log_in, serve_console
-from tests.support.python_client import connect
+from tests.support.python_client import connect, dead_letter_through_an_exchange, total
 from tests.support.refusals import refused
 
 pytestmark = pytest.mark.integration
@@ -117,7 +117,7 @@ async def test_an_administrator_looks_after_users_roles_and_queues(page: Page) -
     await page.get_by_role("button", name="Log out").first.click()
     await log_in(page, "ann", "b")
     await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(
-        ["Sybline", "Overview", "Queues", "Dead letters", "Consumers", "Users"]
+        ["Sybline", "Overview", "Queues", "Dead letters", "Consumers", "Connections", "Users"]
     )
     await page.goto("/queues?name=orders")
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()
@@ -236,12 +236,14 @@ async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: 
     await page.goto("/queues?name=orders")
     await expect(page.locator(".consumers tbody tr")).to_contain_text("AMQP")
     await page.get_by_role("link", name="Consumers").click()
+    await expect(page.get_by_role("row", name=f"(AMQP, {info.address})")).to_contain_text("2 of orders")
+    await page.get_by_role("link", name="Connections").click()
     row = page.get_by_role("row", name=info.address)
     await expect(row.get_by_role("cell")).to_have_text([ADMIN, HOSTILE, info.address, "m1", "2 of orders", "Close"])
     await row.get_by_role("button", name="Close").click()
     await fill(page, "Close connection", "The connection closes within two seconds.")
     assert not api.log.machine.has_session(login)
-    await expect(page.get_by_role("heading", name="AMQP connections")).to_be_hidden()
+    await expect(page.get_by_text("There are no AMQP connections.")).to_be_visible()
 
 
 async def test_the_keyboard_is_enough_to_find_and_open_one_of_5000_queues(page: Page, api: Api) -> None:
@@ -396,3 +398,50 @@ async def test_an_exchange_is_created_bound_and_deleted(page: Page, api: Api, cl
     await page.get_by_label("Type events").fill("events")
     await fill(page, "Delete", "events was deleted.")
     assert api.log.machine.exchange_names() == []
+
+
+async def test_dead_letters_behind_an_exchange_are_listed_and_redriven(page: Page, api: Api) -> None:
+    async with connect(api) as broker:
+        await dead_letter_through_an_exchange(broker, orders=2, emails=1)
+        await broker.publish("failures", b"not a dead letter")
+        await log_in(page)
+        await page.get_by_role("link", name="Dead letters", exact=True).click()
+        cells = page.get_by_role("row", name="failures").get_by_role("cell")
+        await expect(cells).to_contain_text(["failures", "orders, emails", "3", "3 rejected by a consumer"])
+        await page.get_by_role("button", name="Redrive").click()
+        await fill(page, "Redrive", "3 messages moved.")
+        await expect(page.get_by_text("There are no dead letters.")).to_be_visible()
+    assert [total(api, queue) for queue in ("orders", "emails", "failures")] == [2, 1, 1]
+
+
+async def test_a_queue_shows_its_bindings_and_no_limit_and_when_a_message_is_due(page: Page, api: Api) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue("jobs", max_messages=4_294_967_295, max_priority=9)
+        await broker.create_exchange("events", "topic")
+        await broker.bind("jobs", HOSTILE, exchange="events")
+        await broker.publish("jobs", b"later", delay=600, priority=7)
+    await log_in(page)
+    await page.goto("/queues?name=jobs")
+    await expect(page.get_by_text("Max messages: no limit")).to_be_visible()
+    await expect(page.get_by_label("Bindings").get_by_role("cell")).to_contain_text(["events", HOSTILE, "jobs"])
+    cells = page.get_by_role("row", name="later").get_by_role("cell")
+    await expect(cells).to_contain_text(["scheduled", re.compile(r"\d:\d\d:\d\d"), re.compile("^7$")])
+
+
+async def test_a_route_is_traced_without_publishing(page: Page, api: Api) -> None:
+    async with connect(api) as broker:
+        await broker.create_queue(HOSTILE, dead_letter_exchange="gone")
+        await broker.create_exchange("events", "topic")
+        await broker.bind(HOSTILE, "orders.*", exchange="events")
+    await log_in(page)
+    await page.goto("/exchanges?name=events")
+    await page.get_by_label("Key to trace").fill("orders.eu")
+    await page.get_by_role("button", name="Trace").click()
+    await expect(page.get_by_role("status")).to_have_text("It would reach 1 queue.")
+    await expect(page.locator(".route li li a")).to_have_text(f"queue {HOSTILE}")
+    await expect(page.locator(".route li li li")).to_contain_text("exchange gonedoes not exist")
+    await expect(page.locator(".route code")).to_have_text("sybline exchanges trace events orders.eu")
+    await page.get_by_label("Key to trace").fill("typo")
+    await page.keyboard.press("Enter")
+    await expect(page.get_by_role("status")).to_have_text("Unroutable: no binding matches.")
+    assert total(api, HOSTILE) == 0

@@ -20,3 +20,17 @@ def total(api: Api, queue: str = "q") -> int:
     stats = api.log.machine.queue(queue)
     assert stats is not None
     return stats.ready + stats.leased
+
+
+async def dead_letter_through_an_exchange(broker: sybline.Broker, *, group: str = "", **counts: int) -> None:
+    """Create queues that dead-letter to the queue `failures`, and reject this many messages of each."""
+    await broker.create_queue("failures")
+    await broker.create_exchange("dlx", "fanout")
+    await broker.bind("failures", exchange="dlx")
+    for queue, count in counts.items():
+        await broker.create_queue(queue, dead_letter_exchange="dlx")
+        for number in range(count):
+            await broker.publish(queue, f"{queue} {number}".encode(), group=group)
+        async with broker.consume(queue) as messages:
+            for _ in range(count):
+                (await messages.receive()).reject()

@@ -12,6 +12,7 @@ from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQ
 from sybline.state_machine.policy import QueuePolicy
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
+from tests.support.cluster import ROOT
 
 FILE = """
 queues: {audit: {}}
@@ -130,3 +131,13 @@ async def test_a_file_that_cannot_be_applied_changes_nothing(
 def test_an_invalid_exchange_in_a_file_is_named(exchange: str, error: str) -> None:
     with pytest.raises(InvalidDefinitions, match=error):
         check_rules("file", parse_text("file", f"exchanges:\n  {exchange}\n".encode(), str.encode))
+
+
+async def test_a_trace_prints_the_route_as_the_manual_shows_it(api: Api, typed: Typed) -> None:
+    declare_queue(api, "lost")
+    api.log.apply(DeclareExchange(api.admin, "unrouted", "fanout"))
+    api.log.apply(AddBinding(api.admin, "unrouted", "", "lost"))
+    api.log.apply(DeclareExchange(api.admin, "jobs", "direct", "unrouted"))
+    status, text = await typed("exchanges trace jobs typo")
+    assert status == 0
+    assert f"$ sybline exchanges trace jobs typo\n{text}\n```" in (ROOT / "docs" / "routing.md").read_text()

@@ -50,7 +50,8 @@ from sybline.v1 import queues_pb2 as pb
 
 _STATIC: Final = Path(__file__).parent / "static"
 _ASSETS: Final = StaticFiles(directory=_STATIC)
-_PAGES: Final = ("overview", "queues", "exchanges", "dead-letters", "consumers", "members", "users")  # as in main.js
+# As in main.js.
+_PAGES: Final = ("overview", "queues", "exchanges", "dead-letters", "consumers", "connections", "members", "users")
 _ADD_SLASH: Final = 'if (!location.pathname.endsWith("/")) location.replace(`${location.origin}${location.pathname}/`);'
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; "
@@ -195,7 +196,8 @@ class Console:
     async def _dead_letters(self, request: Request) -> Response:
         """Return the queues that hold dead letters."""
         queues = await _list_queues(self._session(request))
-        holding = [shown for shown in self._show(queues) if shown["origin"] is not None and shown["ready"]]
+        shown = self._show(queues)
+        holding = [each for each in shown if each["ready"] and (each["origin"] is not None or each["dead_letters"])]
         return JSONResponse({"queues": holding, "total": len(queues)})
 
     async def _traffic(self, request: Request) -> Response:
@@ -281,7 +283,7 @@ async def _rpc_error(_: Request, error: Exception) -> Response:
 # --- pages ---
 async def _queue_fields(_: Request) -> Response:
     """Serve the tables of queue options as a JavaScript module."""
-    limit_keys = ("name", "key", "flags", "setting", "label", "help", "unit", "minimum")
+    limit_keys = ("name", "key", "flags", "setting", "label", "help", "unit", "minimum", "maximum")
     limits_table = [{name: getattr(each, name) for name in limit_keys} for each in LIMITS]
     policy_table = [
         {**asdict(each), "kind": type(each).__name__, "flag": each.flags[0], "help": each.help}

@@ -95,6 +95,7 @@ class History:
             "delayed": counts.delayed + counts.waiting,
             "scheduled": counts.scheduled,
             "blocked": counts.blocked,
+            "dead_letters": counts.dead_letters,
             "in": known.rates_in[-1] if known.rates_in else None,
             "out": known.rates_out[-1] if known.rates_out else None,
             "oldest_s": counts.oldest_ms // 1000,

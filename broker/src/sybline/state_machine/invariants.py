@@ -127,12 +127,15 @@ def _check_leases(state: State, queue: Queue) -> None:
 
 
 def _check_origins(queue: Queue) -> None:
+    dead_letters = 0
     for key in queue.moves:
         origin = queue.moves.get(key)
         assert origin is not None
+        dead_letters += origin.facts is not None
         assert queue.moves.key_of(origin.position) == key
         assert queue.holds_position(origin.position)
         assert queue.holds_key(key), "no record outlives its message"
+    assert dead_letters == queue.moves.dead_letters
 
 
 def _check_family(state: State, queue: Queue) -> None:

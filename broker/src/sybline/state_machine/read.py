@@ -66,6 +66,7 @@ class QueueStats(Struct, frozen=True):
     scheduled: int = 0
     blocked: int = 0  # the part of `ready` that waits for an earlier message of its group
     excluded_bytes: int = 0  # the part of `bytes` that does not count toward `max_bytes` (Q-2)
+    dead_letters_held: int = 0  # the messages, in any state, that it has received as dead letters
 
 
 MessageTotals: TypeAlias = tuple[int, ...]  # The published, delivered, acked and redelivered messages of a queue.
@@ -248,6 +249,11 @@ class StateReads:
     def last_sequence(self, user: str, producer: bytes) -> int:
         """Return the sequence number of a producer's newest stored message, or 0 if it is unknown (T-2)."""
         return self._state.producers.last_sequence(user, producer)
+
+    def redrives_by_id(self, queue: str) -> bool:
+        """Return whether a queue can be redriven, but only by the ids of its dead letters (D-7)."""
+        found = self._state.queues.get(queue)
+        return found is not None and redrive.is_behind_exchange(self._state, found)
 
     def moved_before(self, command: Redrive) -> Moved | Rejected:
         """Return what earlier commands with the idempotency key of this one have moved (D-7)."""
@@ -480,6 +486,7 @@ def _stats(queue: Queue) -> QueueStats:
         scheduled=queue.scheduled,
         blocked=queue.blocked,
         excluded_bytes=queue.excluded_bytes,
+        dead_letters_held=queue.moves.dead_letters,
     )
 
 

@@ -10,6 +10,7 @@ from sybline.exchange_kinds import ExchangeKind
 from sybline.state_machine import topology_access
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding
+from sybline.state_machine.queues import tracing
 from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.state import State
 
@@ -104,6 +105,10 @@ class ExchangeReads:
     def has_binding_arguments(self, binding: Binding) -> bool:
         """Return whether a binding is known to have been made with arguments (R-10)."""
         return any(self._state.exchanges.bindings.get(binding) or ())
+
+    def trace(self, exchange: str, routing_key: str) -> tuple[list[tracing.Hop], bool]:
+        """Return the hops that a message would take, depth first, and whether they are all."""
+        return tracing.trace(self._state, exchange, routing_key)
 
     def may_bind_to(self, user: str, exchange: str) -> bool:
         """Return whether a role of an existing user allows bindings to some routing key of an exchange."""

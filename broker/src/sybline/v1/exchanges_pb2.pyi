@@ -167,3 +167,37 @@ class UnbindRequest(_message.Message):
 class UnbindResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class TraceRouteRequest(_message.Message):
+    __slots__ = ("exchange", "routing_key")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    routing_key: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ...) -> None: ...
+
+class TraceRouteResponse(_message.Message):
+    __slots__ = ("hops", "queues", "problem", "partial")
+    HOPS_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    hops: _containers.RepeatedCompositeFieldContainer[RouteHop]
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    problem: str
+    partial: bool
+    def __init__(self, hops: _Optional[_Iterable[_Union[RouteHop, _Mapping]]] = ..., queues: _Optional[_Iterable[str]] = ..., problem: _Optional[str] = ..., partial: _Optional[bool] = ...) -> None: ...
+
+class RouteHop(_message.Message):
+    __slots__ = ("depth", "name", "is_queue", "via", "remark")
+    DEPTH_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    IS_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    VIA_FIELD_NUMBER: _ClassVar[int]
+    REMARK_FIELD_NUMBER: _ClassVar[int]
+    depth: int
+    name: str
+    is_queue: bool
+    via: str
+    remark: str
+    def __init__(self, depth: _Optional[int] = ..., name: _Optional[str] = ..., is_queue: _Optional[bool] = ..., via: _Optional[str] = ..., remark: _Optional[str] = ...) -> None: ...

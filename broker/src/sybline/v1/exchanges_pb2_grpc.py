@@ -74,6 +74,11 @@ class ExchangesStub:
                 request_serializer=sybline_dot_v1_dot_exchanges__pb2.UnbindRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_exchanges__pb2.UnbindResponse.FromString,
                 _registered_method=True)
+        self.TraceRoute = channel.unary_unary(
+                '/sybline.v1.Exchanges/TraceRoute',
+                request_serializer=sybline_dot_v1_dot_exchanges__pb2.TraceRouteRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_exchanges__pb2.TraceRouteResponse.FromString,
+                _registered_method=True)
 
 
 class ExchangesServicer:
@@ -138,6 +143,15 @@ class ExchangesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TraceRoute(self, request, context):
+        """Explain where a message would go, and its dead letters, without publishing it. It does not check the permission to
+        publish. Needs the permissions of GetExchange; in a default exchange, those of Queues.GetQueue on the routing key.
+        Members of release 0.3.0 respond with UNIMPLEMENTED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ExchangesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -180,6 +194,11 @@ def add_ExchangesServicer_to_server(servicer, server):
                     servicer.Unbind,
                     request_deserializer=sybline_dot_v1_dot_exchanges__pb2.UnbindRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_exchanges__pb2.UnbindResponse.SerializeToString,
+            ),
+            'TraceRoute': grpc.unary_unary_rpc_method_handler(
+                    servicer.TraceRoute,
+                    request_deserializer=sybline_dot_v1_dot_exchanges__pb2.TraceRouteRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_exchanges__pb2.TraceRouteResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -398,6 +417,33 @@ class Exchanges:
             '/sybline.v1.Exchanges/Unbind',
             sybline_dot_v1_dot_exchanges__pb2.UnbindRequest.SerializeToString,
             sybline_dot_v1_dot_exchanges__pb2.UnbindResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TraceRoute(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Exchanges/TraceRoute',
+            sybline_dot_v1_dot_exchanges__pb2.TraceRouteRequest.SerializeToString,
+            sybline_dot_v1_dot_exchanges__pb2.TraceRouteResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -154,7 +154,7 @@ class QueueAccess(_message.Message):
     def __init__(self, producers: _Optional[_Iterable[str]] = ..., consumers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueueCounts(_message.Message):
-    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago", "scheduled", "blocked", "excluded_bytes")
+    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago", "scheduled", "blocked", "excluded_bytes", "dead_letters")
     READY_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
@@ -167,6 +167,7 @@ class QueueCounts(_message.Message):
     SCHEDULED_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
     EXCLUDED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     ready: int
     leased: int
     delayed: int
@@ -179,7 +180,8 @@ class QueueCounts(_message.Message):
     scheduled: int
     blocked: int
     excluded_bytes: int
-    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ..., scheduled: _Optional[int] = ..., blocked: _Optional[int] = ..., excluded_bytes: _Optional[int] = ...) -> None: ...
+    dead_letters: int
+    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ..., scheduled: _Optional[int] = ..., blocked: _Optional[int] = ..., excluded_bytes: _Optional[int] = ..., dead_letters: _Optional[int] = ...) -> None: ...
 
 class QueueTotals(_message.Message):
     __slots__ = ("published", "moved_in", "delivered", "redelivered", "acked", "returned", "redriven", "dead_lettered", "removed", "refused")

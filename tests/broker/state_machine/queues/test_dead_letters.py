@@ -5,9 +5,10 @@ from collections.abc import Sequence
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import Bind, DeleteQueue, Purge, RaiseVersion, Redrive, Unbind
+from sybline.state_machine.commands import Bind, DeclareQueue, DeleteQueue, Purge, RaiseVersion, Redrive, Unbind
 from sybline.state_machine.losses import Loss
 from sybline.state_machine.pages import Paged
+from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.moves import DeadLetterInfo, MoveRecords
 from sybline.state_machine.replies import AckResult, AnyReply, Done, Moved, Reason, Rejected
 from tests.support.replicas import LEASE_MS, Replicas, batch, failures_of, ranges_of, reason_of
@@ -413,6 +414,17 @@ def test_only_dead_letters_are_redriven(replicas: Replicas) -> None:
     reply = replicas.apply(Redrive(replicas.root, "q", 1))
     assert reply == Rejected(Reason.NOT_DEAD_LETTER, "q")
     assert reason_of(replicas.apply(Redrive(replicas.root, "x", 1))) is Reason.QUEUE_NOT_FOUND
+
+
+@pytest.mark.parametrize(("version", "reply"), [(3, Rejected(Reason.NOT_DEAD_LETTER, "failures")), (4, Moved(1))])
+def test_a_queue_behind_a_dead_letter_exchange_is_redriven_from_version_4(version: int, reply: object) -> None:
+    replicas = Replicas(version=version)
+    replicas.declare("failures")
+    policy = QueuePolicy(dead_letter_routing_key="failures")
+    replicas.apply(DeclareQueue(replicas.root, "q", "q", 10, -1, False, policy=policy))
+    sent = replicas.publish("q")
+    replicas.discard(replicas.root, "q", replicas.fetch(replicas.root, "q"))
+    assert replicas.apply(Redrive(replicas.root, "failures", 1, positions=ranges_of(sent))) == reply
 
 
 def test_dead_letters_whose_queue_is_gone_need_a_named_one(replicas: Replicas) -> None:

@@ -5,6 +5,7 @@ from itertools import islice
 from typing import Final
 
 from sybline.api.admin.paging import paginate_names, read_page_size
+from sybline.api.admin.tracing import DEFAULT_EXCHANGES, explain_route
 from sybline.exchange_kinds import kind_from_proto, kind_to_proto
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -72,6 +73,20 @@ class ExchangeAdministration:
         following = _write_token(page[size - 1]) if len(page) > size else ""
         shown = map(_show_binding, page[:size])
         return pb.ListBindingsResponse(bindings=shown, next_page_token=following).SerializeToString()
+
+    async def trace_route(self, call: Call, request: pb.TraceRouteRequest) -> bytes:
+        """Return where a message would go. A caller does not learn whether something exists that it may not see."""
+        exchange, key, user = request.exchange, request.routing_key, call.caller.user
+        if exchange:
+            check_exchange_name(exchange, field="exchange")
+        check_binding_key(key, field="routing_key")
+        await self._catch_up(call)
+        if exchange in DEFAULT_EXCHANGES:
+            if not sees_queue(self._machine(), user, key):
+                raise forbidden(Action.PEEK_QUEUE, key)
+        elif not self._sees(call, exchange):
+            raise forbidden(Action.CREATE_QUEUE, exchange)
+        return explain_route(self._machine(), user, exchange, key).SerializeToString()
 
     async def _catch_up(self, call: Call) -> None:
         """Wait for the leader's state, in which the caller's user may be deleted."""

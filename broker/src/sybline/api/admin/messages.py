@@ -151,11 +151,12 @@ class MessageAdministration:
         before = self._machine().moved_before(command)
         if isinstance(before, Rejected):
             raise rejection_error(before)
-        there = before.count + (self._machine().ready_messages(command.queue) or 0)
+        source = self._machine().queue(command.queue)
+        there = before.count + (0 if source is None else source.ready)
         wanted, moved, after = min(count or there, there), before.count, 0
         ends_s = call.remaining_s() / 2
         while moved < wanted and call.remaining_s() > ends_s:
-            if reason:
+            if reason or self._machine().redrives_by_id(command.queue):
                 positions, after = self._find(command.queue, reason, after, min(wanted - moved, _IDS_MAX))
                 if positions:
                     moved = await self._redrive(call, replace(command, positions=positions), moved, wanted)
@@ -176,14 +177,14 @@ class MessageAdministration:
         return uncounted + reply.count
 
     def _find(self, queue: str, reason: str, after: int, amount: int) -> tuple[tuple[PositionRange, ...], int]:
-        """Return ready dead letters with this reason after the key `after`, and the next cursor (0 at the end)."""
+        """Return ready dead letters with this reason, or any, after the key `after`, and a cursor (0 at the end)."""
         found: list[int] = []
         if self._machine().queue(queue) is None:
             raise queue_not_found(queue)
         scanned = 0
         for peeked in islice(self._machine().peek(queue, after), _SCANNED_AT_ONCE):
             scanned, after = scanned + 1, peeked.key
-            if peeked.state == READY and peeked.facts is not None and peeked.facts.reason == reason:
+            if peeked.state in (READY, BLOCKED) and peeked.facts is not None and reason in ("", peeked.facts.reason):
                 found.append(peeked.position)
                 if len(found) == amount:
                     return _ranges(found), after

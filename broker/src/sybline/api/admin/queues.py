@@ -233,6 +233,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "waiting": stats.parked,
             "scheduled": stats.scheduled,
             "blocked": stats.blocked,
+            "dead_letters": stats.dead_letters_held,
             "bytes": stats.bytes,
             "excluded_bytes": stats.excluded_bytes,
             "consumers": stats.consumers,

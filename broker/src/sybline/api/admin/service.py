@@ -74,6 +74,7 @@ def _exchange_methods(exchanges: ExchangeAdministration) -> Iterator[Method[Any]
     yield Method("ListBindings", pb.ListBindingsRequest.FromString, exchanges.list_bindings)
     yield Method("Bind", pb.BindRequest.FromString, exchanges.bind)
     yield Method("Unbind", pb.UnbindRequest.FromString, exchanges.unbind)
+    yield Method("TraceRoute", pb.TraceRouteRequest.FromString, exchanges.trace_route)
 
 
 def _account_methods(accounts: AccountAdministration, owned: OwnerMethods) -> Iterator[Method[Any]]:

@@ -132,6 +132,23 @@ def _describe_change(request: pb.BindRequest | pb.UnbindRequest, relation: str) 
     return f"{_name_destination(request)} {relation} exchange {request.exchange} with the key {key}"
 
 
+# --- routes ---
+async def trace(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Return where a message would go."""
+    request = pb.TraceRouteRequest(exchange=arguments.name, routing_key=arguments.routing_key)
+    route = await _call(client, "TraceRoute", request)
+    lines = [_describe_hop(each) for each in route.hops]
+    if route.partial:
+        lines.append("parts of the route are left out, for lack of permission or of space")
+    reached = f"it would reach {len(route.queues):,} queue{'s' * (len(route.queues) != 1)}"
+    return CommandResult(route, "\n".join([*lines, f"unroutable: {route.problem}" if route.problem else reached]))
+
+
+def _describe_hop(hop: pb.RouteHop) -> str:
+    name = f"queue {hop.name}" if hop.is_queue else f"exchange {hop.name}" if hop.name else "default exchange"
+    return f"{'  ' * hop.depth}{hop.via} -> {name}{f': {hop.remark}' if hop.remark else ''}"
+
+
 COMMANDS: Final = {
     "list": list_exchanges,
     "show": show,
@@ -141,4 +158,5 @@ COMMANDS: Final = {
     "bindings": list_bindings,
     "bind": bind,
     "unbind": unbind,
+    "trace": trace,
 }

@@ -13,6 +13,7 @@ examples:
   sybline exchanges bind events 'orders.*.eu' --queue eu-orders
   sybline exchanges bind events '#' --to-exchange archive
   sybline exchanges bindings --queue eu-orders
+  sybline exchanges trace events orders.created.eu
 
 In a topic pattern, `*` matches one word and `#` any number of words. More: docs/routing.md
 """
@@ -44,6 +45,9 @@ def add_to(commands: Any) -> None:
         destination = parser.add_mutually_exclusive_group(required=True)
         destination.add_argument("--queue", help="the queue that gets the messages")
         destination.add_argument("--to-exchange", metavar="EXCHANGE", help="the exchange that gets the messages")
+    parser = add_action(actions, _MODULE, "trace", "show where a message would go, without publishing it")
+    parser.add_argument("name", metavar="EXCHANGE", help="'' is the default exchange, and amq.default that of AMQP")
+    parser.add_argument("routing_key", nargs="?", default="", metavar="KEY", help="the routing key of the message")
 
 
 def _add_alternate(parser: Any) -> None:

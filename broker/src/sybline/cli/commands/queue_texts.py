@@ -64,6 +64,7 @@ def describe_queue(queue: pb.Queue) -> str:
         ("ready", f"{counts.ready:,}{blocked}"),
         ("leased", f"{counts.leased:,} by {counts.consumers} consumers"),
         ("scheduled", _count(counts.scheduled)),
+        ("dead letters held", _count(counts.dead_letters)),
         ("waiting", waiting if counts.delayed or counts.waiting else ""),
         ("oldest", format_duration(counts.oldest_ms) if counts.oldest_ms else ""),
         ("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"),
@@ -77,8 +78,10 @@ def describe_queue(queue: pb.Queue) -> str:
 
 def _describe_limits(queue: pb.Queue) -> str:
     values = ((each, getattr(queue.limits, each.key)) for each in LIMITS)
-    limited = ((each.unit, value) for each, value in values if value or not each.zero)
-    return ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in limited)
+    limited = ((each.unit, value) for each, value in values if (value or not each.zero) and value != each.maximum)
+    return (
+        ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in limited) or "none"
+    )
 
 
 def _describe_policy(queue: pb.Queue) -> str:

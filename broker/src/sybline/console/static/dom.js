@@ -100,6 +100,7 @@ const ICONS = {
   members: "M4 5h16v5H4zM4 14h16v5H4zM8 7.5h.01M8 16.5h.01",
   users: "M12 11a4 4 0 1 0 0-8 4 4 0 0 0 0 8zM4 21a8 8 0 0 1 16 0",
   consumers: "M12 5v10M8 11l4 4 4-4M5 19h14",
+  connections: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
   leave: "M15 4h4v16h-4M4 12h10M10 8l4 4-4 4",
   theme: "M12 3a9 9 0 1 0 9 9 7 7 0 0 1-9-9z",
   back: "M15 5l-7 7 7 7",

@@ -4,6 +4,7 @@ import { call, can, canAny, listAll } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { button, count, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
+import { traceForm } from "./trace.js";
 
 const KINDS = ["direct", "fanout", "topic"];
 const BINDINGS_SHOWN = 1000; // One page of the members' list.
@@ -94,7 +95,9 @@ function unbind(binding) {
   });
 }
 
-const bindingRow = (binding) =>
+export const BINDING_COLUMNS = { Exchange: "", "Routing key": "name", Destination: "name", "": "" };
+
+export const bindingRow = (binding) =>
   h(
     "tr",
     h("td", binding.exchange),
@@ -147,12 +150,13 @@ export function exchangesPage(main) {
         h("h2", chosen ? `Bindings of ${chosen}` : "Bindings"),
         chosen && h("a", { href: "exchanges" }, "Show all"),
       ),
-      table({ Exchange: "", "Routing key": "name", Destination: "name", "": "" }, bindings),
+      table(BINDING_COLUMNS, bindings),
       rest,
     ),
   );
   main.append(
     h("header.head", h("h1", "Exchanges"), canAny(["CreateQueue"]) && button("New exchange", create, "primary")),
+    traceForm(chosen),
     tables,
   );
   return watch(

@@ -1,6 +1,7 @@
 // The frame around every page: navigation, shortcuts, theme, login and routing.
 import { go, namedPage, namedQueue } from "./address.js";
 import { canAny, clusterName, forget, identify, renew, send } from "./api.js";
+import { connectionsPage } from "./connections.js";
 import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
@@ -19,6 +20,7 @@ const PAGES = [
   ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ManageCluster"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue"]],
   ["consumers", "Consumers", consumersPage, ["ListAccounts"]],
+  ["connections", "Connections", connectionsPage, ["ListAccounts"]],
   ["members", "Members", membersPage, ["ManageCluster"]],
   ["users", "Users", usersPage, ["ListAccounts"]],
 ];

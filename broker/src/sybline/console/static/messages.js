@@ -6,7 +6,7 @@ import { age, button, h, pairs, put, setText, table } from "./dom.js";
 import { explain } from "./redrive.js";
 
 const PAGE = 50;
-const COLUMNS = { "#": "n", Body: "", State: "wide", Age: "n", Failed: "n wide" };
+const COLUMNS = { "#": "n", Body: "", State: "wide", Due: "wider", Priority: "n wider", Age: "n", Failed: "n wide" };
 
 /** Return a Unix time in milliseconds as local time, and how far ahead it is; "" for 0. */
 function moment(ms) {
@@ -72,14 +72,16 @@ function messageRows(queue, message, number, actions) {
     h("td.n", String(number)),
     h("td", open),
     h("td.wide", stateOf(message)),
+    h("td.wider.due", moment(message.ready_at_ms) || "–"),
+    h("td.n.wider", message.priority ? String(message.priority) : "–"),
     h("td.n", age(Number(message.age_ms) / 1000)),
     h("td.n.wide", failures ? h("span.warn", String(failures)) : "0"),
   );
   return [row, full];
 }
 
-/** Return the paged table of messages. `begin()` reloads the first page. Only a dead-letter queue can redrive. */
-export function messageTable(name, isDeadLetterQueue) {
+/** Return the paged table of messages. `begin()` reloads the first page. */
+export function messageTable(name) {
   const rows = h("tbody"),
     note = h("p", "Peeking does not consume messages."),
     more = h("button", { type: "button", hidden: true, onclick: () => load(next) }, "Show more");
@@ -114,7 +116,7 @@ export function messageTable(name, isDeadLetterQueue) {
     );
   const remove = (message) => act(message, "Delete", "It will be lost.", "queues purge", "Queues/PurgeQueue", "danger");
   const actions = (message) => [
-    message.dead_letter && isDeadLetterQueue() && can("RedriveQueue", name) && redrive(message),
+    message.dead_letter && can("RedriveQueue", name) && redrive(message),
     message.state === "MESSAGE_STATE_READY" && can("PurgeQueue", name) && remove(message),
   ];
 

@@ -8,20 +8,32 @@ const STEP = 1000;
 const REASONS = {
   delivery_limit: "reached max attempts",
   discarded: "rejected by a consumer",
+  expired: "expired",
   overflow: "dropped from a full queue",
 };
 
 /** Say in words why a message is in a dead-letter queue. */
 export const explain = (reason) => REASONS[reason] ?? (reason || "published here");
 
+/** Return how many messages a redrive can move at most. Behind an exchange, a queue may have other messages too. */
+export const countRedrivable = ({ origin, ready, dead_letters: letters }) =>
+  origin === null ? Math.min(ready, letters) : ready;
+
+function describeTarget(origin) {
+  if (origin === null) return ["to their source queues", "default: the queue that each came from"];
+  if (origin) return [`to ${origin}`, `default: the source queue, ${origin}`];
+  return ["to another queue", "required, because the source queue was deleted"];
+}
+
 /**
- * Open the dialog for a dead-letter queue. `done` is called after messages moved.
- * origin: the queue that they came from; "" if it is deleted.
+ * Open the dialog for a queue with dead letters. `done` is called after messages moved.
+ * origin: the queue that they came from; "" if it is deleted, and null if they came through an exchange.
  */
 export function redriveDialog({ queue, origin, total, done }) {
+  const [where, hint] = describeTarget(origin);
   ask({
-    title: `Redrive dead letters ${origin ? `to ${origin}` : "to another queue"}`,
-    text: `${queue} has ${messages(total)}. They are appended to the target queue as new messages.`,
+    title: `Redrive dead letters ${where}`,
+    text: `${queue} has ${messages(total)} to redrive. They are appended to the target queue as new messages.`,
     fields: [
       {
         name: "count",
@@ -41,8 +53,8 @@ export function redriveDialog({ queue, origin, total, done }) {
         name: "target",
         label: "Target queue",
         value: "",
-        required: !origin,
-        hint: origin ? `default: the source queue, ${origin}` : "required, because the source queue was deleted",
+        required: origin === "",
+        hint,
       },
     ],
     action: "Redrive",

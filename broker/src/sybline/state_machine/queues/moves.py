@@ -126,7 +126,7 @@ class _MoveChunk(Paged):
 class MoveRecords:
     """The moved messages of one queue."""
 
-    __slots__ = ("_chunks", "_copied", "_firsts", "_keys_by_position", "_owner", "_records")
+    __slots__ = ("_chunks", "_copied", "_firsts", "_keys_by_position", "_owner", "_records", "dead_letters")
 
     def __init__(self, owner: Paged) -> None:
         """`owner` is the part whose page references the pages of the records."""
@@ -134,6 +134,7 @@ class MoveRecords:
         self._chunks: list[_MoveChunk] = []
         self._firsts: list[int] = []  # a key at or below the smallest of each chunk
         self._records = 0
+        self.dead_letters = 0  # The records that have metadata.
         self._keys_by_position = SortedPairs()
         self._copied = SortedPairs()  # The number of copies of each body, by position.
 
@@ -155,6 +156,7 @@ class MoveRecords:
         chunk.append(key, position, facts)
         self._keys_by_position.add(position, key)
         self._records += 1
+        self.dead_letters += facts is not None
 
     def extend(self, key: int, positions: Sequence[int]) -> None:
         """Like `add`, for messages without metadata that get consecutive keys from `key` on."""
@@ -200,6 +202,8 @@ class MoveRecords:
                 unindex(position)
                 if position >= COPY:
                     self._count_copies(chunk.copies.pop(position - COPY), -1)
+            if self.dead_letters:
+                self.dead_letters -= places.stop - places.start - chunk.numbers[places].count(0)
             chunk.delete(places)
             self._records -= places.stop - places.start
             if not chunk.keys:
@@ -227,7 +231,7 @@ class MoveRecords:
         self._firsts.clear()
         self._keys_by_position.clear()
         self._copied.clear()
-        self._records = 0
+        self._records = self.dead_letters = 0
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Drop all records but those of the (key, count) ranges given, which rise."""
@@ -343,6 +347,7 @@ class MoveRecords:
             self._chunks.append(chunk)
             self._firsts.append(chunk.keys[0])
             self._records += len(chunk.keys)
+            self.dead_letters += len(chunk.keys) - chunk.numbers.count(0)
             for position in chunk.copies.values():
                 self._count_copies(position, 1)
         self._keys_by_position = SortedPairs(

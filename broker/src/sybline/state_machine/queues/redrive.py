@@ -28,7 +28,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     source = state.queues.get(command.queue)
     if source is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
-    if not source.dead_letter_of:
+    if not (source.dead_letter_of or (command.positions and is_behind_exchange(state, source))):
         return Rejected(Reason.NOT_DEAD_LETTER, source.name)
     if command.target and command.target not in state.queues:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
@@ -55,6 +55,14 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     return change
 
 
+def is_behind_exchange(state: State, queue: Queue) -> bool:
+    """Return whether an ordinary queue may have dead letters to redrive.
+
+    They may stand between any number of other messages, so a command names them instead of searching.
+    """
+    return state.version >= 4 and not queue.dead_letter_of and queue.counted.moved_in > 0
+
+
 def moved_before(state: State, command: Redrive) -> Moved | Rejected:
     """Return what earlier commands with the idempotency key of this one have moved."""
     if not command.idempotency_key:
@@ -74,6 +82,8 @@ def _redrive_some(state: State, source: Queue, command: Redrive, amount: int) ->
     for span in peeking.waiting_at(source, command.positions):
         if moved == amount:
             break
+        if not source.dead_letter_of and ((record := source.moves.get(span.key)) is None or record.facts is None):
+            continue  # It is not a dead letter.
         target = state.queues.get(_target_name(source, span.key, command.target))
         if target is None or target is source:
             continue

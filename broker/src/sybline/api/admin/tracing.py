@@ -1,0 +1,76 @@
+"""Puts the trace of a route into words, for the console and the command line alike."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.service.visibility import sees_exchange, sees_queue
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.queues.tracing import Hop, Remark, Via
+from sybline.v1 import exchanges_pb2 as pb
+
+DEFAULT_EXCHANGES: Final = ("", BY_QUEUE_NAME)
+_VIAS: Final[dict[Via, str]] = {
+    "publish": "published with key {!r}",
+    "binding": "binding {!r}",
+    "alternate": "alternate exchange",
+    "dead_letters": "dead letters with key {!r}",
+}
+_REMARKS: Final[dict[Remark, str]] = {
+    "": "",
+    "missing": "does not exist",
+    "no_match": "no binding matches",
+    "too_complex": f"routing takes more than {limits.ROUTE_STEPS_MAX:,} steps",
+    "repeated": "see above",
+}
+_OVERFLOWS: Final = {
+    "reject": "rejects publishes",
+    "skip": "skips publishes",
+    "drop_oldest": "drops its oldest messages",
+}
+
+
+def explain_route(machine: StateMachine, user: str, exchange: str, routing_key: str) -> pb.TraceRouteResponse:
+    """Return the part of a route that a user may see."""
+    hops, is_complete = machine.trace(exchange, routing_key)
+    shown = list(_visible(machine, user, hops))
+    found = machine.exchange(exchange)
+    queues = machine.queues_of(routing_key, exchange) or ()
+    problem = ""
+    if found is not None and found.is_internal:
+        queues, problem = (), "the exchange is internal, and rejects publishes"
+    elif hops[0].remark == "missing":
+        problem = "the exchange does not exist"
+    elif not queues:
+        problem = _REMARKS[hops[0].remark] if len(hops) == 1 else "no exchange on the route leads to a queue"
+    return pb.TraceRouteResponse(
+        hops=[_show(machine, hop) for hop in shown],
+        queues=[name for name in sorted(queues) if sees_queue(machine, user, name)],
+        problem=problem,
+        partial=not is_complete or len(shown) < len(hops),
+    )
+
+
+def _visible(machine: StateMachine, user: str, hops: Iterable[Hop]) -> Iterator[Hop]:
+    """Leave out what the user may not see, and everything behind it."""
+    depth_max = 0
+    for hop in hops:
+        if hop.depth > depth_max:
+            continue
+        if hop.is_queue:
+            is_visible = sees_queue(machine, user, hop.name)
+        else:
+            is_visible = hop.name in DEFAULT_EXCHANGES or sees_exchange(machine, user, hop.name)
+        depth_max = hop.depth + is_visible
+        if is_visible:
+            yield hop
+
+
+def _show(machine: StateMachine, hop: Hop) -> pb.RouteHop:
+    if hop.remark == "full":
+        remark = f"is full, and {_OVERFLOWS[machine.queue_policy(hop.name).overflow]}"
+    else:
+        remark = _REMARKS[hop.remark]
+    via = _VIAS[hop.via].format(hop.key)
+    return pb.RouteHop(depth=hop.depth, name=hop.name, is_queue=hop.is_queue, via=via, remark=remark)

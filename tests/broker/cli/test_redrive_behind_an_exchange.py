@@ -1,0 +1,60 @@
+"""docs/dead-letters.md, "Redrive": a queue that holds dead letters from an exchange."""
+
+from collections.abc import AsyncIterator
+
+import pytest
+
+import sybline
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api
+from tests.support.python_client import connect, dead_letter_through_an_exchange, total
+
+
+@pytest.fixture
+async def broker(api: Api) -> AsyncIterator[sybline.Broker]:
+    async with connect(api) as connected:
+        yield connected
+
+
+async def take(broker: sybline.Broker, queue: str, count: int) -> list[bytes]:
+    bodies = []
+    async with broker.consume(queue) as messages:
+        for _ in range(count):
+            message = await messages.receive()
+            bodies.append(message.body)
+            message.ack()
+    return bodies
+
+
+@pytest.mark.parametrize("group", ["", "one group"])
+async def test_each_dead_letter_returns_to_its_queue_in_order(broker: sybline.Broker, typed: Typed, group: str) -> None:
+    await dead_letter_through_an_exchange(broker, group=group, orders=2, emails=1)
+    assert await typed("queues redrive failures") == (0, "3 messages moved out of failures")
+    assert await take(broker, "orders", 2) == [b"orders 0", b"orders 1"]
+    assert await take(broker, "emails", 1) == [b"emails 0"]
+
+
+async def test_other_messages_stay_even_if_they_are_named(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+    await dead_letter_through_an_exchange(broker, orders=1)
+    await broker.publish("failures", b"ordinary")
+    _, ordinary = api.log.machine.peek("failures", 0)
+    assert (await typed(f"queues redrive failures --id {ordinary.position} --to orders"))[1].startswith("0 messages")
+    assert (await typed("queues redrive failures --to orders"))[1].startswith("1 message")
+    assert await take(broker, "failures", 1) == [b"ordinary"]
+
+
+async def test_dead_letters_stay_if_their_queue_is_full_or_gone(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+    await dead_letter_through_an_exchange(broker, gone=1, small=2, orders=1)
+    await broker.delete_queue("gone")
+    await broker.update_queue("small", max_messages=1, overflow="drop_oldest")
+    assert await typed("queues redrive failures") == (0, "2 messages moved out of failures")
+    assert await take(broker, "failures", 2) == [b"gone 0", b"small 1"]
+    assert (total(api, "small"), total(api, "orders")) == (1, 1)
+
+
+async def test_a_queue_that_never_received_a_dead_letter_is_an_error(broker: sybline.Broker, typed: Typed) -> None:
+    await broker.create_queue("orders")
+    await broker.publish("orders", b"ordinary")
+    status, text = await typed("queues redrive orders")
+    assert status == 1
+    assert "NOT_DEAD_LETTER" in text
