@@ -140,3 +140,15 @@ async def test_the_broker_for_tests_keeps_time_while_it_is_idle() -> None:
         assert letter is not None
         assert letter.reason == "expired"
         assert time.monotonic() - began_s >= 0.098  # Log time has whole milliseconds.
+
+
+async def test_a_queue_that_gets_one_attempt_by_default_is_warned_about(
+    broker: sybline.Broker, caplog: pytest.LogCaptureFixture
+) -> None:
+    await broker.create_queue("chosen", dead_letters=True, max_attempts=1)
+    await broker.create_queue("patient", dead_letters=True, max_attempts=5)
+    await broker.create_queue("patient", dead_letters=True)
+    await broker.create_queue("by-default", dead_letters=True)
+    assert caplog.messages == [
+        "queue by-default: the first failed attempt dead-letters a message; set max_attempts to choose"
+    ]

@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 
 from sybline import limits
 from sybline.client.errors import BrokerError
+from sybline.client.status import log
 from sybline.queue_options import LIMITS, QueueOptions, check_dead_letter_queue
 from sybline.v1 import admin_pb2, mq_pb2, queues_pb2
 
@@ -37,10 +38,13 @@ async def declare_queue(call: _Call, name: str, key: str, options: QueueOptions,
     """
     if dead_letters and options.max_attempts is None and not (await read_defaults(call)).max_attempts:
         try:
-            return await _create(call, name, key, replace(options, max_attempts=1), dead_letters=True)
+            await _create(call, name, key, replace(options, max_attempts=1), dead_letters=True)
         except BrokerError as error:
             if error.reason != "QUEUE_EXISTS":
                 raise
+        else:
+            log.warning("queue %s: the first failed attempt dead-letters a message; set max_attempts to choose", name)
+            return
     await _create(call, name, key, options, dead_letters=dead_letters)
 
 
