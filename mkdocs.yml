@@ -127,6 +127,7 @@ nav:
       - internals/wire.md
       - internals/faults.md
       - internals/testing.md
+      - internals/benchmarks.md
       - internals/mutations.md
       - internals/how-to-add.md
       - internals/releasing.md

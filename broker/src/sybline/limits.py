@@ -1,4 +1,4 @@
-"""The limits that several modules or clients rely on. The comments are published as the limits reference.
+"""The limits that several modules or clients rely on. docs/reference/limits.md lists those that users meet.
 
 Numbers with a rule id are part of the contract (docs/internals/rules.md); the others may change. Nothing here reads
 configuration: settings live in `config/` and are validated against these limits.

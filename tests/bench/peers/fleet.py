@@ -138,7 +138,7 @@ def _flow(name: str, title: str, *flags: str, rate: int = 0, has_tls: bool = Fal
 
 
 def _idle(name: str, consumers: int) -> Scenario:
-    rows = {"connect_s": Row(f"{consumers:,} consumers of one user: connect and log in", "s", CONSUMERS)}
+    rows = {"connect_s": Row(f"{consumers:,} consumers of one user, with TLS: connect and log in", "s", CONSUMERS)}
     for phase, text in (("wait", "while they wait"), ("hold", "while each holds a message")):
         rows[f"{phase}_entries"] = Row(f"… log entries per second {text}", "", CONSUMERS)
         rows[f"{phase}_cores"] = Row(f"… CPU of all members {text}", "cores", CONSUMERS)
@@ -148,7 +148,8 @@ def _idle(name: str, consumers: int) -> Scenario:
     rows["per_mib"] = Row("connections of a member per MiB", "consumers", CAPACITY)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
-        figures, marks = await _run(broker, setup, IDLE_S, "-scenario=idle", f"-consumers={consumers}", *WAITING)
+        flags = ("-scenario=idle", f"-consumers={consumers}", *WAITING, *tls_flags(setup, has_tls=True))
+        figures, marks = await _run(broker, setup, IDLE_S, *flags)
         for phase, following in (("wait", "serve"), ("hold", "end")):
             first, last = marks[phase], marks[following]
             seconds = last.at_s - first.at_s
@@ -161,7 +162,7 @@ def _idle(name: str, consumers: int) -> Scenario:
             figures["per_mib"] = consumers / MEMBERS / (figures["mib"] - figures["mib_before"])
         return _scenario_values(broker, name, figures, rows)
 
-    return Scenario(name, tuple(rows.values()), measure, spoils_cluster=True)
+    return Scenario(name, tuple(rows.values()), measure, spoils_cluster=True, has_tls=True)
 
 
 def _failover(name: str, consumers: int) -> Scenario:

@@ -29,7 +29,10 @@ Plan = Sequence[Part]
 PLANS: dict[str, Plan] = {
     "manual": (  # the tables of docs/performance.md and docs/sizing.md
         Part(SYNCING, (*MAIN_ROWS, *BULK_ROWS)),
-        Part(COMPARED, ("fleet-1-prefetch-1", "fleet-1-unary", "calls-8", "celery")),
+        Part(COMPARED, ("fleet-1-prefetch-1", "fleet-1-tls", "calls-8", "celery")),
+        Part(("sybline", "jetstream-always", "rabbitmq"), ("fleet-1-unary",)),
+        Part(OURS, ("fleet-1-unary-tls",)),
+        Part(("release",), ("fleet-1-tls",)),
         Part(("sybline", *OVER_AMQP), ("failover",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
