@@ -4,11 +4,13 @@ import pytest
 
 from sybline import limits
 from sybline.amqp import connection
-from sybline.state_machine.commands import DeclareQueue
+from sybline.amqp.context import Client
+from sybline.state_machine.commands import DeclareQueue, DeleteQueue
 from sybline.state_machine.versions import needed_by
 from tests.amqp_suites.differential import frames
 from tests.broker.amqp.steps import counts, ending, fill, pass_time, proposed, settle, take, until, with_queue
 from tests.support.amqp import CLOSE_FIELDS, END, Amqp, method_frame
+from tests.support.python_client import connect
 
 
 async def test_frames_after_a_close_are_discarded_until_the_client_hangs_up(member: Amqp) -> None:
@@ -136,6 +138,25 @@ async def test_a_redeclaration_may_differ_in_what_changes_nothing(member: Amqp) 
     for durable in (True, False):
         await channel.call("queue.declare", queue="own", exclusive=True, durable=durable)
     assert ending(await channel.ask("queue.declare", queue="q", durable=True)) == ("channel", 406)
+
+
+async def test_a_queue_that_is_deleted_during_its_redeclaration_gets_only_the_declared_arguments(
+    member: Amqp, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    api, arguments, propose = member.api, {"x-expires": 60_000, "x-max-length": 100}, Client.propose
+    channel = await with_queue(member, arguments=arguments)
+    async with connect(api) as administrator:
+        await administrator.update_queue("q", max_messages=8, message_ttl_ms=150)
+
+    async def delete_first(client: Client, command: DeclareQueue) -> object:
+        api.log.apply(DeleteQueue(api.admin, "q"))
+        return await propose(client, command)
+
+    monkeypatch.setattr(Client, "propose", delete_first)
+    await channel.call("queue.declare", queue="q", arguments=arguments)
+    queue = api.log.machine.queue("q")
+    assert queue is not None
+    assert (queue.size, queue.policy.message_ttl_ms, queue.policy.expires_ms) == (100, 0, 60_000)
 
 
 async def test_an_unbind_removes_only_the_binding_with_its_arguments(member: Amqp) -> None:

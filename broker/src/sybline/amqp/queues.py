@@ -133,8 +133,10 @@ class QueueMethods:
             self._compare(queue, declaration, method)
         if queue.policy.expires_ms and queue.keys:  # A declaration counts as a use (F-10), if the user may declare.
             key = name if name in queue.keys else queue.keys[0]
-            config = queue.size, queue.retry_limit, bool(queue.dead_letters), queue.max_bytes
-            await client.propose(commands.DeclareQueue(client.login, name, key, *config, queue.policy, declaration))
+            # If the queue is deleted meanwhile, this creates it again. An administrator's changes must not come back.
+            stored, policy = queue.declared or queue, queue.declared_policy or queue.policy
+            config = stored.size, stored.retry_limit, bool(queue.dead_letters), stored.max_bytes
+            await client.propose(commands.DeclareQueue(client.login, name, key, *config, policy, declaration))
 
     def _check_visible(self, name: str, queue: QueueStats | None) -> None:
         """Check that the user has some permission on the queue, before revealing whether it exists (A-2)."""
