@@ -52,7 +52,7 @@ async def test_dead_letters_stay_if_their_queue_is_full_or_gone(api: Api, broker
     assert (total(api, "small"), total(api, "orders")) == (1, 1)
 
 
-async def test_a_queue_that_never_received_a_dead_letter_is_an_error(broker: sybline.Broker, typed: Typed) -> None:
+async def test_a_queue_without_dead_letters_is_an_error(broker: sybline.Broker, typed: Typed) -> None:
     await broker.create_queue("orders")
     await broker.publish("orders", b"ordinary")
     status, text = await typed("queues redrive orders")

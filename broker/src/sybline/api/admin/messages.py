@@ -154,9 +154,9 @@ class MessageAdministration:
         source = self._machine().queue(command.queue)
         there = before.count + (0 if source is None else source.ready)
         wanted, moved, after = min(count or there, there), before.count, 0
-        ends_s = call.remaining_s() / 2
+        ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.queue)
         while moved < wanted and call.remaining_s() > ends_s:
-            if reason or self._machine().redrives_by_id(command.queue):
+            if reason or by_id:
                 positions, after = self._find(command.queue, reason, after, min(wanted - moved, _IDS_MAX))
                 if positions:
                     moved = await self._redrive(call, replace(command, positions=positions), moved, wanted)

@@ -158,10 +158,13 @@ async def redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
     queue = await _get_queue(client, arguments.name)
     if queue.dead_letter_queue:
         queue = await _get_queue(client, queue.dead_letter_queue)
+    ready = queue.counts.ready
+    if queue.routing_keys and queue.counts.dead_letters:  # Behind an exchange, it may have other messages too.
+        ready = min(ready, queue.counts.dead_letters)
     request = pb.RedriveMessagesRequest(
         name=queue.name,
         ids=arguments.id,
-        count=min(arguments.count or queue.counts.ready, queue.counts.ready),
+        count=min(arguments.count or ready, ready),
         target=arguments.to,
         reason=arguments.reason,
     )

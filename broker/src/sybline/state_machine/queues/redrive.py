@@ -29,7 +29,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     if source is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not (source.dead_letter_of or (command.positions and is_behind_exchange(state, source))):
-        return Rejected(Reason.NOT_DEAD_LETTER, source.name)
+        return before if before.count else Rejected(Reason.NOT_DEAD_LETTER, source.name)
     if command.target and command.target not in state.queues:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
     amount = min(command.amount - before.count, limits.MOVES_PER_COMMAND_MAX)
@@ -56,11 +56,11 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
 
 
 def is_behind_exchange(state: State, queue: Queue) -> bool:
-    """Return whether an ordinary queue may have dead letters to redrive.
+    """Return whether an ordinary queue has dead letters to redrive.
 
     They may stand between any number of other messages, so a command names them instead of searching.
     """
-    return state.version >= 4 and not queue.dead_letter_of and queue.counted.moved_in > 0
+    return state.version >= 4 and not queue.dead_letter_of and queue.moves.dead_letters > 0
 
 
 def moved_before(state: State, command: Redrive) -> Moved | Rejected:
