@@ -81,7 +81,8 @@ class Checker:
         options = listing.options
         if queue in step.deleted:
             return "asked"
-        if options.source and options.source not in step.queues and not listing.messages:
+        has_run_empty = all(each.expires_ms <= step.now_ms for each in self._held.get(queue, {}).values())
+        if options.source and options.source not in step.queues and has_run_empty:
             return "idle"
         if options.exclusive or (options.auto_delete and queue in self._had_consumer | step.subscribed):
             return "consumers"

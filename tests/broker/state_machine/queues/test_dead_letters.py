@@ -427,6 +427,24 @@ def test_a_queue_behind_a_dead_letter_exchange_is_redriven_from_version_4(versio
     assert replicas.apply(Redrive(replicas.root, "failures", 1, positions=ranges_of(sent))) == reply
 
 
+def test_a_full_queue_drops_only_one_message_for_its_own_parked_dead_letter(replicas: Replicas) -> None:
+    root = replicas.root
+    policy = QueuePolicy(overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="both")
+    replicas.apply(DeclareQueue(root, "q", "q", 2, -1, False, policy=policy))
+    replicas.apply(DeclareQueue(root, "full", "full", 1, -1, False))
+    replicas.publish("full")
+    for queue in ("q", "full"):
+        replicas.apply(Bind(root, queue, "both"))
+    rejected = replicas.publish("q")
+    replicas.fetch(root, "q")
+    _oldest, kept = replicas.publish("q", 2)
+    replicas.discard(root, "q", rejected)
+    assert replicas.stats("q").parked == 1
+    replicas.apply(DeleteQueue(root, "full"))
+    replicas.tick()
+    assert replicas.fetch(root, "q") == [kept, *rejected]
+
+
 def test_dead_letters_whose_queue_is_gone_need_a_named_one(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     dead = bury(replicas)

@@ -216,6 +216,8 @@ def store(
     else:
         budget = 1 + max(0, DROPPED_PER_ENTRY_MAX - state.dropped_ranges)
         state.dropped_ranges += max(0, _drop(state, queue, over, over_bytes, budget) - 1)
+    if state.waits.is_stuck(queue.number):
+        return  # It is taking its own dead letter. A trim would count the parked ones, which have just begun to move.
     if queue.excludes_leased and last_key // limits.BATCH_MESSAGES_MAX < span.key // limits.BATCH_MESSAGES_MAX:
         _trim(state, queue, last_key)  # Only for the first messages of a log entry, which bounds the entry's work.
 
