@@ -29,7 +29,8 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     if source is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not (source.dead_letter_of or (command.positions and is_behind_exchange(state, source))):
-        return before if before.count else Rejected(Reason.NOT_DEAD_LETTER, source.name)
+        is_retry = before.count and state.version >= 4  # The first attempt has moved the last dead letter.
+        return before if is_retry else Rejected(Reason.NOT_DEAD_LETTER, source.name)
     if command.target and command.target not in state.queues:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
     amount = min(command.amount - before.count, limits.MOVES_PER_COMMAND_MAX)
