@@ -30,7 +30,7 @@ async def serve(listen: str, read_backlog: ReadBacklog) -> AsyncIterator[int]:
     options = [("grpc.max_receive_message_length", limits.SCALER_REQUEST_BYTES_MAX), ("grpc.so_reuseport", 0)]
     server = grpc.aio.server(options=options, maximum_concurrent_rpcs=limits.SCALER_CALLS_MAX)
     # The generated function has no types.
-    keda_pb2_grpc.add_ExternalScalerServicer_to_server(_Scaler(read_backlog), server)  # type: ignore[no-untyped-call]
+    keda_pb2_grpc.add_ExternalScalerServicer_to_server(_Scaler(read_backlog), server)  # type: ignore[no-untyped-call]  # generated
     try:
         port = server.add_insecure_port(f"[::]{listen}" if listen.startswith(":") else listen)
     except RuntimeError as error:
