@@ -11,20 +11,22 @@ class WhoAmIRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("username", "roles", "rights", "token_ends_in_ms", "session", "cluster_id")
+    __slots__ = ("username", "roles", "rights", "token_ends_in_ms", "session", "cluster_id", "vhost")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     RIGHTS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_ENDS_IN_MS_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    VHOST_FIELD_NUMBER: _ClassVar[int]
     username: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     rights: _containers.RepeatedCompositeFieldContainer[Right]
     token_ends_in_ms: int
     session: str
     cluster_id: str
-    def __init__(self, username: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., token_ends_in_ms: _Optional[int] = ..., session: _Optional[str] = ..., cluster_id: _Optional[str] = ...) -> None: ...
+    vhost: str
+    def __init__(self, username: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., token_ends_in_ms: _Optional[int] = ..., session: _Optional[str] = ..., cluster_id: _Optional[str] = ..., vhost: _Optional[str] = ...) -> None: ...
 
 class Right(_message.Message):
     __slots__ = ("action", "allow", "deny")
@@ -65,7 +67,7 @@ class CheckAccessResponse(_message.Message):
     def __init__(self, allowed: _Optional[bool] = ..., text: _Optional[str] = ...) -> None: ...
 
 class User(_message.Message):
-    __slots__ = ("name", "roles", "sessions", "password_hash", "owner", "password_version", "previous_password_until_ms")
+    __slots__ = ("name", "roles", "sessions", "password_hash", "owner", "password_version", "previous_password_until_ms", "tags", "vhosts")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +75,8 @@ class User(_message.Message):
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_VERSION_FIELD_NUMBER: _ClassVar[int]
     PREVIOUS_PASSWORD_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
+    VHOSTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     sessions: int
@@ -80,7 +84,9 @@ class User(_message.Message):
     owner: Owner
     password_version: str
     previous_password_until_ms: int
-    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., sessions: _Optional[int] = ..., password_hash: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., password_version: _Optional[str] = ..., previous_password_until_ms: _Optional[int] = ...) -> None: ...
+    tags: _containers.RepeatedScalarFieldContainer[str]
+    vhosts: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., sessions: _Optional[int] = ..., password_hash: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., password_version: _Optional[str] = ..., previous_password_until_ms: _Optional[int] = ..., tags: _Optional[_Iterable[str]] = ..., vhosts: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Owner(_message.Message):
     __slots__ = ("name", "data")
@@ -202,17 +208,31 @@ class UnassignRoleResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class SetUserTagsRequest(_message.Message):
+    __slots__ = ("username", "tags")
+    USERNAME_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
+    username: str
+    tags: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, username: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class SetUserTagsResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class Role(_message.Message):
-    __slots__ = ("name", "built_in", "rights", "users")
+    __slots__ = ("name", "built_in", "rights", "users", "expressions")
     NAME_FIELD_NUMBER: _ClassVar[int]
     BUILT_IN_FIELD_NUMBER: _ClassVar[int]
     RIGHTS_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
+    EXPRESSIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     built_in: bool
     rights: _containers.RepeatedCompositeFieldContainer[Right]
     users: int
-    def __init__(self, name: _Optional[str] = ..., built_in: _Optional[bool] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., users: _Optional[int] = ...) -> None: ...
+    expressions: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., built_in: _Optional[bool] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., users: _Optional[int] = ..., expressions: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ListRolesRequest(_message.Message):
     __slots__ = ("prefix", "page_size", "page_token")
@@ -235,12 +255,14 @@ class ListRolesResponse(_message.Message):
     def __init__(self, roles: _Optional[_Iterable[_Union[Role, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
 
 class PutRoleRequest(_message.Message):
-    __slots__ = ("name", "rights")
+    __slots__ = ("name", "rights", "expressions")
     NAME_FIELD_NUMBER: _ClassVar[int]
     RIGHTS_FIELD_NUMBER: _ClassVar[int]
+    EXPRESSIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     rights: _containers.RepeatedCompositeFieldContainer[Right]
-    def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ...) -> None: ...
+    expressions: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., expressions: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PutRoleResponse(_message.Message):
     __slots__ = ()
@@ -273,18 +295,20 @@ class Session(_message.Message):
     def __init__(self, id: _Optional[str] = ..., username: _Optional[str] = ..., ends_in_ms: _Optional[int] = ..., used_ms_ago: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldMessages, _Mapping]]] = ..., connection: _Optional[_Union[Connection, _Mapping]] = ...) -> None: ...
 
 class Connection(_message.Message):
-    __slots__ = ("session", "protocol", "address", "client_name", "member")
+    __slots__ = ("session", "protocol", "address", "client_name", "member", "vhost")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
+    VHOST_FIELD_NUMBER: _ClassVar[int]
     session: str
     protocol: str
     address: str
     client_name: str
     member: str
-    def __init__(self, session: _Optional[str] = ..., protocol: _Optional[str] = ..., address: _Optional[str] = ..., client_name: _Optional[str] = ..., member: _Optional[str] = ...) -> None: ...
+    vhost: str
+    def __init__(self, session: _Optional[str] = ..., protocol: _Optional[str] = ..., address: _Optional[str] = ..., client_name: _Optional[str] = ..., member: _Optional[str] = ..., vhost: _Optional[str] = ...) -> None: ...
 
 class HeldMessages(_message.Message):
     __slots__ = ("queue", "messages", "held_ms")

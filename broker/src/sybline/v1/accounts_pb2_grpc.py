@@ -74,6 +74,11 @@ class AccountsStub:
                 request_serializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleResponse.FromString,
                 _registered_method=True)
+        self.SetUserTags = channel.unary_unary(
+                '/sybline.v1.Accounts/SetUserTags',
+                request_serializer=sybline_dot_v1_dot_accounts__pb2.SetUserTagsRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_accounts__pb2.SetUserTagsResponse.FromString,
+                _registered_method=True)
         self.ListRoles = channel.unary_unary(
                 '/sybline.v1.Accounts/ListRoles',
                 request_serializer=sybline_dot_v1_dot_accounts__pb2.ListRolesRequest.SerializeToString,
@@ -157,7 +162,7 @@ class AccountsServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AssignRole(self, request, context):
-        """Assigns a role to a user. Requires AssignRole; only a user with the role ROOT can assign ROOT.
+        """Assigns a role to a user, in the call's virtual host. Requires AssignRole; only a user with ROOT can assign ROOT.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -165,6 +170,14 @@ class AccountsServicer:
 
     def UnassignRole(self, request, context):
         """Removes a role from a user. Requires UnassignRole; only a user with the role ROOT can remove ROOT.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetUserTags(self, request, context):
+        """Replaces the tags of a user. With `monitoring`, it may list the queues, exchanges, connections and policies of every
+        virtual host. Other tags are only stored. Requires AssignRole.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -266,6 +279,11 @@ def add_AccountsServicer_to_server(servicer, server):
                     servicer.UnassignRole,
                     request_deserializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleResponse.SerializeToString,
+            ),
+            'SetUserTags': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetUserTags,
+                    request_deserializer=sybline_dot_v1_dot_accounts__pb2.SetUserTagsRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_accounts__pb2.SetUserTagsResponse.SerializeToString,
             ),
             'ListRoles': grpc.unary_unary_rpc_method_handler(
                     servicer.ListRoles,
@@ -519,6 +537,33 @@ class Accounts:
             '/sybline.v1.Accounts/UnassignRole',
             sybline_dot_v1_dot_accounts__pb2.UnassignRoleRequest.SerializeToString,
             sybline_dot_v1_dot_accounts__pb2.UnassignRoleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetUserTags(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Accounts/SetUserTags',
+            sybline_dot_v1_dot_accounts__pb2.SetUserTagsRequest.SerializeToString,
+            sybline_dot_v1_dot_accounts__pb2.SetUserTagsResponse.FromString,
             options,
             channel_credentials,
             insecure,

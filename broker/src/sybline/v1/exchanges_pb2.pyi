@@ -13,38 +13,52 @@ class ExchangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     EXCHANGE_KIND_DIRECT: _ClassVar[ExchangeKind]
     EXCHANGE_KIND_FANOUT: _ClassVar[ExchangeKind]
     EXCHANGE_KIND_TOPIC: _ClassVar[ExchangeKind]
+    EXCHANGE_KIND_HEADERS: _ClassVar[ExchangeKind]
+    EXCHANGE_KIND_CONSISTENT_HASH: _ClassVar[ExchangeKind]
 EXCHANGE_KIND_UNSPECIFIED: ExchangeKind
 EXCHANGE_KIND_DIRECT: ExchangeKind
 EXCHANGE_KIND_FANOUT: ExchangeKind
 EXCHANGE_KIND_TOPIC: ExchangeKind
+EXCHANGE_KIND_HEADERS: ExchangeKind
+EXCHANGE_KIND_CONSISTENT_HASH: ExchangeKind
 
 class Exchange(_message.Message):
-    __slots__ = ("name", "kind", "alternate", "bindings", "auto_delete", "internal")
+    __slots__ = ("name", "kind", "alternate", "bindings", "auto_delete", "internal", "hash_header", "hash_property", "policy", "effective_alternate")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     ALTERNATE_FIELD_NUMBER: _ClassVar[int]
     BINDINGS_FIELD_NUMBER: _ClassVar[int]
     AUTO_DELETE_FIELD_NUMBER: _ClassVar[int]
     INTERNAL_FIELD_NUMBER: _ClassVar[int]
+    HASH_HEADER_FIELD_NUMBER: _ClassVar[int]
+    HASH_PROPERTY_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    EFFECTIVE_ALTERNATE_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: ExchangeKind
     alternate: str
     bindings: int
     auto_delete: bool
     internal: bool
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ..., auto_delete: _Optional[bool] = ..., internal: _Optional[bool] = ...) -> None: ...
+    hash_header: str
+    hash_property: str
+    policy: str
+    effective_alternate: str
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ..., auto_delete: _Optional[bool] = ..., internal: _Optional[bool] = ..., hash_header: _Optional[str] = ..., hash_property: _Optional[str] = ..., policy: _Optional[str] = ..., effective_alternate: _Optional[str] = ...) -> None: ...
 
 class Binding(_message.Message):
-    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange")
+    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange", "arguments")
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     DESTINATION_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     exchange: str
     routing_key: str
     queue: str
     destination_exchange: str
-    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ...) -> None: ...
+    arguments: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
 
 class ListExchangesRequest(_message.Message):
     __slots__ = ("prefix", "page_size", "page_token")
@@ -79,16 +93,20 @@ class GetExchangeResponse(_message.Message):
     def __init__(self, exchange: _Optional[_Union[Exchange, _Mapping]] = ...) -> None: ...
 
 class CreateExchangeRequest(_message.Message):
-    __slots__ = ("name", "kind", "alternate", "internal")
+    __slots__ = ("name", "kind", "alternate", "internal", "hash_header", "hash_property")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     ALTERNATE_FIELD_NUMBER: _ClassVar[int]
     INTERNAL_FIELD_NUMBER: _ClassVar[int]
+    HASH_HEADER_FIELD_NUMBER: _ClassVar[int]
+    HASH_PROPERTY_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: ExchangeKind
     alternate: str
     internal: bool
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., internal: _Optional[bool] = ...) -> None: ...
+    hash_header: str
+    hash_property: str
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., internal: _Optional[bool] = ..., hash_header: _Optional[str] = ..., hash_property: _Optional[str] = ...) -> None: ...
 
 class CreateExchangeResponse(_message.Message):
     __slots__ = ()
@@ -137,44 +155,50 @@ class ListBindingsResponse(_message.Message):
     def __init__(self, bindings: _Optional[_Iterable[_Union[Binding, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class BindRequest(_message.Message):
-    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange")
+    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange", "arguments")
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     DESTINATION_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     exchange: str
     routing_key: str
     queue: str
     destination_exchange: str
-    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ...) -> None: ...
+    arguments: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
 
 class BindResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class UnbindRequest(_message.Message):
-    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange")
+    __slots__ = ("exchange", "routing_key", "queue", "destination_exchange", "arguments")
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     DESTINATION_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     exchange: str
     routing_key: str
     queue: str
     destination_exchange: str
-    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ...) -> None: ...
+    arguments: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
 
 class UnbindResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class TraceRouteRequest(_message.Message):
-    __slots__ = ("exchange", "routing_key")
+    __slots__ = ("exchange", "routing_key", "headers")
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    HEADERS_FIELD_NUMBER: _ClassVar[int]
     exchange: str
     routing_key: str
-    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ...) -> None: ...
+    headers: str
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., headers: _Optional[str] = ...) -> None: ...
 
 class TraceRouteResponse(_message.Message):
     __slots__ = ("hops", "queues", "problem", "partial")
