@@ -220,9 +220,7 @@ async def test_a_cluster_is_administered_without_redis(tmp_path: Path) -> None:
     redis = RedisServer(tmp_path)  # never started
     async with serving_api(store=StoreOptions("single", (redis.address,), "r")) as api:
         access = Access((api.address,), ADMIN, ADMIN_PASSWORD)
-        program, operator = (
-            Connection(each, patience_s=0, call_s=60) for each in (access, access.for_administration())
-        )
+        program, operator = (Connection(each, timeout_s=0, call_s=60) for each in (access, access.for_administration()))
         with pytest.raises(Unavailable, match=AWAY):
             await program.session()
         assert await operator.call("ListMembers", admin_pb2.ListMembersRequest())

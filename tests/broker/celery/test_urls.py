@@ -9,7 +9,7 @@ import pytest
 from kombu import Connection
 from kombu.utils.url import maybe_sanitize_url
 
-from sybline.celery.urls import addresses_of, credentials_of
+from sybline.celery.urls import addresses_of, credentials_of, vhost_of
 from tests.support.waiting import HANG_S
 
 LOGIN = "sybline://shop:hunter2%2F@"
@@ -45,6 +45,18 @@ def test_a_password_that_is_not_escaped_is_rejected_without_showing_it(password:
     with pytest.raises(ValueError, match="broker_url must be like sybline://USER:PASSWORD@HOST") as error:
         Connection(f"sybline://shop:{password}@broker")
     assert "hunter" not in "".join(traceback.format_exception(error.value))
+
+
+@pytest.mark.parametrize(
+    ("path", "vhost"), [("", ""), ("/", ""), ("//", ""), ("/shop", "shop"), ("/%2F", "/"), ("/50%25%2F1", "50%/1")]
+)
+def test_the_path_names_the_virtual_host_also_after_a_failover(path: str, vhost: str) -> None:
+    first = Connection(f"{LOGIN}a{path}")
+    failed_over = Connection(f"{LOGIN}other/elsewhere;{LOGIN}a{path}")
+    failed_over.maybe_switch_next()
+    for connection in (first, first.clone(), pickle.loads(pickle.dumps(first)), failed_over):
+        assert vhost_of(connection) == vhost
+        assert connection.as_uri() == f"sybline://shop:**@a:2221{path if vhost else ''}"
 
 
 def test_urls_of_other_brokers_are_parsed_as_before() -> None:

@@ -27,7 +27,7 @@ class Relay:
         """Return a broker that begins with this relay."""
         access = Access((self.address, *further), ADMIN, ADMIN_PASSWORD)
         broker = sybline.Broker(access, timeout=timeout, open_channel=self._open_channel)
-        broker._connection._at = 0
+        broker._connection.members.current = 0
         return broker
 
     async def start(self) -> None:

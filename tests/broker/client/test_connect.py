@@ -50,7 +50,10 @@ def test_white_space_around_the_variable_is_no_part_of_it(monkeypatch: pytest.Mo
         "sybline://",
         "sybline://shop:pass#word@a",
         "sybline://shop:p/w@a",
+        "sybline://shop:123/p/w@a",
+        "sybline://shop:123/456@a",
         "sybline://a?b=1",
+        "sybline://a/b/c",
     ],
 )
 def test_a_variable_that_is_no_url_of_a_cluster_is_refused_without_telling_the_password(
@@ -61,6 +64,22 @@ def test_a_variable_that_is_no_url_of_a_cluster_is_refused_without_telling_the_p
         sybline.connect()
     assert "pass#" not in str(error.value)
     assert "p/w" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("path", "vhost"), [("", ""), ("/", ""), ("//", ""), ("/shop", "shop"), ("/%2F", "/"), ("/%C3%A4%40b", "ä@b")]
+)
+def test_the_path_of_a_url_names_the_virtual_host(path: str, vhost: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert access(monkeypatch, f"sybline://a,b{path}").vhost == vhost
+
+
+def test_the_virtual_host_is_that_of_the_argument_or_the_url_or_the_variable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SYB_VHOST", "variable\n")
+    assert access(monkeypatch, "sybline://a/url", vhost="argument").vhost == "argument"
+    assert access(monkeypatch, "sybline://a/url").vhost == "url"
+    assert access(monkeypatch, "sybline://a/").vhost == "variable"
+    monkeypatch.setenv("SYBLINE_URL", "sybline://a/url")
+    assert access(monkeypatch, "b").vhost == "url"
 
 
 def test_the_variable_does_not_matter_to_a_program_that_names_everything(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -328,7 +328,7 @@ async def test_a_consumer_moves_on_when_its_member_stops_and_gets_no_message_twi
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")
-        broker._connection._at = 1
+        broker._connection.members.current = 1
         async with broker.consume("q", prefetch=1) as consumer:
             await broker.publish("q", b"1")
             first = await anext(consumer)

@@ -13,7 +13,7 @@ from sybline.client.connection import Connection
 from sybline.client.publisher import FRAME_BYTES
 
 async def new_pages():
-    Connection(Access(("127.0.0.1:1",), "", ""))._member()  # a channel, which connects with its first call
+    Connection(Access(("127.0.0.1:1",), "", "")).members.get()  # a channel, which connects with its first call
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
     for _ in range(100):
         frame = b"f" * FRAME_BYTES

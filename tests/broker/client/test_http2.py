@@ -56,7 +56,7 @@ async def test_a_message_in_work_outlives_the_age_of_its_connection(api: Api) ->
         await broker.publish("q", b"1")
         async with broker.consume("q") as messages:
             first = await anext(messages)
-            (channel,) = [member.channel for member in broker._connection._members.values()]
+            (channel,) = [member.channel for member in broker._connection.members.opened.values()]
             await wait_for(lambda: len(channel._connections) > 1, what="another connection", deadline_s=WAIT_S)
             await broker.publish("q", b"2")
             second = await anext(messages)
@@ -148,7 +148,7 @@ async def test_the_http_status_of_a_proxy_is_named(api: Api, status: str, code: 
 
 async def test_calls_above_the_limit_of_the_peer_wait(api: Api) -> None:
     async with asyncio.timeout(WAIT_S), connect(api.address) as broker:
-        (connection,) = broker._connection._member().channel._connections
+        (connection,) = broker._connection.members.get().channel._connections
         connection._h2.remote_settings[SettingCodes.MAX_CONCURRENT_STREAMS] = 2
         connection._h2.remote_settings.acknowledge()
         await asyncio.gather(*(broker._connection.ask("Accounts.WhoAmI", WhoAmIRequest()) for _ in range(10)))
@@ -156,7 +156,7 @@ async def test_calls_above_the_limit_of_the_peer_wait(api: Api) -> None:
 
 async def test_any_data_counts_as_the_response_to_a_ping(api: Api) -> None:
     async with asyncio.timeout(WAIT_S), connect(api.address) as broker:
-        (connection,) = broker._connection._member().channel._connections
+        (connection,) = broker._connection.members.get().channel._connections
         connection._heard = False
         await broker.ping()
         connection._check_pong()

@@ -191,12 +191,12 @@ async def test_a_message_that_may_be_stored_is_not_called_safe_to_repeat(api: Ap
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")
-        broker._connection._at = 1
+        broker._connection.members.current = 1
         api.log.released.clear()
         publishing = asyncio.create_task(broker.publish("q", b"x"))
         await wait_for(lambda: api.metrics.started[PUBLISH], what="it is sent", deadline_s=WAIT_S)
-        broker._connection._metadata = None
-        broker._connection._access = replace(broker._connection._access, password="wrong", untrimmed_password="")
+        broker._connection.login.metadata = None
+        broker._connection.login.access = replace(broker._access, password="wrong", untrimmed_password="")
         await other.drain(0.0)
         with pytest.raises(sybline.Unavailable, match="whether the message is stored is unknown") as error:
             await publishing

@@ -27,7 +27,7 @@ async def test_an_outage_and_its_end_are_noticed_and_logged_once_without_secrets
     assert not broker.is_connected
     async with broker, broker.consume("q") as messages:
         assert broker.is_connected
-        token = dict(broker._connection._last_session)["syb-token"]
+        token = broker._connection.login.token
         if use == "publishes":
             await broker.publish("q", b"x")
         elif use == "consumes":
@@ -90,5 +90,5 @@ async def test_an_abandoned_broker_closes_with_a_warning_but_not_while_its_consu
     await (await anext(messages)).ack()
     with pytest.warns(ResourceWarning, match="unclosed Sybline broker"):
         del messages
-    await wait_for(lambda: connection.is_closed and not connection._members, what="it is closed")
+    await wait_for(lambda: connection.is_closed and not connection.members.opened, what="it is closed")
     await asyncio.sleep(0)

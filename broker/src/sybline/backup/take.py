@@ -131,7 +131,7 @@ class BackupRun:
         return await self._attempt()
 
     async def _attempt(self) -> Manifest:
-        connection = Connection(self._access, patience_s=self._options.login_s, is_in_order=True)
+        connection = Connection(self._access, timeout_s=self._options.login_s, is_in_order=True)
         async with contextlib.AsyncExitStack() as stack:
             stack.push_async_callback(connection.close)
             try:

@@ -77,8 +77,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
             else _positive(options, "expiry_grace", EXPIRY_GRACE_S, (int, float))
         )
         self.publisher = Publisher(self.declarations, expiry_grace_s=grace_s)
-        tls = _load_tls(self.client.ssl)
-        access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls)
+        tls, vhost = _load_tls(self.client.ssl), urls.vhost_of(self.client)
+        access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls, vhost=vhost)
         self.shared = SharedBroker(access, timeout_s=self.timeout_s, connect_timeout_s=self.client.connect_timeout)
         return super().establish_connection()
 

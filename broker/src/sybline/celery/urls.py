@@ -1,18 +1,22 @@
 """Converts between `sybline://` URLs and the fields of a kombu connection.
 
 The password must end up in the field `password`, the only one that Celery hides. With several members, the field
-`hostname` holds the list of their addresses.
+`hostname` holds the list of their addresses. The field `virtual_host` stays percent-encoded, because kombu
+puts "/" there if the URL names none.
 """
 
 import os
 from collections.abc import Callable
-from typing import Any
-from urllib.parse import quote
+from typing import Any, Final
+from urllib.parse import quote, unquote
 
 from kombu.utils import url as kombu_url
 
 from sybline.addresses import CLIENT_PORT, host_and_port, join_address
-from sybline.client.url import parse_url
+from sybline.client import environment
+from sybline.client.url import format_path, parse_url
+
+_NO_VHOST: Final = "/"  # With None, a failover would keep the virtual host of the previous URL.
 
 
 def extend_kombus_parser() -> None:
@@ -24,7 +28,8 @@ def extend_kombus_parser() -> None:
             return parse_other(text)
         url = parse_url(text, name="broker_url")
         host, port = host_and_port(url.addresses[0]) if len(url.addresses) == 1 else (",".join(url.addresses), None)
-        return kombu_url.urlparts("sybline", host, port, url.username or None, url.password or None, None, {})
+        user, password, vhost = url.username or None, url.password or None, quote(url.vhost, safe="") or _NO_VHOST
+        return kombu_url.urlparts("sybline", host, port, user, password, vhost, {})
 
     kombu_url._parse_url = parse
 
@@ -46,8 +51,15 @@ def credentials_of(connection: Any) -> tuple[str, str]:
     return connection.userid or "sybline", connection.password or os.environ.get("SYB_PASSWORD", "")
 
 
+def vhost_of(connection: Any) -> str:
+    """Return the virtual host of a kombu connection, or "" for the default one."""
+    given = connection.virtual_host
+    return unquote(given) if given and given != _NO_VHOST else environment.read_vhost()
+
+
 def format_url(connection: Any, mask: str | None) -> str:
     """Return the URL of a kombu connection, with `mask` in place of the password unless it is None."""
     user, password = credentials_of(connection)
     shown = quote(password, safe="") if mask is None else mask
-    return f"sybline://{quote(user, safe='')}:{shown}@{','.join(addresses_of(connection))}"
+    path = format_path(vhost_of(connection))
+    return f"sybline://{quote(user, safe='')}:{shown}@{','.join(addresses_of(connection))}{path}"

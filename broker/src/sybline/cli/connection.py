@@ -11,7 +11,7 @@ import getpass
 import os
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -162,6 +162,17 @@ def add_server_arguments(parser: argparse.ArgumentParser) -> None:
     add_profile_argument(group)
 
 
+def add_vhost_argument(parser: argparse.ArgumentParser) -> None:
+    """Add --vhost. A command without it concerns the whole cluster, and ignores the virtual host of the environment."""
+    parser.add_argument(
+        "--vhost",
+        dest="in_vhost",
+        metavar="NAME",
+        help=f"virtual host (default: the path of ${variables.URL_VARIABLE}, ${variables.VHOST_VARIABLE}, that of the "
+        "saved login, or the cluster's default one)",
+    )
+
+
 def add_profile_argument(group: Any) -> None:
     """Add --profile."""
     group.add_argument(
@@ -189,6 +200,23 @@ def load_access(arguments: argparse.Namespace) -> Access:
         ProfileError: the saved login cannot be read.
     """
     own, problem, profile, url = _find_defaults(arguments)
+    access = _load_login(arguments, own, problem, profile, url)
+    return replace(access, vhost=_choose_vhost(arguments, profile, url))
+
+
+def _choose_vhost(arguments: argparse.Namespace, profile: Profile | None, url: Url | None = None) -> str:
+    if "in_vhost" not in arguments:
+        return ""
+    try:
+        in_variable = check_text(variables.read_vhost())
+    except argparse.ArgumentTypeError as error:
+        raise UsageError(f"{variables.VHOST_VARIABLE}: not UTF-8 text") from error
+    return arguments.in_vhost or (url.vhost if url else "") or in_variable or (profile.vhost if profile else "")
+
+
+def _load_login(
+    arguments: argparse.Namespace, own: OwnMember | None, problem: str, profile: Profile | None, url: Url | None
+) -> Access:
     servers = _choose_servers(arguments, own, profile, url)
     tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
     user = arguments.user or (profile.user if profile else _default_user(url))
@@ -218,7 +246,8 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
         _take_certificates(arguments, before)
     user = arguments.user or _DEFAULT_USER
     password = _load(arguments.password_file, PASSWORD_VARIABLE) or _ask(user, None, "")
-    return _with_password(_choose_servers(arguments, None, before), user, password, _load_tls(arguments, None))
+    access = _with_password(_choose_servers(arguments, None, before), user, password, _load_tls(arguments, None))
+    return replace(access, vhost=_choose_vhost(arguments, before))
 
 
 def load_saved_login(profile: Profile) -> Access:

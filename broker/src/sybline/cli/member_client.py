@@ -94,14 +94,14 @@ class MemberClient:
     @property
     def has_own_session(self) -> bool:
         """Return whether `log_in` opened the session. The session of a given token belongs to its user."""
-        return self._connection.has_own_session
+        return self._connection.login.has_own_session
 
     def extend(self, seconds: float) -> None:
         """Move the deadline to at least `seconds` from now, so that a command that has timed out can clean up."""
         self._ends_s = max(self._ends_s, asyncio.get_running_loop().time() + seconds)
 
-    async def call(self, method: str, request: Any, *, key: str = "") -> Any:
-        """Make one call, with an idempotency key if one is given.
+    async def call(self, method: str, request: Any, *, key: str = "", vhost: str | None = None) -> Any:
+        """Make one call, with an idempotency key if one is given, in `vhost` or else in that of the access.
 
         A fetch first returns the messages that the session has leased already, because the previous response may have
         been lost.
@@ -113,14 +113,14 @@ class MemberClient:
         if method in ("GetMessages", "Messaging.FetchMessages"):
             more = (*more, REPEATED)
         try:
-            return await self._connection.ask(method, request, more=more, ends_s=self._ends_s)
+            return await self._connection.ask(method, request, more=more, ends_s=self._ends_s, vhost=vhost)
         except grpc.aio.AioRpcError as error:
             reason = read_reason(error)
             if reason == "INVALID_LOGIN" and not self.has_own_session:  # it had a password instead
                 raise CommandFailed(_ONLY_FIRST_ADMIN) from error
             if reason == NO_SESSION and self.access.token:
                 raise SessionEnded(self.access.if_session_ended) from error
-            raise CallFailed(self.access, self._connection.address, error) from None
+            raise CallFailed(self.access, self._connection.members.address, error) from None
 
     async def call_once(self, method: str, request: Any) -> Any:
         """Make a call that takes effect at most once, by retrying it under one idempotency key.
@@ -135,7 +135,7 @@ class MemberClient:
         return await self.call_with_retries(method, request, key=secrets.token_hex(), repeated_for_s=repeated_for_s)
 
     async def call_with_retries(
-        self, method: str, request: Any, *, key: str = "", repeated_for_s: float = math.inf
+        self, method: str, request: Any, *, key: str = "", repeated_for_s: float = math.inf, vhost: str | None = None
     ) -> Any:
         """Retry a call after transient errors until its outcome is known.
 
@@ -150,7 +150,7 @@ class MemberClient:
         while True:
             began_s = clock()
             try:
-                return await self.call(method, request, key=key)
+                return await self.call(method, request, key=key, vhost=vhost)
             except CallFailed as error:
                 if error.is_outcome_unknown:
                     ends_s = min(ends_s, began_s + repeated_for_s)
@@ -176,13 +176,13 @@ class MemberClient:
                 await self._connection.log_in(ends_s=self._ends_s)
                 return await self.renew_session()
             except grpc.aio.AioRpcError as raised:
-                error = CallFailed(self.access, self._connection.address, raised)
+                error = CallFailed(self.access, self._connection.members.address, raised)
             except CallFailed as raised:
                 error = raised
             if not needs_leader and (error.failure.is_busy or error.reason == "DISK_FULL"):
-                return self._connection.show_password()
+                return self._connection.login.show_password()
             if error.failure.is_unreachable:
-                self._connection.use_next()
+                self._connection.members.use_next()
             else:
                 heard_s = clock()
             is_hopeless = not error.is_transient or clock() >= heard_s + RESTART_S
@@ -205,7 +205,7 @@ class MemberClient:
 
     def keep_session(self) -> str:
         """Return the token of the session that `log_in` opened, and leave the session open at `close`."""
-        return self._connection.keep_session()
+        return self._connection.login.keep_session()
 
     async def log_out(self, *, within_s: float) -> None:
         """End the session that `log_in` opened, which requeues its leased messages (S-5).
@@ -215,8 +215,8 @@ class MemberClient:
         """
         if self.has_own_session:
             self._ends_s = asyncio.get_running_loop().time() + within_s
-            await self.call_with_retries("LogOut", mq_pb2.LogOutRequest())
-            self._connection.forget_session()
+            await self.call_with_retries("LogOut", mq_pb2.LogOutRequest(), vhost="")
+            self._connection.login.forget_session()
 
     async def close(self) -> None:
         """Log out with one short attempt and close the connection. A session that is left behind expires."""

@@ -41,6 +41,7 @@ class Profile:
     ca: Path | None = None
     cert: Path | None = None
     key: Path | None = None
+    vhost: str = ""
 
     @property
     def command(self) -> str:
@@ -81,8 +82,10 @@ def read_profile(name: str, environment: Mapping[str, str]) -> Profile | None:
     match kept:
         case {"servers": [*servers], "user": str(user), "token": str(token)} if servers:
             paths = {key: kept[key] for key in _PATHS if kept.get(key)}
-            if all(isinstance(each, str) for each in (*servers, *paths.values(), token)):
-                return Profile(name, tuple(servers), user, token, **{key: Path(each) for key, each in paths.items()})
+            vhost = kept.get("vhost", "")
+            if all(isinstance(each, str) for each in (*servers, *paths.values(), token, vhost)):
+                files = {key: Path(each) for key, each in paths.items()}
+                return Profile(name, tuple(servers), user, token, vhost=vhost, **files)
     raise ProfileError(f"{path}: {_NOT_OURS}")
 
 
@@ -96,6 +99,8 @@ def write_profile(profile: Profile, environment: Mapping[str, str]) -> Path:
     if directory is None:
         raise ProfileError("there is no home directory to save the login in: set XDG_CONFIG_HOME")
     kept = {"servers": profile.servers, "user": profile.user, "token": profile.token}
+    if profile.vhost:
+        kept["vhost"] = profile.vhost
     paths = {key: str(path) for key in _PATHS if (path := getattr(profile, key)) is not None}
     path = directory / f"{profile.name}.json"
     written = directory / f".{profile.name}.{secrets.token_hex(4)}"

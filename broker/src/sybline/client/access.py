@@ -33,6 +33,7 @@ class Access:
     is_for_administration: bool = False  # Keep the session in the Raft log, so that it needs no Redis.
     is_kept: bool = False  # The token is saved for later commands, so each command renews it.
     if_session_ended: str = "the session of this token has ended: log in again"  # The error to show then.
+    vhost: str = ""  # Empty for the default virtual host.
 
     def for_administration(self) -> "Access":
         """Return a copy for commands that must work while Redis is unavailable."""

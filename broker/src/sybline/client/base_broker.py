@@ -10,7 +10,7 @@ from weakref import finalize
 
 from sybline.client import compat
 from sybline.client.access import Access
-from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection, OpenChannel
+from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection
 from sybline.client.consumer import Consumer, check_prefetch
 from sybline.client.declarations import OPTION_METHODS, declare_queue, read_defaults, update_queue
 from sybline.client.errors import BrokerError, find_members_too_old
@@ -18,6 +18,7 @@ from sybline.client.exchanges import ExchangeMethods
 from sybline.client.frame import Skipped
 from sybline.client.headers import NO_HEADERS, Headers
 from sybline.client.idempotent_publish import publish_idempotently
+from sybline.client.members import OpenChannel
 from sybline.client.message import Message
 from sybline.client.payload import Body
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishKeywords, read_options
@@ -27,6 +28,7 @@ from sybline.client.resources import Resources
 from sybline.client.status import log
 from sybline.client.subscription import Subscription
 from sybline.client.timeouts import check_timeout, wait_limit_s
+from sybline.client.url import format_path
 from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 
@@ -47,7 +49,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         finalize(self, _abandon, self._resources, self._describe()).atexit = False
 
     def _describe(self) -> str:
-        return f"{self._access.user}@{','.join(self._access.addresses)}"
+        return f"{self._access.user}@{','.join(self._access.addresses)}{format_path(self._access.vhost)}"
 
     def __repr__(self) -> str:
         state = "closed" if self._connection.is_closed else "connected" if self.is_connected else "disconnected"
@@ -72,6 +74,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
 
         Raises:
             AuthenticationError: the user name or the password is wrong.
+            BrokerError: with the reason `VHOST_NOT_FOUND` if the virtual host does not exist or the user has no role in
+                it, or `MEMBERS_TOO_OLD` if the cluster has no virtual hosts.
         """
         try:
             await self._connection.session(self._timeout_s(timeout))

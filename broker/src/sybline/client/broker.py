@@ -1,6 +1,7 @@
 """The public entry points of the client: `connect` and `Broker`."""
 
 import os
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,6 +36,7 @@ def connect(
     *addresses: str,
     username: str = "",
     password: str = "",
+    vhost: str = "",
     ca: Path | str | None = None,
     certificate: tuple[Path | str, Path | str] | None = None,
     timeout: float = DEFAULT_TIMEOUT_S,
@@ -42,10 +44,12 @@ def connect(
     """Return a broker. Await it, use it with `async with`, or call its `blocking` method.
 
     Args:
-        addresses: One URL, as in `sybline://shop:password@orders-0:2221,orders-1:2221`, or "host:port" of any members.
-            Default: the URL in the variable SYBLINE_URL.
+        addresses: One URL, as in `sybline://shop:password@orders-0:2221,orders-1:2221/VHOST`, or "host:port" of any
+            members. Default: the URL in the variable SYBLINE_URL.
         username: Overrides the user of the URL. Default: the variable SYB_USER, or "sybline".
         password: Overrides the password of the URL. Default: the variable SYB_PASSWORD.
+        vhost: Overrides the virtual host in the path of the URL. Default: the variable SYB_VHOST, or the cluster's
+            default virtual host.
         ca: A PEM file with the CAs of the members' certificates. It turns TLS on. Default: the PEM text in the
             variable SYB_CA.
         certificate: PEM files of a client certificate and its key, for mutual TLS.
@@ -66,6 +70,7 @@ def connect(
         trim(password),
         tls=_load_certificates(ca, certificate) if has_tls else None,
         untrimmed_password=password,
+        vhost=vhost or given.vhost or environment.read_vhost(),
     )
     if not access.password:
         raise ValueError(f"no password: pass password=…, or set {PASSWORD_VARIABLE} or {URL_VARIABLE}")
@@ -73,7 +78,7 @@ def connect(
 
 
 def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
-    """Return the members that `connect` was given, with the login of their URL or of the variable."""
+    """Return the members that `connect` was given, with the other parts of their URL or of the variable."""
     for address in addresses:
         if not isinstance(address, str):
             raise TypeError(f"an address must be a string, not {type(address).__name__}")
@@ -82,7 +87,7 @@ def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
             raise ValueError("pass one URL, and separate its members by commas: sybline://USER:PASSWORD@HOST,HOST")
         return url.parse_url(addresses[0], name="the URL")
     found = (None if addresses and has_login else environment.read_url()) or _DEFAULT_URL
-    return url.Url(tuple(map(parse_member_address, addresses)) or found.addresses, found.username, found.password)
+    return replace(found, addresses=tuple(map(parse_member_address, addresses)) or found.addresses)
 
 
 def __getattr__(name: str) -> Any:

@@ -1,4 +1,4 @@
-"""The environment variables that configure a client. The Secret of a SyblineUser has exactly these keys."""
+"""The environment variables that configure a client. The Secret of a SyblineUser uses them as its keys."""
 
 import os
 from pathlib import Path
@@ -11,6 +11,7 @@ from sybline.util.text import trim
 URL_VARIABLE: Final = "SYBLINE_URL"  # Other variables with this prefix are settings of members.
 USER_VARIABLE: Final = "SYB_USER"
 PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - a name, not a secret
+VHOST_VARIABLE: Final = "SYB_VHOST"
 CA_VARIABLE: Final = "SYB_CA"  # PEM text, not a path
 AMQP_URL_VARIABLE: Final = "SYB_AMQP_URL"  # For AMQP libraries; this client does not read it.
 
@@ -28,6 +29,11 @@ def read_url() -> Url | None:
 def read_user() -> str:
     """Return the user name in the environment, or ""."""
     return trim(os.environ.get(USER_VARIABLE, ""))
+
+
+def read_vhost() -> str:
+    """Return the virtual host in the environment, or ""."""
+    return trim(os.environ.get(VHOST_VARIABLE, ""))
 
 
 def has_ca() -> bool:

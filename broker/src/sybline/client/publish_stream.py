@@ -266,13 +266,13 @@ class PublishStream:
         except grpc.aio.AioRpcError as error:
             is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
             if self._producer is not producer:  # `_expire` has abandoned the stream.
-                connection.status.note_lost(connection.address_of(session.channel), "a publish timed out")
-                connection.fail_over(session.channel)
+                connection.status.note_lost(connection.members.address_of(session.channel), "a publish timed out")
+                connection.members.fail_over(session.channel)
             elif error.code() is grpc.StatusCode.ABORTED:
                 # Members forget a producer that was silent for a day. They confirmed all earlier frames.
                 self._reset_producer()
             elif self._sent and self._sent[0].is_extended and not self._takes_extended and _is_too_old(error):
-                self._fail_extended(_describe_too_old(error, connection.address_of(session.channel)))
+                self._fail_extended(_describe_too_old(error, connection.members.address_of(session.channel)))
             elif is_rejected and self._sent and _is_oversized(self._sent[0]):
                 self._fail_sent(PublishError(f"the message is too large: {error.details()}", "INVALID_ARGUMENT"))
             elif self._frames() or read_reason(error):
@@ -280,7 +280,7 @@ class PublishStream:
             else:
                 connection.status.probe_soon()  # a proxy may have closed the idle stream
         else:
-            connection.fail_over(session.channel)
+            connection.members.fail_over(session.channel)
 
     async def _stream(self, session: SessionChannel) -> None:
         open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages

@@ -1,15 +1,18 @@
-"""The URL of a cluster: `sybline://USER:PASSWORD@HOST:2221,HOST:2221`. Pure."""
+"""The URL of a cluster: `sybline://USER:PASSWORD@HOST:2221,HOST:2221/VHOST`. Pure."""
 
 import re
 from dataclasses import dataclass, field
 from typing import Final
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from sybline.addresses import parse_member_address
 from sybline.util.text import trim
 
-# `urlsplit` rejects several IPv6 hosts, and its errors quote the password.
-_URL: Final = re.compile(r"sybline://(?:(?P<login>[^/?#]*)@)?(?P<hosts>[^/?#@]+)/*", re.IGNORECASE)
+# `urlsplit` rejects several IPv6 hosts, and its errors quote the password. A path has no `@`, because that would be
+# the end of a password with an unescaped `/`. Slashes alone mean the default virtual host.
+_URL: Final = re.compile(
+    r"sybline://(?:(?P<login>[^/?#]*)@)?(?P<hosts>[^/?#@]+)(?:/(?P<vhost>[^/?#@]+)|/*)", re.IGNORECASE
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +22,7 @@ class Url:
     addresses: tuple[str, ...]  # "host:port"
     username: str = ""
     password: str = field(default="", repr=False)
+    vhost: str = ""
 
 
 def is_url(text: str) -> bool:
@@ -40,11 +44,16 @@ def parse_url(text: str, *, name: str) -> Url:
     addresses = None if found is None else _parse_hosts(found["hosts"])
     if found is None or addresses is None:
         raise ValueError(
-            f"{name} must be like sybline://USER:PASSWORD@HOST:2221,HOST:2221, without a path or a query; in the "
-            "password, characters such as @ / # ? are written as %40 %2F %23 %3F"
+            f"{name} must be like sybline://USER:PASSWORD@HOST:2221,HOST:2221/VHOST, without a query; in the password "
+            "and the optional virtual host, characters such as @ / # ? are written as %40 %2F %23 %3F"
         )
     username, _, password = (found["login"] or "").partition(":")
-    return Url(addresses, unquote(username), unquote(password))
+    return Url(addresses, unquote(username), unquote(password), unquote(found["vhost"] or ""))
+
+
+def format_path(vhost: str) -> str:
+    """Return the path by which a URL names a virtual host. It is empty for "", which means the default one."""
+    return f"/{quote(vhost, safe='')}" if vhost else ""
 
 
 def _parse_hosts(hosts: str) -> tuple[str, ...] | None:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from sybline import limits
 from sybline.cli.arguments import add_command, add_group, one_of, seconds, whole_number
 from sybline.cli.bench.figures import END_TO_END, TIME_BYTES
-from sybline.cli.connection import UsageError, add_connection_arguments
+from sybline.cli.connection import UsageError, add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import run_client
 from sybline.client.access import Access
 
@@ -104,6 +104,7 @@ def _add_action(actions: Any, name: str, text: str) -> Any:
         help="output format; text includes a latency histogram (default: text)",
     )
     add_connection_arguments(parser)
+    add_vhost_argument(parser)
     parser.set_defaults(
         run=run, action=name, rate=None, no_wait=False, producers=0, consumers=0, seconds=None, count=None
     )

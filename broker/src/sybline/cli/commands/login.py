@@ -8,6 +8,7 @@ from sybline.cli.arguments import add_command
 from sybline.cli.connection import (
     UsageError,
     add_profile_argument,
+    add_vhost_argument,
     load_new_login,
     load_saved_login,
     name_profile,
@@ -26,9 +27,10 @@ examples:
   sybline queues list --profile test                             or SYB_PROFILE=test
   sybline login                                                  log in again after expiry
 
-The address, user, certificate paths and token are saved in ~/.config/sybline, readable only by you. The password is not
-saved. Each command renews the token. Arguments, SYB_PASSWORD and SYB_TOKEN override the saved values. With --server and
-without --profile, the saved login is not used, so its token is never sent to another cluster.
+The address, user, virtual host, certificate paths and token are saved in ~/.config/sybline, readable only by you. The
+password is not saved. Each command renews the token. Arguments, SYB_PASSWORD, SYB_TOKEN and SYB_VHOST override the
+saved values. With --server and without --profile, the saved login is not used, so its token is never sent to another
+cluster.
 """
 
 
@@ -36,6 +38,7 @@ def add_to(commands: Any) -> None:
     """Register both commands."""
     parser = add_command(commands, "login", "log in and save the login for later commands", examples=_EXAMPLES)
     add_client_arguments(parser, timeout_s=_TIMEOUT_S, is_login=True)
+    add_vhost_argument(parser)
     parser.set_defaults(run=run_login)
     parser = add_command(commands, "logout", "end and delete a saved login")
     add_profile_argument(parser)
@@ -56,7 +59,7 @@ def _log_in(arguments: argparse.Namespace, access: Access) -> int:
 
     token, ends_in_ms = run_until_stopped(open_saved_session(access, timeout_s=arguments.timeout))
     files = {name: path and path.absolute() for name in ("ca", "cert", "key") if (path := getattr(arguments, name))}
-    profile = Profile(arguments.profile, access.addresses, access.user, token, **files)
+    profile = Profile(arguments.profile, access.addresses, access.user, token, vhost=access.vhost, **files)
     write_profile(profile, os.environ)
     print(f"{profile.user} is logged in at {', '.join(profile.servers)} for {format_duration(round(ends_in_ms, -3))}")
     return 0

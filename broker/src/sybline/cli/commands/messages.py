@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 
 from sybline import limits
 from sybline.cli.arguments import add_command, one_of, parse_text, warn_of_missing_unit, whole_number
+from sybline.cli.connection import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
 from sybline.client.publish_options import PublishKeywords, read_options
@@ -171,6 +172,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _add_command(commands: Any, name: str, text: str, examples: str) -> Any:
     parser = add_command(commands, name, text, examples=examples)
     add_client_arguments(parser, timeout_s=_TIMEOUT_S)
+    add_vhost_argument(parser)
     parser.set_defaults(run=run, action=name)
     return parser
 

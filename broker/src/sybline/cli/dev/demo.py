@@ -42,7 +42,7 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
     plans = [member.plan for member in fleet.members.values()]
     tls = None if plans[0].ca_path is None else Certificates(plans[0].ca_path.read_bytes())
     access = Access(tuple(plan.grpc_address for plan in plans), username, password, tls=tls)
-    connection = Connection(access, patience_s=STEP_S, call_s=CALL_S)
+    connection = Connection(access, timeout_s=STEP_S, call_s=CALL_S)
     demo = _Demo(fleet, connection, say)
     try:
         try:

@@ -40,7 +40,7 @@ async def reconcile_guest(plans: Sequence[MemberPlan], login: tuple[str, str], m
         return
     tls = None if plans[0].ca_path is None else Certificates(plans[0].ca_path.read_bytes())
     access = Access(tuple(plan.grpc_address for plan in plans), *login, tls=tls)
-    connection = Connection(access, patience_s=_TIMEOUT_S, call_s=_TIMEOUT_S)
+    connection = Connection(access, timeout_s=_TIMEOUT_S, call_s=_TIMEOUT_S)
     try:
         listed = await connection.call("Accounts.ListUsers", pb.ListUsersRequest(prefix=GUEST, page_size=1))
         exists = any(user.name == GUEST for user in listed.users)

@@ -6,7 +6,7 @@ import sys
 from typing import Any, Final
 
 from sybline.cli.arguments import add_command, seconds
-from sybline.cli.connection import add_connection_arguments
+from sybline.cli.connection import add_connection_arguments, add_vhost_argument
 from sybline.cli.runner import INTERRUPTED_STATUS, run_client
 from sybline.client.access import Access
 
@@ -36,6 +36,7 @@ def add_to(commands: Any) -> None:
         help="refresh interval in seconds (default: %(default)g)",
     )
     add_connection_arguments(parser, has_several_servers=True)
+    add_vhost_argument(parser)
     parser.set_defaults(run=run)
 
 

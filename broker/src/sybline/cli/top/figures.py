@@ -37,9 +37,7 @@ class Watcher:
 
     def __init__(self, access: Access, prefix: str) -> None:
         """Watch the queues whose names begin with `prefix`."""
-        self._connection = Connection(
-            access.for_administration(), patience_s=_RETRY_S, call_s=_CALL_S, is_in_order=True
-        )
+        self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=_CALL_S, is_in_order=True)
         self._keeper = SessionKeeper(access, self._connection.call)
         self._if_session_ended = access.if_session_ended
         self._prefix = prefix
@@ -83,7 +81,7 @@ class Watcher:
         """Return the leader's view of the members, or an empty one if the user lacks the permission."""
         if self._may_see_members:
             try:
-                response = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest())
+                response = await self._connection.call("ListMembers", admin_pb2.ListMembersRequest(), vhost="")
             except AccessError as error:
                 if error.reason == NO_SESSION:
                     raise

@@ -1,0 +1,91 @@
+"""The channels to the members of a cluster, and which of them is in use. Any member serves every call."""
+
+import random
+from collections.abc import Callable
+from typing import Any, Final
+
+import grpc
+
+from sybline.client import channels
+from sybline.client.access import Access
+from sybline.client.errors import ClosedError
+from sybline.v1 import (
+    accounts_pb2_grpc,
+    admin_pb2_grpc,
+    exchanges_pb2_grpc,
+    messaging_pb2_grpc,
+    mq_pb2_grpc,
+    queues_pb2_grpc,
+    vhosts_pb2_grpc,
+)
+
+OpenChannel = Callable[[str, Access], Any]  # Takes an address, and returns a channel like grpc.aio.Channel.
+_STUBS: Final[dict[str, Callable[[grpc.aio.Channel], object]]] = {
+    "Accounts": accounts_pb2_grpc.AccountsStub,
+    "Admin": admin_pb2_grpc.AdminStub,
+    "Exchanges": exchanges_pb2_grpc.ExchangesStub,
+    "Messaging": messaging_pb2_grpc.MessagingStub,
+    "MQEndpoints": mq_pb2_grpc.MQEndpointsStub,
+    "Queues": queues_pb2_grpc.QueuesStub,
+    "Vhosts": vhosts_pb2_grpc.VhostsStub,
+}
+
+
+class Member:
+    """The channel to a member, and its stubs."""
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self.channel = channel
+        self._stubs = {service: stub(channel) for service, stub in _STUBS.items()}
+
+    def method(self, name: str) -> Any:
+        """Return a method of the original API or of Admin by its name, others as `Service.Method`."""
+        service, _, method = name.rpartition(".")
+        if service:
+            return getattr(self._stubs[service], method)
+        return getattr(self._stubs["MQEndpoints"], method, None) or getattr(self._stubs["Admin"], method)
+
+
+class Members:
+    """The members that a connection knows. One is used at a time, and its channel is opened at the first call."""
+
+    def __init__(self, access: Access, open_channel: OpenChannel | None, *, is_in_order: bool) -> None:
+        self.addresses = access.addresses
+        self.current = 0 if is_in_order else random.randrange(len(self.addresses))
+        self.opened: dict[str, Member] = {}
+        self.is_closed = False
+        self._access = access
+        self._open_channel = open_channel or channels.open_channel
+
+    @property
+    def address(self) -> str:
+        """The address of the member in use."""
+        return self.addresses[self.current]
+
+    def get(self, address: str = "") -> Member:
+        """Return the member at an address, or the current one. Its channel stays open, because streams may use it."""
+        if self.is_closed:
+            raise ClosedError
+        address = address or self.address
+        if address not in self.opened:
+            self.opened[address] = Member(self._open_channel(address, self._access))
+        return self.opened[address]
+
+    def address_of(self, channel: grpc.aio.Channel) -> str:
+        """Return the address of a channel's member."""
+        return next((address for address, member in self.opened.items() if member.channel is channel), self.address)
+
+    def fail_over(self, left: grpc.aio.Channel) -> None:
+        """Fail over from this channel's member to the next one. Nothing changes if another one is in use already."""
+        member = self.opened.get(self.address)
+        if member is not None and left is member.channel:
+            self.use_next()
+
+    def use_next(self) -> None:
+        """Use the next member from now on, if several are known."""
+        self.current = (self.current + 1) % len(self.addresses)
+
+    async def close_channels(self) -> None:
+        """Close all channels, which ends their calls."""
+        while self.opened:
+            await self.opened.popitem()[1].channel.close()

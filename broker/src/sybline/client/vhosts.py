@@ -1,0 +1,45 @@
+"""How a call names its virtual host, and the check that members do not ignore the name.
+
+A member of an earlier release would act in the default virtual host. One confirmation covers all members: another
+virtual host can exist only once all of them are upgraded.
+"""
+
+from typing import Final
+from urllib.parse import quote
+
+import grpc
+
+from sybline.client.errors import make_rpc_error
+from sybline.client.login import Metadata
+
+VHOST_KEY: Final = "syb-vhost"
+_USUAL_DEFAULT: Final = "/"  # It needs no check, so that it also works with members of earlier releases.
+_CONFIRMED_MAX: Final = 10_000
+
+
+def vhost_metadata(vhost: str) -> Metadata:
+    """Return the metadata that selects a virtual host. It is empty for "", which means the default one."""
+    return ((VHOST_KEY, quote(vhost, safe="")),) if vhost else ()
+
+
+class ConfirmedVhosts:
+    """The virtual hosts in which a member has acted for a connection."""
+
+    def __init__(self) -> None:
+        self._names: set[str] = set()
+
+    def __contains__(self, vhost: str) -> bool:
+        return vhost in ("", _USUAL_DEFAULT) or vhost in self._names
+
+    def confirm(self, vhost: str, reported: str) -> None:
+        """Compare a name with the one that a member has reported in `WhoAmIResponse.vhost`.
+
+        Raises:
+            AioRpcError: The member has ignored the name.
+        """
+        if reported != vhost:
+            text = f"virtual host {vhost!r} needs release 0.4.0, and the member is older; upgrade all members"
+            raise make_rpc_error(grpc.StatusCode.FAILED_PRECONDITION, "MEMBERS_TOO_OLD", text)
+        if len(self._names) >= _CONFIRMED_MAX:
+            self._names.clear()
+        self._names.add(vhost)
