@@ -118,6 +118,7 @@ nav:
       - aliases.md
       - glossary.md
   - Internals:
+      - internals/terms.md
       - internals/replication.md
       - internals/membership.md
       - internals/storage.md

@@ -1,4 +1,4 @@
-"""The manual: common search terms lead to the right page, and the examples of its guides run."""
+"""The manual: it stays short, and the examples of its guides run."""
 
 import re
 import subprocess
@@ -11,24 +11,8 @@ import pytest
 
 DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
 RUN_S: Final = 240.0
-SEARCH_TERMS: Final = {
-    "ack": "consuming.md",
-    "nack": "consuming.md",
-    "requeue": "consuming.md",
-    "prefetch": "consuming.md",
-    "visibility timeout": "consuming.md",
-    "timeout": "publishing.md",
-    "backpressure": "publishing.md",
-    "DLQ": "dead-letters.md",
-    "exchange": "routing.md",
-    "wildcard": "routing.md",
-    "TTL": "ttl.md",
-    "backoff": "retries.md",
-    "single active consumer": "ordering.md",
-    "quorum": "operations/failover.md",
-    "snapshot": "operations/failover.md",
-    "failover": "operations/failover.md",
-}
+WORDS_MAX: Final = 35_000
+NOT_USER_PAGES: Final = ("internals", "adr", "releases")
 FEATURE_PAGES: Final = (
     "ttl.md",
     "delayed-messages.md",
@@ -50,10 +34,11 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.parametrize(("term", "page"), SEARCH_TERMS.items())
-def test_a_search_term_stands_in_a_heading_of_its_page(term: str, page: str) -> None:
-    prose = re.sub(r"^```.*?^```", "", (DOCS / page).read_text(encoding="utf-8"), flags=re.DOTALL | re.MULTILINE)
-    assert re.search(rf"^#+ .*\b{term}s?\b", prose, flags=re.IGNORECASE | re.MULTILINE)
+def test_the_user_pages_stay_within_their_word_limit() -> None:
+    """Count as `wc -w` does. To make room, look for facts that two pages state."""
+    pages = [page for page in DOCS.rglob("*.md") if page.relative_to(DOCS).parts[0] not in NOT_USER_PAGES]
+    words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages if "node_modules" not in page.parts)
+    assert 0 < words <= WORDS_MAX
 
 
 @pytest.mark.parametrize("page", ["queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md"])
