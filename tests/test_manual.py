@@ -13,6 +13,7 @@ DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
 RUN_S: Final = 240.0
 WORDS_MAX: Final = 35_000
 NOT_USER_PAGES: Final = ("internals", "adr", "releases")
+MODEL_PAGES: Final = ("queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md")
 FEATURE_PAGES: Final = (
     "ttl.md",
     "delayed-messages.md",
@@ -41,7 +42,12 @@ def test_the_user_pages_stay_within_their_word_limit() -> None:
     assert 0 < words <= WORDS_MAX
 
 
-@pytest.mark.parametrize("page", ["queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md"])
+def test_each_feature_page_has_a_file_of_example_tests() -> None:
+    tested = {path.stem.removeprefix("test_").replace("_", "-") for path in (DOCS.parent / "tests/features").iterdir()}
+    assert [page for page in MODEL_PAGES + FEATURE_PAGES if page.removesuffix(".md") not in tested] == []
+
+
+@pytest.mark.parametrize("page", MODEL_PAGES)
 def test_the_examples_of_a_page_print_what_their_comments_say(page: str) -> None:
     check_examples(page)
 

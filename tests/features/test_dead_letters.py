@@ -1,0 +1,55 @@
+"""The rules of docs/dead-letters.md."""
+
+from sybline import Broker
+from tests.support.examples import drain, receive, reject_next, take
+
+
+async def test_a_message_becomes_a_dead_letter_at_max_attempts(broker: Broker) -> None:
+    await broker.create_queue("q", max_attempts=2, dead_letters=True)
+    await broker.publish("q", b"1")
+    async with broker.consume("q") as consumer:
+        for _ in range(2):
+            await (await receive(consumer)).nack()
+    [message] = await take(broker, "q-dlq")
+    assert message.dead_letter is not None
+    assert (message.dead_letter.reason, message.dead_letter.failures) == ("delivery_limit", 2)
+
+
+async def test_python_allows_one_attempt_by_default(broker: Broker) -> None:
+    await broker.create_queue("q", dead_letters=True)
+    assert (await broker.queue_info("q")).max_attempts == 1
+
+
+async def test_a_rejected_message_is_deleted_without_a_dead_letter_target(broker: Broker) -> None:
+    await broker.create_queue("q")
+    await broker.publish_many("q", [b"1", b"2"])
+    await reject_next(broker, "q")
+    assert await drain(broker, "q") == [b"2"]
+
+
+async def test_a_dead_letter_shows_its_original_key_and_its_history(broker: Broker) -> None:
+    await broker.create_queue("failures")
+    await broker.create_queue("q", dead_letter_routing_key="failures")
+    await broker.publish("q", b"1")
+    await reject_next(broker, "q")
+    [message] = await take(broker, "failures")
+    assert message.routing_key == "q"
+    assert message.dead_letter is not None
+    assert [(each.queue, each.reason, each.count) for each in message.dead_letter.deaths] == [("q", "discarded", 1)]
+
+
+async def test_a_dead_letter_is_parked_until_it_has_a_route(broker: Broker) -> None:
+    await broker.create_queue("q", dead_letter_routing_key="failures")
+    await broker.publish("q", b"1")
+    await reject_next(broker, "q")
+    await broker.create_queue("failures")
+    assert [each.body for each in await take(broker, "failures")] == [b"1"]
+
+
+async def test_drop_unroutable_dead_letters_deletes_instead_of_parking(broker: Broker) -> None:
+    await broker.create_queue("q", dead_letter_routing_key="failures", drop_unroutable_dead_letters=True)
+    await broker.publish_many("q", [b"dropped", b"routed"])
+    await reject_next(broker, "q")
+    await broker.create_queue("failures")
+    await reject_next(broker, "q")
+    assert [each.body for each in await take(broker, "failures")] == [b"routed"]

@@ -1,0 +1,54 @@
+"""The rules of docs/queues.md."""
+
+import pytest
+
+from sybline import Broker, BrokerError
+from tests.support.examples import drain
+
+
+async def test_creating_the_same_queue_again_keeps_its_messages(broker: Broker) -> None:
+    await broker.create_queue("q", max_messages=5)
+    await broker.publish("q", b"1")
+    await broker.create_queue("q", max_messages=5)
+    assert await drain(broker, "q") == [b"1"]
+
+
+async def test_creating_a_queue_again_with_another_option_fails(broker: Broker) -> None:
+    await broker.create_queue("q", max_messages=5)
+    with pytest.raises(BrokerError, match="6"):
+        await broker.create_queue("q", max_messages=6)
+
+
+async def test_an_omitted_option_accepts_any_value_of_an_existing_queue(broker: Broker) -> None:
+    await broker.create_queue("q", max_messages=5)
+    await broker.create_queue("q")
+    assert (await broker.queue_info("q")).max_messages == 5
+
+
+async def test_every_queue_of_a_key_gets_the_message(broker: Broker) -> None:
+    for queue in "ab":
+        await broker.create_queue(queue, key="k")
+    await broker.publish("k", b"1")
+    assert [await drain(broker, queue) for queue in "ab"] == [[b"1"], [b"1"]]
+
+
+async def test_a_queue_keeps_its_last_binding(broker: Broker) -> None:
+    await broker.create_queue("q")
+    with pytest.raises(BrokerError):
+        await broker.unbind("q", "q")
+    await broker.publish("q", b"1")
+    assert await drain(broker, "q") == [b"1"]
+
+
+async def test_messages_stay_above_a_lowered_limit(broker: Broker) -> None:
+    await broker.create_queue("q")
+    await broker.publish_many("q", [b"1", b"2"])
+    await broker.update_queue("q", max_messages=1)
+    assert await drain(broker, "q") == [b"1", b"2"]
+
+
+async def test_the_original_options_are_still_accepted_after_an_update(broker: Broker) -> None:
+    await broker.create_queue("q", max_messages=5)
+    await broker.update_queue("q", max_messages=9)
+    await broker.create_queue("q", max_messages=5)
+    assert (await broker.queue_info("q")).max_messages == 9
