@@ -143,7 +143,7 @@ async def hold(broker: Broker, setup: Setup, *, has_tls: bool) -> None:
         await broker.start(setup.directory, setup.tls if has_tls else None)
         say(await _pids(broker))
         command = await fleet.command(broker, setup.go_program("fleet"))
-        say(shlex.join([*command, *fleet.tls_flags(setup, has_tls=has_tls)]))
+        say(shlex.join([*command, *setup.tls_flags(has_tls=has_tls)]))
         await asyncio.Event().wait()
     finally:
         broker.stop()
@@ -179,7 +179,8 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
     return run.failures
 
 
-def _commit(text: str) -> str:
+def commit(text: str) -> str:
+    """Parse an argument that names a commit."""
     if subprocess.run(["git", "cat-file", "-e", f"{text}^{{commit}}"], cwd=ROOT, capture_output=True).returncode:
         raise argparse.ArgumentTypeError(f"this repository has no commit {text!r}")
     return text
@@ -192,13 +193,13 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     names = [*plans.BROKERS, *(scenario.name for scenario in plans.SCENARIOS)]
     parser.add_argument("--plan", choices=plans.PLANS, default="manual", help="see plans.py (default: %(default)s)")
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
-    parser.add_argument("--release", type=_commit, metavar="COMMIT", help="also measure the members of this commit")
+    parser.add_argument("--release", type=commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument("--seconds", type=seconds, help="of each measurement (default: 3 for a fleet, otherwise 1)")
     parser.add_argument("--series", type=whole_number(1, SERIES_MAX), help="runs of each measurement")
     parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=60, help="time limit (default: 60)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
-    parser.add_argument("--docs", action="store_true", help="replace the tables of performance.md and sizing.md")
+    parser.add_argument("--docs", action="store_true", help="replace the measured tables of the manual")
     parser.add_argument("--hold", action="store_true", help="only run the first broker, for profiling, until Ctrl-C")
     arguments = parser.parse_args()
     if "release" in arguments.only and not arguments.release:
@@ -209,13 +210,18 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     return arguments, plan
 
 
-def main() -> int:
-    """Parse, run, remove the data, and return the exit status."""
-    arguments, plan = _parse()
+def prepare_process() -> None:
+    """Make it safe to start clients, and let signals end the run with its clean-up."""
     # uvloop forks to start a client, and gRPC's fork handler can deadlock while channels are open.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell ignores it for commands in the background
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # a time limit ends it like Ctrl-C
+
+
+def main() -> int:
+    """Parse, run, remove the data, and return the exit status."""
+    arguments, plan = _parse()
+    prepare_process()
     directory = Path(tempfile.mkdtemp(prefix="sybline-bench-"))
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

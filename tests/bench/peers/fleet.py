@@ -12,12 +12,13 @@ from statistics import mean
 
 from tests.bench.machine import cpu_s, resident_mib
 from tests.bench.peers.brokers import MEMBERS, Broker
-from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
+from tests.bench.peers.scenarios import TLS, Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
 
 FLEET, COST, CONSUMERS = "Fleet", "Cost per message", "Many consumers"
 CAPACITY = "Capacity"  # of docs/sizing.md; only Sybline has it
 FLOW_S = 3.0
+TLS_FLOW_S = 2.0  # keeps the plan `tls` short
 IDLE_S = 10.0  # of each phase; longer than any interval of keepalives and lease renewals
 RUN_S_MAX = 480.0  # besides the measured phases; the program's own timeouts are shorter
 IDLE_CONSUMERS, FAILOVER_CONSUMERS = 10_000, 2_000
@@ -40,11 +41,6 @@ async def command(broker: Broker, program: Path) -> list[str]:
     addresses = ",".join(member.address for member in await broker.members())
     login = [f"-user={broker.user}", f"-password={broker.password}"]
     return [str(program), f"-protocol={broker.protocol}", f"-addresses={addresses}", *login]
-
-
-def tls_flags(setup: Setup, *, has_tls: bool) -> list[str]:
-    """Return the flags of the load program for a cluster with or without TLS."""
-    return [f"-ca={setup.tls.ca}"] if has_tls else []
 
 
 async def _run(broker: Broker, setup: Setup, seconds: float, *flags: str) -> tuple[dict[str, float], dict[str, Mark]]:
@@ -111,6 +107,12 @@ def flow_figures(counted: Mapping[str, float], first: Mark, last: Mark) -> dict[
     return figures
 
 
+async def run_flow(broker: Broker, setup: Setup, seconds: float, *flags: str) -> dict[str, float]:
+    """Run publishers and consumers with these flags of the load program, and return `flow_figures`."""
+    counted, marks = await _run(broker, setup, seconds, *flags)
+    return flow_figures(counted, marks["flow"], marks["end"])
+
+
 def _scenario_values(broker: Broker, name: str, figures: Mapping[str, float], rows: Mapping[str, Row]) -> Values:
     """Print all figures of a run, and return those that have a row."""
     shown = (f"{key}={value:.{0 if value >= 100 else 2}f}" for key, value in figures.items())
@@ -130,11 +132,22 @@ def _flow(name: str, title: str, *flags: str, rate: int = 0, has_tls: bool = Fal
     rows["entries"] = Row(f"{title}: log entries", "", COST)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
-        tls = tls_flags(setup, has_tls=has_tls)
-        counted, marks = await _run(broker, setup, setup.seconds or FLOW_S, f"-rate={rate}", *flags, *tls)
-        return _scenario_values(broker, name, flow_figures(counted, marks["flow"], marks["end"]), rows)
+        tls = setup.tls_flags(has_tls=has_tls)
+        figures = await run_flow(broker, setup, setup.seconds or FLOW_S, f"-rate={rate}", *flags, *tls)
+        return _scenario_values(broker, name, figures, rows)
 
     return Scenario(name, tuple(rows.values()), measure, has_tls=has_tls)
+
+
+def _tls_flow(name: str, rows: Mapping[str, Row], *flags: str, peer_rows: Sequence[Row] = ()) -> Scenario:
+    """Return a flow of the table with TLS. A peer's rate also fills `peer_rows`, for which it has no other load."""
+
+    async def measure(broker: Broker, setup: Setup) -> Values:
+        figures = await run_flow(broker, setup, setup.seconds or TLS_FLOW_S, *flags, *setup.tls_flags(has_tls=True))
+        shared = dict.fromkeys(peer_rows, figures["per_s"]) if broker.kind == "peer" else {}
+        return {**_scenario_values(broker, name, figures, rows), **shared}
+
+    return Scenario(name, tuple(rows.values()), measure, has_tls=True)
 
 
 def _idle(name: str, consumers: int) -> Scenario:
@@ -148,7 +161,7 @@ def _idle(name: str, consumers: int) -> Scenario:
     rows["per_mib"] = Row("connections of a member per MiB", "consumers", CAPACITY)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
-        flags = ("-scenario=idle", f"-consumers={consumers}", *WAITING, *tls_flags(setup, has_tls=True))
+        flags = ("-scenario=idle", f"-consumers={consumers}", *WAITING, *setup.tls_flags(has_tls=True))
         figures, marks = await _run(broker, setup, IDLE_S, *flags)
         for phase, following in (("wait", "serve"), ("hold", "end")):
             first, last = marks[phase], marks[following]
@@ -189,5 +202,13 @@ FLOWS = (
     _flow("fleet-20-unary", "20 queues, `SubmitMessage`", "-queues=20", "-unary"),
     _flow("fleet-1-tls", "1 queue, TLS", has_tls=True),
     _flow("fleet-1-unary-tls", "1 queue, `SubmitMessage`, TLS", "-unary", has_tls=True),
+)
+_UNARY = Row("… `SubmitMessage`", "/s", TLS)
+TLS_FLOWS = (
+    _tls_flow("tls-fleet-1", {"per_s": Row("fleet, 1 queue", "/s", TLS)}, peer_rows=[_UNARY]),
+    _tls_flow("tls-fleet-1-prefetch-1", {"per_s": Row("… prefetch 1", "/s", TLS)}, "-prefetch=1"),
+    _tls_flow("tls-fleet-1-unary", {"per_s": _UNARY}, "-unary"),
+    _tls_flow("tls-rate-1000", {"received_p50_ms": Row("… 1,000/s offered, p50", "ms", TLS)}, "-rate=1000"),
+    _tls_flow("tls-fleet-20", {"per_s": Row("fleet, 20 queues", "/s", TLS)}, "-queues=20"),
 )
 MANY_CONSUMERS = (_failover("failover", FAILOVER_CONSUMERS), _idle("consumers", IDLE_CONSUMERS))

@@ -7,12 +7,14 @@ from dataclasses import astuple
 from pathlib import Path
 
 from tests.bench.peers import table
-from tests.bench.peers.fleet import CAPACITY
-from tests.bench.peers.scenarios import PYTHON
+from tests.bench.peers.fleet import CAPACITY, COST
+from tests.bench.peers.scenarios import PYTHON, TLS
 from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
 MEASURED_ON = "Measured on "  # begins the line that names the machine
+TLS_MEASURED_ON = "The rows below were measured on "
+PAGES = {CAPACITY: "sizing.md", COST: "internals/benchmarks.md"}  # of the tables that are not in performance.md
 _LEFT_OUT = ("release", "unsafe")
 
 
@@ -36,7 +38,7 @@ def update_docs(docs: Path, machine: str, rows: Sequence[Row], results: Results)
     for name in sorted({row.table for _, row in shown} - {PYTHON}):
         kinds = {column.kind for column in table.columns_of(name, shown)}
         if "ours" in kinds and ("peer" in kinds or name == CAPACITY):
-            _update(docs / ("sizing.md" if name == CAPACITY else "performance.md"), name, rows, shown, machine)
+            _update(docs / PAGES.get(name, "performance.md"), name, rows, shown, machine)
 
 
 def _update(path: Path, name: str, rows: Sequence[Row], results: Results, machine: str) -> None:
@@ -44,7 +46,8 @@ def _update(path: Path, name: str, rows: Sequence[Row], results: Results, machin
     lines: list[str] = []
     table.write(Report(lines.append), table.columns_of(name, results), [r for r in rows if r.table == name], results)
     page = _replace(path.read_text(), rf"^(#+ {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+", lines)
-    path.write_text(_replace(page, rf"^(){MEASURED_ON}.*\n", [MEASURED_ON + machine]))
+    start = TLS_MEASURED_ON if name == TLS else MEASURED_ON
+    path.write_text(_replace(page, rf"^(){start}.*\n", [start + machine]))
 
 
 def _replace(page: str, pattern: str, lines: Sequence[str]) -> str:

@@ -4,11 +4,12 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from tests.bench.peers.celery_tasks import CELERY
-from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
-from tests.bench.peers.scenarios import IN_GO, IN_PYTHON, Scenario
+from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS, TLS_FLOWS
+from tests.bench.peers.scenarios import IN_GO, IN_GO_WITH_TLS, IN_PYTHON, Scenario
 
 BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream")
-SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *MANY_CONSUMERS)  # in the order in which they run
+# In the order in which they run.
+SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *TLS_FLOWS, *IN_GO_WITH_TLS, *MANY_CONSUMERS)
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
 COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
@@ -27,7 +28,7 @@ class Part:
 
 Plan = Sequence[Part]
 PLANS: dict[str, Plan] = {
-    "manual": (  # the tables of docs/performance.md and docs/sizing.md
+    "manual": (  # the other tables of docs/performance.md and docs/sizing.md
         Part(SYNCING, (*MAIN_ROWS, *BULK_ROWS)),
         Part(COMPARED, ("fleet-1-prefetch-1", "fleet-1-tls", "calls-8", "celery")),
         Part(("sybline", "jetstream-always", "rabbitmq"), ("fleet-1-unary",)),
@@ -35,6 +36,11 @@ PLANS: dict[str, Plan] = {
         Part(("release",), ("fleet-1-tls",)),
         Part(("sybline", *OVER_AMQP), ("failover",), series=1),
         Part(("sybline",), ("consumers",), series=1),
+    ),
+    "tls": (  # the table "With TLS" of docs/performance.md
+        Part(SYNCING, [f"tls-{name}" for name in (*MAIN_ROWS, "fleet-1-prefetch-1")]),
+        Part(OURS, ("tls-fleet-1-unary",)),
+        Part(SYNCING, [f"tls-{name}" for name in BULK_ROWS], series=2),
     ),
     "headline": (Part(SYNCING, MAIN_ROWS),),
     "all": (

@@ -59,9 +59,12 @@ class RabbitMQ(AmqpClients):
     async def log_index(self) -> float | None:
         return None
 
+    async def address(self, queue: str) -> str:
+        return _url(self._nodes.tls_ports[0], "amqps") if self._nodes.tls_ports else self.url()
+
     def url(self) -> str:
         return _url(self._nodes.ports[0])  # a queue's leader is on the node where it was declared
 
 
-def _url(port: int) -> str:
-    return f"amqp://guest:guest@127.0.0.1:{port}/"
+def _url(port: int, scheme: str = "amqp") -> str:
+    return f"{scheme}://guest:guest@127.0.0.1:{port}/"

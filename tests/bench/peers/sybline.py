@@ -31,8 +31,10 @@ class SyblineMembers:
         self._cluster: Cluster | None = None
         self._leader = ""
         self._leader_id = 0
+        self._tls: TlsFiles | None = None
 
     async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
+        self._tls = tls
         settings = {} if self._commit else {"SYBLINE_GRPC__ENGINE": ENGINE}
         if tls is not None:  # This also encrypts the traffic between members, which the other brokers do not.
             settings |= {"TLS_ENABLED": "true", "TLS_CLIENT_AUTH": "none", "TLS_CERT_DIR": str(tls.ca.parent)}
@@ -64,6 +66,11 @@ class SyblineMembers:
             if member.process
         ]
 
+    async def client(self) -> Client:
+        """Return a gRPC client with a session at the leader."""
+        assert self._cluster is not None
+        return await logged_in(self._leader, trust=self._cluster.trust)
+
     async def log_index(self) -> float | None:
         assert self._cluster is not None
         return (await self._cluster.metrics(self._leader_id))["sybline_raft_applied_index"]  # a follower may lag
@@ -86,11 +93,11 @@ class Sybline(SyblineMembers):
         return f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{self._leader}"
 
     async def create_queue(self, queue: str) -> None:
-        async with await logged_in(self._leader) as client:
+        async with await self.client() as client:
             await client.create_queue(queue, size=QUEUE_SIZE)
 
     async def delete_queue(self, queue: str) -> None:
-        async with await logged_in(self._leader) as client:
+        async with await self.client() as client:
             await client.call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName=queue))
 
     @contextlib.asynccontextmanager
@@ -100,7 +107,7 @@ class Sybline(SyblineMembers):
 
     @contextlib.asynccontextmanager
     async def connect_caller(self, queue: str) -> AsyncIterator[Publisher]:
-        async with await logged_in(self._leader) as client:
+        async with await self.client() as client:
             yield OriginalProgram(client, queue)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.peers import __main__, installing, page, plans
+from tests.bench.peers import __main__, installing, page, paired, plans
 from tests.bench.peers.brokers import Node, Program
 from tests.bench.peers.figures import FIGURES
 from tests.bench.peers.fleet import Mark, flow_figures
@@ -138,6 +138,18 @@ def test_the_costs_of_a_flow_are_per_message_that_went_in_and_out() -> None:
         flow_figures(counted | {"received": 0.0}, first, last)
 
 
+def test_paired_ratios_compare_only_clusters_that_ran_at_the_same_time() -> None:
+    def run(*costs: float) -> paired.Figures:
+        return {side: {"members_us": cost, "per_s": 1_000} for side, cost in zip(paired.SIDES, costs, strict=True)}
+
+    lines: list[str] = []
+    paired.write(Report(lines.append), {"gRPC": [run(100, 200, 400), run(200, 100, 200), run(300, 150, 300)]})
+    assert (
+        lines[2].replace("\N{EN DASH}", "-")
+        == "| gRPC | 200 | 150 | 300 | 2.00 (0.50-2.00) | 1.00 (0.25-1.00) | 0.70 |"
+    )
+
+
 def test_every_plan_names_only_what_exists() -> None:
     for part in (part for plan in plans.PLANS.values() for part in plan):
         assert set(part.brokers) <= set(plans.BROKERS)
@@ -162,13 +174,15 @@ def test_results_of_several_commands_add_up_and_new_values_replace_old_ones(tmp_
 
 
 def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Path) -> None:
-    pages = [Path(shutil.copy(installing.ROOT / "docs" / name, tmp_path)) for name in ("performance.md", "sizing.md")]
+    (tmp_path / "internals").mkdir()
+    names = ("performance.md", *page.PAGES.values())
+    pages = [Path(shutil.copy(installing.ROOT / "docs" / name, tmp_path / name)) for name in names]
 
     def lines() -> list[str]:
         return [line for path in pages for line in path.read_text().splitlines()]
 
     def prose(lines: list[str]) -> list[str]:
-        return [line for line in lines if not line.startswith(("|", page.MEASURED_ON))]
+        return [line for line in lines if not line.startswith(("|", page.MEASURED_ON, page.TLS_MEASURED_ON))]
 
     before, rows = lines(), [row for scenario in plans.SCENARIOS for row in scenario.rows if row.table != PYTHON]
     page.update_docs(tmp_path, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
@@ -178,6 +192,23 @@ def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Pat
     assert prose(after) == prose(before)
     page.update_docs(tmp_path, "another machine.", rows, {(OURS, rows[0]): [5.0]})
     assert lines() == after, "without a peer, a comparison stays"
+
+
+def test_the_tls_plan_has_only_tls_and_changes_only_its_own_table(tmp_path: Path) -> None:
+    scenarios = plans.scenarios_of(plans.PLANS["tls"], "sybline", 1)
+    assert all(scenario.has_tls for scenario in scenarios)
+    path = Path(shutil.copy(installing.ROOT / "docs" / "performance.md", tmp_path))
+
+    def split() -> tuple[str, str]:
+        before, rest = path.read_text().split("\n## With TLS\n")
+        section, after = rest.split("\n## ", 1)
+        return section, before + after
+
+    others, rows = split()[1], [row for scenario in scenarios for row in scenario.rows]
+    page.update_docs(tmp_path, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
+    assert split()[0].count("| 77 | 77 | 1.00 |") == len(rows)
+    assert "on a test." in split()[0]
+    assert split()[1] == others
 
 
 def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

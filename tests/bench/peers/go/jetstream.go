@@ -19,7 +19,11 @@ type jetStreamProgram struct {
 }
 
 func connectJetStream(address, queue string) (program, error) {
-	connection, err := nats.Connect(address)
+	var options []nats.Option
+	if secure != nil {
+		options = append(options, nats.Secure(secure))
+	}
+	connection, err := nats.Connect(address, options...)
 	if err != nil {
 		return nil, err
 	}

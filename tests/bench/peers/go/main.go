@@ -1,12 +1,14 @@
 // Measures one figure on one queue with a broker's Go client, as tests/bench/peers/figures.py does in Python.
 //
-//	measure BROKER ADDRESS QUEUE FIGURE SECONDS
+//	measure [-ca FILE] BROKER ADDRESS QUEUE FIGURE SECONDS
 //
 // It prints the figure's values on one line.
 package main
 
 import (
+	"crypto/tls"
 	"encoding/binary"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -14,6 +16,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"sybline/bench/peers/trust"
 )
 
 const (
@@ -62,17 +66,22 @@ var figures = map[string]measurement{
 	"backlog":         backlog,
 }
 
+var secure *tls.Config // nil without TLS
+
 func main() {
-	if len(os.Args) != 6 {
-		fail(fmt.Errorf("usage: measure BROKER ADDRESS QUEUE FIGURE SECONDS"))
+	flag.Parse()
+	if flag.NArg() != 5 {
+		fail(fmt.Errorf("usage: measure [-ca FILE] BROKER ADDRESS QUEUE FIGURE SECONDS"))
 	}
-	open, measure := brokers[os.Args[1]], figures[os.Args[4]]
-	seconds, err := strconv.ParseFloat(os.Args[5], 64)
+	open, measure := brokers[flag.Arg(0)], figures[flag.Arg(3)]
+	seconds, err := strconv.ParseFloat(flag.Arg(4), 64)
 	if open == nil || measure == nil || err != nil {
 		fail(fmt.Errorf("unknown broker, figure or time: %v", os.Args[1:]))
 	}
+	secure, err = trust.Config()
+	check(err)
 	connect := func() program {
-		connected, err := open(os.Args[2], os.Args[3])
+		connected, err := open(flag.Arg(1), flag.Arg(2))
 		check(err)
 		return connected
 	}

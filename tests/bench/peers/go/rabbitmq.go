@@ -16,7 +16,7 @@ type rabbitMQProgram struct {
 }
 
 func connectRabbitMQ(address, queue string) (program, error) {
-	connection, err := amqp.Dial(address)
+	connection, err := amqp.DialTLS(address, secure) // the URL's scheme decides about TLS
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
@@ -51,16 +52,20 @@ func connectSybline(address, queue string) (program, error) {
 	if err != nil {
 		return nil, err
 	}
-	connection, err := grpc.NewClient(target.Host, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	transport := insecure.NewCredentials()
+	if secure != nil {
+		transport = credentials.NewTLS(secure)
+	}
+	connection, err := grpc.NewClient(target.Host, grpc.WithTransportCredentials(transport))
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	password, _ := target.User.Password()
-	credentials := &sybline.Credentials{Username: target.User.Username(), Password: password}
+	login := &sybline.Credentials{Username: target.User.Username(), Password: password}
 	var header metadata.MD
-	if _, err := sybline.NewMQEndpointsClient(connection).Login(ctx, credentials, grpc.Header(&header)); err != nil {
+	if _, err := sybline.NewMQEndpointsClient(connection).Login(ctx, login, grpc.Header(&header)); err != nil {
 		return nil, err
 	}
 	token := "Bearer " + header.Get("syb-token")[0]

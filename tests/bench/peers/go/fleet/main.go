@@ -8,13 +8,14 @@ package main
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
 	"strings"
 	"time"
+
+	"sybline/bench/peers/trust"
 )
 
 var (
@@ -30,7 +31,7 @@ var (
 	prefetch   = flag.Int("prefetch", 10, "unacked messages per consumer")
 	rate       = flag.Float64("rate", 0, "messages per second, at random times; 0: as many as the consumers take")
 	seconds    = flag.Float64("seconds", 3, "length of each measured phase")
-	ca         = flag.String("ca", "", "a PEM file: connect with TLS, and trust this CA")
+	vhost      = flag.String("vhost", "", "an existing virtual host of Sybline or RabbitMQ, instead of the default one")
 )
 
 const (
@@ -65,14 +66,12 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if *ca != "" {
-		pem, err := os.ReadFile(*ca)
-		check(err)
-		secure = &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
-		if !secure.RootCAs.AppendCertsFromPEM(pem) {
-			check(fmt.Errorf("%s has no certificate", *ca))
-		}
+	if *vhost != "" && *protocol == "jetstream" {
+		check(fmt.Errorf("-vhost %s: JetStream has no virtual hosts", *vhost))
 	}
+	var err error
+	secure, err = trust.Config()
+	check(err)
 	for number := range *queues { // on each member in turn, which spreads the leaders of RabbitMQ's queues
 		check(newClient().declare(address(number), queue(number)))
 	}

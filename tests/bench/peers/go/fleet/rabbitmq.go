@@ -16,7 +16,7 @@ func openChannel(address string) (*amqp.Connection, *amqp.Channel, error) {
 	if secure != nil {
 		target.Scheme = "amqps"
 	}
-	connection, err := amqp.DialConfig(target.String(), amqp.Config{Heartbeat: time.Minute, TLSClientConfig: secure})
+	connection, err := amqp.DialConfig(target.String(), amqp.Config{Vhost: *vhost, Heartbeat: time.Minute, TLSClientConfig: secure})
 	if err != nil {
 		return nil, nil, err
 	}

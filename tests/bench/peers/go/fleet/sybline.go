@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"net/url"
 	"sync"
 	"time"
 
@@ -46,6 +47,9 @@ func (c *syblineClient) connect(address string) (*grpc.ClientConn, error) {
 		return nil, c.failed(connection, err)
 	}
 	c.session = metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+header.Get("syb-token")[0])
+	if *vhost != "" {
+		c.session = metadata.AppendToOutgoingContext(c.session, "syb-vhost", url.PathEscape(*vhost))
+	}
 	return connection, nil
 }
 

@@ -1,0 +1,121 @@
+"""Compares the CPU time per message of this tree, in the default virtual host and in another, with that of a commit.
+
+    python -m tests.bench.peers.paired COMMIT [--rate N] [--seconds N] [--series N]
+
+The three clusters run at the same time, so that a change in the machine's speed hits all of them. Each gets a fleet at
+a fixed rate, and then one that saturates it. The first mostly shows the cost of a commit, the second that of a message.
+The fixed rate must leave the machine idle at times: otherwise each cluster gets the same CPU time, whatever it needs.
+"""
+
+import argparse
+import asyncio
+import sys
+import tempfile
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import median
+
+from sybline.cli.arguments import seconds, whole_number
+from sybline.v1 import vhosts_pb2, vhosts_pb2_grpc
+from tests.bench.peers import fleet, installing
+from tests.bench.peers.__main__ import SERIES_MAX, commit, prepare_process, say
+from tests.bench.peers.brokers import Broker
+from tests.bench.peers.scenarios import Setup, tell
+from tests.bench.peers.sybline import Sybline, SyblineMembers
+from tests.bench.report import Report
+
+VHOST = "bench/other"
+OLD, DEFAULT, OTHER = SIDES = ("commit", "default vhost", "other vhost")
+FLEET = ("-publishers=60", "-consumers=15")  # Three of these are about one usual fleet.
+RUNS = 2  # of each load on the same clusters
+CALL_S = 30.0
+Figures = Mapping[str, Mapping[str, float]]  # of one run, by side
+
+
+async def _create_vhost(members: SyblineMembers) -> None:
+    async with await members.client() as client:
+        request = vhosts_pb2.PutVhostRequest(name=VHOST)
+        await vhosts_pb2_grpc.VhostsStub(client.channel).PutVhost(request, metadata=client.metadata, timeout=CALL_S)
+
+
+async def _check_vhost_was_used(members: SyblineMembers) -> None:
+    async with await members.client() as client:
+        listed = await vhosts_pb2_grpc.VhostsStub(client.channel).ListVhosts(
+            vhosts_pb2.ListVhostsRequest(), metadata=client.metadata, timeout=CALL_S
+        )
+    if (used := [vhost.name for vhost in listed.vhosts if vhost.queues]) != [VHOST]:
+        raise RuntimeError(f"the fleet's queues are in {used}, not in {VHOST!r}")
+
+
+async def _run_all(brokers: Mapping[str, Broker], setup: Setup, rate: int) -> Figures:
+    assert setup.seconds is not None
+    async with asyncio.TaskGroup() as tasks:
+        runs = {
+            side: tasks.create_task(
+                fleet.run_flow(
+                    broker, setup, setup.seconds, *FLEET, f"-rate={rate}", f"-vhost={VHOST if side == OTHER else ''}"
+                )
+            )
+            for side, broker in brokers.items()
+        }
+    figures = {side: runs[side].result() for side in SIDES}
+    tell(", ".join(f"{side}: {each['members_us']:.0f} µs at {each['per_s']:.0f}/s" for side, each in figures.items()))
+    return figures
+
+
+async def measure(arguments: argparse.Namespace, directory: Path) -> dict[str, list[Figures]]:
+    """Return the runs of each protocol and load."""
+    python = installing.install_member_python(tell)
+    installing.install_python_clients(tell)
+    from tests.bench.peers.sybline_amqp import SyblineAmqp
+
+    setup = Setup(directory, installing.build_go_programs(tell), arguments.seconds)
+    results = defaultdict(list)
+    for series in range(arguments.series):
+        for protocol, make in (("gRPC", Sybline), ("AMQP", SyblineAmqp)):
+            order = SIDES[series % 3 :] + SIDES[: series % 3]  # so that no side always starts first
+            brokers = {side: make(python, arguments.commit if side == OLD else None) for side in order}
+            with ExitStack() as stack:
+                for broker in brokers.values():
+                    data = stack.enter_context(tempfile.TemporaryDirectory(dir=directory))
+                    stack.callback(broker.stop)
+                    await broker.start(Path(data))
+                await _create_vhost(brokers[OTHER])
+                for load, rate in ((f"{arguments.rate:,}/s offered", arguments.rate), ("saturated", 0)):
+                    tell(f"series {series + 1}: {protocol}, {load}")
+                    results[f"{protocol}, {load}"] += [await _run_all(brokers, setup, rate) for _ in range(RUNS)]
+                await _check_vhost_was_used(brokers[OTHER])
+    return results
+
+
+def write(report: Report, results: Mapping[str, Sequence[Figures]]) -> None:
+    """Write the median CPU times, and the commit's time divided by this tree's in the same run: above 1 is faster."""
+    report.table("", *(f"{side}, µs" for side in SIDES), *(f"ratio, {side}" for side in SIDES[1:]), "members' cores")
+    for title, runs in results.items():
+        costs = [f"{median(run[side]['members_us'] for run in runs):,.0f}" for side in SIDES]
+        ratios = [sorted(run[OLD]["members_us"] / run[side]["members_us"] for run in runs) for side in SIDES[1:]]
+        cores = median(sum(each["members_us"] * each["per_s"] for each in run.values()) / 1e6 for run in runs)
+        cells = [f"{median(each):.2f} ({each[0]:.2f}\N{EN DASH}{each[-1]:.2f})" for each in ratios]
+        report.row(title, *costs, *cells, f"{cores:.2f}")
+
+
+def main() -> int:
+    """Parse, measure, and return the exit status."""
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.bench.peers.paired", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
+    parser.add_argument("commit", type=commit)
+    parser.add_argument("--rate", type=whole_number(1), default=100, help="messages/s of a cluster (default: 100)")
+    parser.add_argument("--seconds", type=seconds, default=4.0, help="of each run (default: 4)")
+    parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=3, help="new clusters (default: 3)")
+    arguments = parser.parse_args()
+    prepare_process()
+    with tempfile.TemporaryDirectory(prefix="sybline-bench-") as directory:
+        write(Report(say), asyncio.run(measure(arguments, Path(directory))))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
