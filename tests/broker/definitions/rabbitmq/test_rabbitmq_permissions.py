@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from sybline.definitions.rabbitmq.expressions import NameSet, compile_expression, translate
+from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, translate
 from sybline.state_machine.accounts.roles import Role, grants_of
 from sybline.state_machine.commands import Permission
 from tests.support.rabbitmq_exports import EMPTY, imported

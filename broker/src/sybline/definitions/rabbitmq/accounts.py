@@ -12,11 +12,11 @@ from typing import Final
 
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.rabbitmq_hashes import read_exported_hash
+from sybline.auth.rabbitmq_permissions import RoleConverter
 from sybline.definitions.file import decode_password, read_password_file
 from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import RabbitExport, RabbitTopicPermission, RabbitUser
 from sybline.definitions.rabbitmq.omissions import Omission
-from sybline.definitions.rabbitmq.permissions import RoleConverter
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.rules import check_rules
 from sybline.exchange_kinds import PREDECLARED

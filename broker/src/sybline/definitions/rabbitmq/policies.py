@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
+from sybline.auth.rabbitmq_expressions import compile_expression
 from sybline.definitions.rabbitmq.export import RabbitExport, RabbitPolicy
-from sybline.definitions.rabbitmq.expressions import compile_expression
 from sybline.definitions.rabbitmq.omissions import Omission
 
 # The keys that have an argument of the same name after `x-`. Of two values of a limit, the lower one applies.

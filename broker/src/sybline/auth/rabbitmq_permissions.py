@@ -5,21 +5,86 @@ role names `QUEUE` for the default exchange and `EXCHANGE/KEY` for the others, s
 would allow too much, the role lists the queues and exchanges of the export by name instead.
 """
 
+import hashlib
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final, NamedTuple, Protocol
 
 from sybline import limits
+from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, translate
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.definitions.model import Definition
-from sybline.definitions.rabbitmq.export import RabbitPermission, RabbitTopicPermission
-from sybline.definitions.rabbitmq.expressions import NameSet, compile_expression, translate
-from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.state_machine.access import destination_entity
 from sybline.state_machine.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.commands import Permission
 
 _EVERYTHING: Final = NameSet(prefixes=frozenset({""}))
+_ALL_NAMES: Final = (".+", "^.+", "^.+$")
+SHARED_ROLE_PREFIX: Final = "rabbitmq-"
+
+
+class HasExpressions(Protocol):
+    """The permissions of a user in a virtual host."""
+
+    @property
+    def configure(self) -> str: ...
+
+    @property
+    def write(self) -> str: ...
+
+    @property
+    def read(self) -> str: ...
+
+
+class TopicExpressions(Protocol):
+    """The topic permissions of a user on an exchange."""
+
+    exchange: str
+    write: str
+    read: str
+
+
+class Expressions(NamedTuple):
+    """RabbitMQ's three expressions, in the order of `Role.expressions`."""
+
+    configure: str
+    write: str
+    read: str
+
+
+class SharedRole(NamedTuple):
+    """The role of all users with the same expressions, in any virtual host."""
+
+    name: str
+    permissions: tuple[Permission, ...]
+    notes: tuple[str, ...]  # Where it allows less than the expressions.
+
+
+def build_shared_role(expressions: Expressions) -> SharedRole:
+    """Return a role that does not depend on the queues and exchanges that exist.
+
+    It allows one thing more than RabbitMQ: a prefix in `write` also covers the queues with that prefix through the
+    default exchange. A role has no other way to name exchanges that are declared later.
+
+    Raises:
+        ValueError: an expression is not a list of names and prefixes, or no role can say what it means.
+    """
+    for what, expression in expressions._asdict().items():
+        if expression not in _ALL_NAMES and not translate(expression)[1]:
+            raise ValueError(
+                f"{what} must be a list of names and prefixes, such as ^(orders|mail\\..*)$: begin it with ^, and "
+                "escape its dots"
+            )
+    converted = RoleConverter(expressions, (), queues=(), exchanges=PREDECLARED, internal=(), is_shared=True)
+    if BY_QUEUE_NAME in translate(expressions.write)[0] and Action.SUBMIT_MESSAGE.value not in converted.rights:
+        raise ValueError(f"write must name the queues that the user publishes to, beside {BY_QUEUE_NAME}")
+    permissions = (
+        Permission(action, tuple(right["allow"]), tuple(right.get("deny", ())))
+        for action, right in converted.rights.items()
+    )
+    digest = hashlib.sha256(json.dumps(expressions).encode()).hexdigest()
+    return SharedRole(SHARED_ROLE_PREFIX + digest[:32], tuple(permissions), tuple(converted.notes))
 
 
 class RoleConverter:
@@ -27,15 +92,20 @@ class RoleConverter:
 
     def __init__(
         self,
-        permission: RabbitPermission,
-        topic_permissions: Sequence[RabbitTopicPermission],
+        permission: HasExpressions,
+        topic_permissions: Sequence[TopicExpressions],
         *,
         queues: Iterable[str],
         exchanges: Mapping[str, str],
         internal: Sequence[str],
+        is_shared: bool = False,
     ) -> None:
-        """`queues` and `exchanges`, with their kinds, are those that the cluster has of the export."""
-        self.rights: Definition = {}
+        """`queues` and `exchanges`, with their kinds, are those that the cluster has of the export.
+
+        For `is_shared`, see `build_shared_role`.
+        """
+        self.rights: dict[str, Any] = {}
+        self._is_shared = is_shared
         self.notes: dict[str, None] = {}
         self._queues = frozenset(queues)
         self._exchanges = exchanges
@@ -58,7 +128,7 @@ class RoleConverter:
 
     def _resolve(self, what: str, expression: str) -> NameSet:
         """Return the names of queues and exchanges that an expression matches, as far as they can be listed."""
-        found, is_exact = (_EVERYTHING, True) if expression in (".+", "^.+", "^.+$") else translate(expression)
+        found, is_exact = (_EVERYTHING, True) if expression in _ALL_NAMES else translate(expression)
         if not is_exact:
             pattern = compile_expression(expression)
             known = (*self._queues, *self._exchanges, BY_QUEUE_NAME)
@@ -83,10 +153,14 @@ class RoleConverter:
 
     def _allow_publishing(self, write: NameSet, restricted: Mapping[str, NameSet], internal: Iterable[str]) -> None:
         reaches_queues = BY_QUEUE_NAME in write
-        allowed = self._name_keys("publish to", write, _EVERYTHING if reaches_queues else NameSet(), restricted)
+        safe = _EVERYTHING if reaches_queues or self._is_shared else NameSet()
+        allowed = self._name_keys("publish to", write, safe, restricted)
         denied = NameSet(prefixes=frozenset(key for name in internal if allowed.covers(key := f"{name}/")))
         if not reaches_queues:
             denied = denied.with_names(name for name in self._queues if name in allowed)  # such as `events/failed`
+        elif self._is_shared and not allowed.covers(""):
+            allowed = allowed.with_names(name for name in write.names - {BY_QUEUE_NAME} if "/" not in name)
+            self._note("through the default exchange, it may publish only to the queues that `write` matches")
         elif not allowed.covers(""):
             allowed = allowed.with_names(name for name in self._queues if "/" not in name)
             self._note(
