@@ -92,7 +92,7 @@ async def _play(conversation: list[bytes]) -> list[bytes]:
 class _Scene:
     def __init__(self, api: Api) -> None:
         self.api, self.log = api, api.log
-        self.context = AmqpContext(api.server.services, version="0", virtual_host="/", needs_certificate=False)
+        self.context = AmqpContext(api.server.services, version="0", needs_certificate=False)
         self.server = AmqpServer(self.context, "127.0.0.1", 0, capacity=100, tls=None)
         self.server.bind()
         self.server.start()

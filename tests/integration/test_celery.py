@@ -245,7 +245,7 @@ async def test_a_new_worker_learns_what_is_revoked_and_shows_no_password(local: 
     assert "'alternates': ['sybline://" in shown
     assert "horse" in ADMIN_PASSWORD
     assert "horse" not in shown + local.log(name)
-    assert api.log.machine.queues_of("celeryev/worker.#"), "Gossip runs"
+    assert api.log.machine.vhost(0).queues_of("celeryev/worker.#"), "Gossip runs"
 
 
 @pytest.mark.parametrize("old", ["worker", "producer"])
@@ -295,7 +295,9 @@ app.control.revoke(work.apply_async(["cancelled"], countdown=1).id, reply=True, 
 work.apply_async(["other"], countdown=1)
 print(f"temporary/{app.thread_oid}", end="")
 """
-    assert await asyncio.to_thread(local.run, program) not in api.log.machine.queue_names(), "its results are deleted"
+    assert await asyncio.to_thread(local.run, program) not in api.log.machine.vhost(0).queue_names(), (
+        "its results are deleted"
+    )
     assert (api.log.machine.queue("celery").scheduled, local.effects()) == (2, [])
     api.log.advance(2.0)
     await local.did({"work other"})
@@ -305,7 +307,9 @@ print(f"temporary/{app.thread_oid}", end="")
     def is_cleaned_up() -> bool:
         api.log.advance(1.0)
         # To look up a revoked task, the worker has declared a queue for results too, which only expires.
-        names = [name for name in api.log.machine.queue_names() if not is_result_queue(name.rpartition("/")[2])]
+        names = [
+            name for name in api.log.machine.vhost(0).queue_names() if not is_result_queue(name.rpartition("/")[2])
+        ]
         return names == ["celery"]
 
     await wait_for(is_cleaned_up, what="the queues of the killed worker are deleted")

@@ -390,14 +390,14 @@ async def test_an_exchange_is_created_bound_and_deleted(page: Page, api: Api, cl
     await page.get_by_role("button", name="Bind").click()
     await fill(page, "Bind", "orders is bound to events.", destination="orders", routing_key="orders.#")
     await expect(page.get_by_role("row").filter(has_text="orders.#").get_by_role("link")).to_have_text("orders")
-    assert api.log.machine.queues_of("orders.eu", "events") == ("orders",)
+    assert api.log.machine.vhost(0).queues_of("orders.eu", "events") == ("orders",)
     await page.get_by_role("button", name="Unbind").click()
     await fill(page, "Unbind", "The binding was removed.")
     await expect(page.get_by_text("There are no bindings.")).to_be_visible()
     await page.get_by_role("button", name="Delete").click()
     await page.get_by_label("Type events").fill("events")
     await fill(page, "Delete", "events was deleted.")
-    assert api.log.machine.exchange_names() == []
+    assert api.log.machine.vhost(0).exchange_names() == []
 
 
 async def test_dead_letters_behind_an_exchange_are_listed_and_redriven(page: Page, api: Api) -> None:

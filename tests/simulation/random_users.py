@@ -108,13 +108,13 @@ class RandomUsers:
     # --- administrators ---
     def _administer(self, machine: StateMachine) -> AnyCommand | None:
         rng, caller = self._rng, self._caller
-        existing = [name for name in machine.queue_names() if name in ALL_QUEUES]
+        existing = [name for name in machine.vhost(0).queue_names() if name in ALL_QUEUES]
         if rng.random() < 0.3:
             for name in QUEUES:
                 if name not in existing:
                     return self._declare_queue(name)
             for name in EXCHANGES:
-                if machine.exchange(name) is None:
+                if machine.vhost(0).exchange(name) is None:
                     return self._declare_exchange(name)
         if not existing:
             return None

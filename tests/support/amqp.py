@@ -265,7 +265,6 @@ class Amqp:
 async def serving_amqp(
     *,
     capacity: int = limits.AMQP_CONNECTIONS_DEFAULT,
-    virtual_host: str = "/",
     tls: ssl.SSLContext | None = None,
     needs_certificate: bool = False,
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT,
@@ -277,9 +276,7 @@ async def serving_amqp(
     async with serving_api(body_bytes_max=body_bytes_max, budget=budget) as api, contextlib.AsyncExitStack() as stack:
         stack.callback(loop.set_exception_handler, loop.get_exception_handler())
         loop.set_exception_handler(lambda _, details: unhandled.append(details))
-        context = AmqpContext(
-            api.server.services, version="0.1.0", virtual_host=virtual_host, needs_certificate=needs_certificate
-        )
+        context = AmqpContext(api.server.services, version="0.1.0", needs_certificate=needs_certificate)
         server = AmqpServer(
             context, "127.0.0.1", free_port(), capacity=capacity, tls=None if tls is None else lambda: tls
         )

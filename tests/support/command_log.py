@@ -304,7 +304,7 @@ class CommandLog:
         if not self._has("own"):
             policy = QueuePolicy(exclusive=True, auto_delete=rng.random() < 0.3, overflow="skip")
             self._append(DeclareQueue(login, "own", rng.choice(KEYS), 50, 2, False, 0, policy, b"declared"))
-        if self._machine.exchange("z") is None:
+        if self._machine.vhost(0).exchange("z") is None:
             self._append(DeclareExchange(login, "z", "fanout", auto_delete=True, is_internal=rng.random() < 0.5))
             self._append(AddBinding(login, "z", "", "own"))
         exchange = rng.choice((BY_QUEUE_NAME, BY_QUEUE_NAME, "z"))
@@ -387,7 +387,7 @@ class CommandLog:
             return Tick()
         rng, caller = self._rng, self._caller()
         name, other = rng.sample(("x", "y", "amq.fanout"), 2)
-        if self._machine.declared_exchange(name) is None:
+        if self._machine.vhost(0).declared_exchange(name) is None:
             traits = rng.random() < 0.4, rng.random() < 0.2, rng.choice((b"", b"declared"))
             return DeclareExchange(caller, name, rng.choice(KINDS), rng.choice(("", other)), *traits)
         destination = rng.choice((*QUEUES, other))

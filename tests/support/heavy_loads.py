@@ -234,7 +234,7 @@ def full_fanout_gets_the_largest_part_of_a_frame(log, size):
     names = declare_many(log, size // 40, 10, overflow="drop_oldest")
     fan_out(log, names)
     publish(log, "", 10, exchange="all")
-    rows = max(1, limits.PUBLISH_COST_MAX // log.machine.run_cost("", "all", is_marked=True))
+    rows = max(1, limits.PUBLISH_COST_MAX // log.machine.vhost(0).run_cost("", "all", is_marked=True))
     return lambda: publish(log, "", rows, lambda number: c.Marks(ttl_ms=600_000 + number), exchange="all")
 
 

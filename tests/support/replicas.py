@@ -272,7 +272,9 @@ class Replicas:
 def check_live_bodies(machine: StateMachine) -> None:
     """Raise AssertionError unless storage would keep exactly the bodies of the messages that queues list."""
     listed = {
-        machine.body_position(name, each.position) for name in machine.queue_names() for each in machine.peek(name, 0)
+        machine.body_position(name, each.position)
+        for name in machine.vhost(0).queue_names()
+        for each in machine.peek(name, 0)
     }
     live = machine.live_bodies(0, (machine.applied_index + 1) * limits.BATCH_MESSAGES_MAX, 1 << 30)
     kept = {first + number for first, count in zip(live.positions, live.counts, strict=True) for number in range(count)}

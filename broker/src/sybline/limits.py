@@ -76,6 +76,10 @@ ROLE_DOCUMENT_BYTES_MAX: Final = 64 * KIB  # The largest role document.
 OWNER_CHARACTERS_MAX: Final = 512  # The longest name of the controller that manages a queue or a user.
 PASSWORD_GRACE_MS_MAX: Final = 365 * 24 * 3_600_000  # The longest time for which a rotated password is accepted.
 ROLE_NAME_BYTES_MAX: Final = 255  # The longest role name.
+VHOST_NAME_BYTES_MAX: Final = 255  # The longest name of a virtual host or a policy.
+NOTES_BYTES_MAX: Final = (
+    1 * KIB
+)  # The most bytes in a description with its tags, in a user's tags, or in a claim's name.
 
 # --- Counts (Z-1) ---
 QUEUES_MAX: Final = 10_000  # The most queues in a cluster.
@@ -93,9 +97,18 @@ TOPIC_HASHES_MAX: Final = 2  # The most `#` wildcards in a topic pattern (R-8).
 TOPIC_WORDS_MAX: Final = 32  # The most words in a topic pattern that has wildcards.
 ROUTE_STEPS_MAX: Final = 10_000  # The most steps, of about 1 us each, to find the queues of one routing key.
 FRAME_ROUTE_STEPS_MAX: Final = 100_000  # After this many steps, the other routing keys of a frame are rejected.
+BINDING_ARGUMENTS_BYTES_MAX: Final = 2 * KIB  # The largest arguments of a binding to a headers exchange, as JSON.
+HASH_WEIGHT_MAX: Final = 1_000  # The largest weight of a binding to a consistent-hash exchange.
+COPY_KEYS_MAX: Final = 100  # The most routing keys in the headers CC and BCC of a message.
+VHOSTS_MAX: Final = 1_000  # The most virtual hosts in a cluster.
+POLICIES_MAX: Final = 5_000  # The most policies and operator policies in a cluster.
+POLICY_BYTES_MAX: Final = 1 * KIB  # The longest pattern of a policy, and the longest definition.
+# The most characters in all patterns of a virtual host. A pattern counts 8 more, and a count such as {20} its number.
+POLICY_PATTERNS_WEIGHT_MAX: Final = 32_768
+CLAIMS_MAX: Final = 100_000  # The most names that controllers claim in a cluster (M-7).
 USERS_MAX: Final = 10_000  # The most users in a cluster.
 ROLES_MAX: Final = 1_000  # The most roles in a cluster.
-ROLES_PER_USER_MAX: Final = 100  # The most roles of one user.
+ROLES_PER_USER_MAX: Final = 100  # The most roles of one user in one virtual host.
 SESSIONS_MAX: Final = 100_000  # The most sessions in the replicated log.
 SESSIONS_PER_USER_MAX: Final = 50_000  # The most sessions of one user: logins, and streams that have had a message.
 TOKENS_PER_SESSION_MAX: Final = 64  # The most tokens of one session (S-7).

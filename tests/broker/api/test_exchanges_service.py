@@ -52,7 +52,7 @@ async def test_an_exchange_is_created_changed_and_deleted_and_each_change_is_aud
         shown = (await call(client, "GetExchange", name="x")).exchange
         await call(client, "Unbind", exchange="x", routing_key="*", queue="q")
         await call(client, "DeleteExchange", name="x")
-    assert shown == pb.Exchange(name="x", kind=TOPIC, alternate="rest", bindings=1)
+    assert shown == pb.Exchange(name="x", kind=TOPIC, alternate="rest", bindings=1, effective_alternate="rest")
     with refused("NOT_FOUND", "exchange does not exist: 'x'"):
         await call(client, "GetExchange", name="x")
     audited = [line for line in lines if line["event"] == "administered"]

@@ -164,5 +164,5 @@ async def test_an_old_cluster_has_countdowns_events_and_temporary_queues_but_no_
             Queue("tasks", ANIMALS, "*.orange")(connection.default_channel).declare()
 
     await use(old_api, program)
-    assert old_api.log.machine.queue_names() == ["tasks"]
+    assert old_api.log.machine.vhost(0).queue_names() == ["tasks"]
     assert warnings(caplog) == []

@@ -35,7 +35,7 @@ async def test_an_auto_delete_queue_ends_with_its_last_consumer(api: Api) -> Non
             Producer(connection).publish(2, routing_key="shared", delivery_mode="transient")
             connection.drain_events(timeout=HANG_S)
         assert held == [1, 2]
-        assert api.log.machine.queue_names() == []
+        assert api.log.machine.vhost(0).queue_names() == []
 
     await use(api, program)
 
@@ -75,7 +75,7 @@ async def test_an_idle_queue_expires_unless_it_is_polled(api: Api) -> None:
             advance(api, 6)
             assert queue.get() is None
         advance(api, 20)
-        assert api.log.machine.queue_names() == []
+        assert api.log.machine.vhost(0).queue_names() == []
         with pytest.raises(ConnectionError, match="was deleted after its declaration"):
             queue.consume("tag", lambda _: None)
 
@@ -128,9 +128,9 @@ async def test_results_outlast_their_consumer_for_a_while(api: Api) -> None:
     await use(api, program)
     await wait_for(lambda: not api.log.machine.queue(f"temporary/{OID}").consumers, what="the consumer has ended")
     api.log.advance(results.ABANDONED_MS / 1000 - 1)
-    assert api.log.machine.queue_names() == [f"temporary/{OID}"]
+    assert api.log.machine.vhost(0).queue_names() == [f"temporary/{OID}"]
     api.log.advance(2)
-    assert api.log.machine.queue_names() == []
+    assert api.log.machine.vhost(0).queue_names() == []
 
 
 @pytest.mark.parametrize("is_forked", [False, True])
@@ -142,7 +142,7 @@ async def test_a_process_deletes_only_its_own_results_when_it_exits(api: Api, is
         results.delete_owned()
 
     await use(api, program)
-    assert api.log.machine.queue_names() == [f"temporary/{OID}"] * is_forked
+    assert api.log.machine.vhost(0).queue_names() == [f"temporary/{OID}"] * is_forked
 
 
 async def test_a_process_that_still_consumes_results_exits_without_a_warning(
@@ -155,10 +155,10 @@ async def test_a_process_that_still_consumes_results_exits_without_a_warning(
         results.delete_owned()
 
     await use(api, program)
-    assert api.log.machine.queue_names() == []
+    assert api.log.machine.vhost(0).queue_names() == []
     assert [record.message for record in caplog.records if record.levelname == "WARNING"] == []
 
 
 async def test_a_persistent_result_for_a_process_that_has_ended_creates_no_queue(api: Api) -> None:
     await use(api, lambda connection: Producer(connection).publish(1, routing_key=OID, delivery_mode="persistent"))
-    assert api.log.machine.queue_names() == []
+    assert api.log.machine.vhost(0).queue_names() == []

@@ -108,7 +108,7 @@ async def test_a_queue_that_release_0_2_0_left_behind_blocks_no_command_for_othe
 
     await use(api, abandon)
     assert await use(api, program) == [0, 1, 2, 3, 4]
-    assert api.log.machine.queues_of("commands/") is None  # both queues are deleted
+    assert api.log.machine.vhost(0).queues_of("commands/") is None  # both queues are deleted
 
 
 async def test_prefetch_bounds_what_a_consumer_has_and_may_grow(api: Api) -> None:

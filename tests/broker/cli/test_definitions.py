@@ -216,7 +216,7 @@ async def test_json_from_standard_input_is_applied(api: Api, typed: Typed, monke
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))
     assert await typed("definitions apply -") == (0, "create queue alerts-🔥")
     assert "standard input: is empty" in (await typed("definitions apply - --delete --yes"))[1]
-    assert api.log.machine.queue_names() == ["alerts-🔥"]
+    assert api.log.machine.vhost(0).queue_names() == ["alerts-🔥"]
 
 
 # --- deletions ---
@@ -270,7 +270,7 @@ async def test_deletions_are_shown_and_need_a_confirmation(
 
     monkeypatch.setattr("builtins.input", lambda _: "y")
     assert (await typed(f"definitions apply {file} --delete"))[0] == 0
-    assert api.log.machine.queue_names() == ["new"]
+    assert api.log.machine.vhost(0).queue_names() == ["new"]
     monkeypatch.setattr("sys.stdin.isatty", lambda: False)
     assert (await typed(f"definitions apply {file} --delete"))[0] == 0, "there is nothing to confirm"
 
@@ -298,7 +298,7 @@ async def test_a_disabled_user_is_enabled_only_by_a_file_that_says_so(api: Api, 
     for value, change in (("false", "enable user shop"), ("true", "disable user shop")):
         file.write_text(f"users: {{shop: {{roles: [PRODUCER, clerk], disabled: {value}}}}}")
         assert await typed(f"definitions apply {file}") == (0, change)
-        assert ("DENY" in api.log.machine.roles_of("shop")) == (value == "true")
+        assert ("DENY" in api.log.machine.vhost(0).roles_of("shop")) == (value == "true")
 
 
 async def test_a_new_dead_letter_queue_gets_the_consumers_of_its_queue_and_an_old_one_keeps_its_own(

@@ -112,7 +112,11 @@ async def test_a_file_that_cannot_be_applied_changes_nothing(
     api.log.apply(DeclareExchange(api.admin, "rest", "fanout"))
     file.write_text(FILE.replace(old, new))
     status, printed = await typed(f"definitions apply {file} --delete --yes")
-    assert (status, api.log.machine.exchange_names(), api.log.machine.queue_names()) == (2, ["rest"], [])
+    assert (status, api.log.machine.vhost(0).exchange_names(), api.log.machine.vhost(0).queue_names()) == (
+        2,
+        ["rest"],
+        [],
+    )
     assert error in printed
 
 

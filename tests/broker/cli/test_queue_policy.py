@@ -101,7 +101,7 @@ async def test_invalid_options_and_combinations_are_named_and_create_nothing(api
     for options, text in cases:
         with pytest.raises((ValueError, sybline.BrokerError), match=text):
             await broker.create_queue("q", **options)
-    assert api.log.machine.queue_names() == []
+    assert api.log.machine.vhost(0).queue_names() == []
 
 
 async def test_a_change_is_checked_against_the_options_that_stay(api: Api, broker: sybline.Broker) -> None:
@@ -164,7 +164,7 @@ async def test_an_old_member_serves_limits_and_never_gets_to_ignore_a_policy(mon
             with pytest.raises(sybline.BrokerError) as raised:
                 await call(name, message_ttl_ms=50)
             assert raised.value.reason == "MEMBERS_TOO_OLD"
-        assert api.log.machine.queue_names() == ["q"]
+        assert api.log.machine.vhost(0).queue_names() == ["q"]
 
 
 # --- the command line ---
@@ -238,7 +238,7 @@ async def test_an_export_keeps_every_option_and_skips_queues_that_end_with_their
     assert (await apply(typed, tmp_path, queues, "--delete --yes"))[0] == 0
     assert policy_of(api, "q") == QueuePolicy(retry_jitter_percent=0, expires_ms=60_000)
     assert policy_of(api, "q-dlq") == QueuePolicy(message_ttl_ms=500, overflow="drop_oldest")
-    assert api.log.machine.queue_names() == ["mine", "mine-dlq", "ours", "q", "q-dlq"]
+    assert api.log.machine.vhost(0).queue_names() == ["mine", "mine-dlq", "ours", "q", "q-dlq"]
 
 
 async def test_a_file_resets_the_options_that_it_leaves_out(
@@ -265,7 +265,7 @@ async def test_an_invalid_file_changes_nothing(api: Api, broker: sybline.Broker,
         status, text = await apply(typed, tmp_path, {"first": {}, **queues})
         assert status != 0
         assert expected in text
-    assert api.log.machine.queue_names() == ["q"]
+    assert api.log.machine.vhost(0).queue_names() == ["q"]
 
 
 async def test_a_length_limit_of_0_survives_a_change_and_an_export(

@@ -28,7 +28,7 @@ async def test_the_blocking_broker_manages_exchanges_and_bindings(api: Api) -> N
             broker.delete_exchange("rest")
 
     await asyncio.to_thread(manage)
-    assert api.log.machine.exchange_names() == ["events"]
+    assert api.log.machine.vhost(0).exchange_names() == ["events"]
 
 
 async def test_errors_have_their_reason() -> None:

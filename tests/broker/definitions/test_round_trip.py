@@ -131,7 +131,7 @@ def describe(api: Api, *, orphans: set[str]) -> object:
     """Return the state as the state machine has it, without any code of the export."""
     machine = api.log.machine
     queues = {}
-    for name in machine.queue_names():
+    for name in machine.vhost(0).queue_names():
         stats = machine.queue(name)
         keys = () if name in orphans else sorted(stats.keys)
         queues[name] = (keys, stats.size, stats.max_bytes, stats.retry_limit, stats.dead_letters, stats.owner)
@@ -139,7 +139,7 @@ def describe(api: Api, *, orphans: set[str]) -> object:
     allowed = {
         (name, action, entity)
         for name, (action, entity) in product(machine.user_names(), questions)
-        if machine.explain(name, action, entity) is None
+        if machine.vhost(0).explain(name, action, entity) is None
     }
     return queues, allowed, {*machine.user_names()}
 

@@ -59,17 +59,18 @@ async def test_a_follower_leaves_its_file_alone_until_it_leads_and_applies_it_on
     monkeypatch.setattr(api.log, "status", look)
     following = asyncio.create_task(member.follow())
     await wait_for(lambda: len(looks) > 5, what="it has looked some times")
-    assert api.log.machine.queue_names("") == []
+    assert api.log.machine.vhost(0).queue_names("") == []
     api.log.is_leader = True
     await wait_for(lambda: not member.problem, what="the file is applied")
-    await wait_for(lambda: api.log.machine.queue_names("") == ["orders"], what="the queue is there")
+    await wait_for(lambda: api.log.machine.vhost(0).queue_names("") == ["orders"], what="the queue is there")
     await wait_for(
-        lambda: [user.sessions for user in api.log.machine.users()] == [1], what="the session for the changes has ended"
+        lambda: [user.sessions for user in api.log.machine.vhost(0).users()] == [1],
+        what="the session for the changes has ended",
     )
     api.log.apply(DeleteQueue(api.admin, "orders"))
     before = len(looks)
     await wait_for(lambda: len(looks) > before + 5, what="it has looked again")
-    assert api.log.machine.queue_names("") == [], "what an administrator changes stays"
+    assert api.log.machine.vhost(0).queue_names("") == [], "what an administrator changes stays"
     following.cancel()
 
 

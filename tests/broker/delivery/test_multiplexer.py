@@ -115,7 +115,7 @@ async def test_costly_routes_fill_an_entry_and_are_not_looked_up_beyond_the_budg
     command = frame(scene.root, *((key, b"x") for key in keys[2:]), exchanges=("x", "x"))
     scene.multiplexers[0].publish(command, outcomes.append)
     await until(lambda: len(outcomes) == 3, "the third is applied")
-    assert ("x", keys[3]) not in scene.log.machine._state.exchanges._cache
+    assert ("x", keys[3], b"") not in scene.log.machine._state.vhosts[0].exchanges._cache
 
 
 async def test_the_routes_of_a_forwarded_frame_are_not_looked_up_beyond_its_budget(
@@ -128,7 +128,7 @@ async def test_the_routes_of_a_forwarded_frame_are_not_looked_up_beyond_its_budg
     scene.multiplexers[0].scheduler.count_consumer("q", 1)
     keys = ["a." * 120 + end for end in "12"]
     scene.multiplexers[0].proposed(frame(scene.root, *((key, b"x") for key in keys), exchanges=("x", "x")))
-    assert list(scene.log.machine._state.exchanges._cache) == [("x", keys[0])]
+    assert list(scene.log.machine._state.vhosts[0].exchanges._cache) == [("x", keys[0], b"")]
 
 
 async def test_the_acks_of_several_requests_become_one_command_even_if_they_overlap() -> None:

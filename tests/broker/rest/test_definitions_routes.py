@@ -18,7 +18,7 @@ from tests.broker.rest.rest_site import Site
 async def test_an_unclear_request_deletes_nothing(site: Site, query: str, body: bytes | None) -> None:
     await site.create_queue("orders")
     assert (await site.ask("POST", f"/definitions?{query}", body)).status == 400
-    assert site.api.log.machine.queue_names() == ["orders"]
+    assert site.api.log.machine.vhost(0).queue_names() == ["orders"]
 
 
 async def test_only_the_sections_of_the_body_are_deleted_from(site: Site) -> None:

@@ -100,7 +100,7 @@ def test_a_message_in_any_state_keeps_a_queue_that_is_deleted_if_empty(replicas:
     replicas.settle(root, "orders-dlq", replicas.fetch(root, "orders-dlq"))
     assert replicas.apply(delete) == Done()
     assert replicas.apply(delete) == Done(changed=False)
-    assert replicas.machine.queue_names() == []
+    assert replicas.machine.vhost(0).queue_names() == []
 
 
 def test_only_the_owner_deletes_a_queue_with_its_dead_letters(replicas: Replicas) -> None:
@@ -111,7 +111,7 @@ def test_only_the_owner_deletes_a_queue_with_its_dead_letters(replicas: Replicas
         Reason.OTHER_OWNER, "orders", ("one",)
     )
     assert replicas.apply(DeleteOwnedQueue(root, "orders", "one", False)) == Done()
-    assert (replicas.machine.queue_names(), replicas.machine.deleted_messages) == ([], 3)
+    assert (replicas.machine.vhost(0).queue_names(), replicas.machine.deleted_messages) == ([], 3)
 
 
 def test_an_applied_user_has_exactly_its_roles_and_stays_disabled(replicas: Replicas) -> None:
@@ -119,14 +119,14 @@ def test_an_applied_user_has_exactly_its_roles_and_stays_disabled(replicas: Repl
     assert apply_user(replicas, None) == Rejected(Reason.USER_NOT_FOUND, "ann")
     assert apply_user(replicas, roles=("typo",)) == Rejected(Reason.ROLE_NOT_FOUND, "typo")
     assert apply_user(replicas, roles=("PRODUCER",)) == Done()
-    assert machine.roles_of("ann") == ("PRODUCER", "user.ann")
-    assert machine.permits("ann", Action.GET_MESSAGES, "orders")
+    assert machine.vhost(0).roles_of("ann") == ("PRODUCER", "user.ann")
+    assert machine.vhost(0).permits("ann", Action.GET_MESSAGES, "orders")
     assert apply_user(replicas, owner=TWO) == Rejected(Reason.OTHER_OWNER, "ann", ("one",))
     assert apply_user(replicas, None, permissions=()) == Done()
-    assert not machine.permits("ann", Action.GET_MESSAGES, "orders")
+    assert not machine.vhost(0).permits("ann", Action.GET_MESSAGES, "orders")
     replicas.apply(AssignRole(replicas.root, "ann", "DENY"))
     assert apply_user(replicas) == Done()
-    assert machine.roles_of("ann") == ("DENY", "user.ann")
+    assert machine.vhost(0).roles_of("ann") == ("DENY", "user.ann")
 
 
 def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: Replicas) -> None:
@@ -135,12 +135,15 @@ def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: 
     apply_user(replicas, SECOND)
     replicas.user("unowned", "CONSUMER")
     restore(replicas)
-    assert [machine.permits(name, Action.GET_MESSAGES, "orders") for name in ("ann", "unowned")] == [False, True]
+    assert [machine.vhost(0).permits(name, Action.GET_MESSAGES, "orders") for name in ("ann", "unowned")] == [
+        False,
+        True,
+    ]
     assert apply_user(replicas, None) == Done()
-    assert not machine.permits("ann", Action.GET_MESSAGES, "orders")
+    assert not machine.vhost(0).permits("ann", Action.GET_MESSAGES, "orders")
     revoked = replicas.login("ann", "revoked")
     assert apply_user(replicas, THIRD) == Done()
-    assert (machine.roles_of("ann"), passwords(replicas)) == (("user.ann",), (THIRD, None))
+    assert (machine.vhost(0).roles_of("ann"), passwords(replicas)) == (("user.ann",), (THIRD, None))
     assert replicas.apply(DeleteQueue(revoked, "orders")) == Rejected(Reason.UNAUTHENTICATED)
     apply_user(replicas, FIRST)
     assert passwords(replicas) == (FIRST, THIRD), "later rotations have their grace period"
@@ -155,7 +158,7 @@ def test_a_user_that_an_administrator_disables_around_a_restore_stays_so(replica
     if is_before:
         restore(replicas)
     assert apply_user(replicas) == Done()
-    assert "DENY" in replicas.machine.roles_of("ann")
+    assert "DENY" in replicas.machine.vhost(0).roles_of("ann")
 
 
 def test_a_controller_takes_neither_a_root_user_nor_itself_nor_a_shared_role(replicas: Replicas) -> None:
@@ -209,11 +212,11 @@ def test_an_owner_releases_a_user_or_deletes_it_with_its_role(replicas: Replicas
     apply_user(replicas)
     assert replicas.apply(ReleaseUser(root, "ann", "two", True)) == Rejected(Reason.OTHER_OWNER, "ann", ("one",))
     assert replicas.apply(ReleaseUser(root, "ann", "one", False)) == Done()
-    assert (machine.user_owner("ann"), machine.roles_of("ann")) == (None, ("user.ann",))
+    assert (machine.user_owner("ann"), machine.vhost(0).roles_of("ann")) == (None, ("user.ann",))
     apply_user(replicas)
     assert replicas.apply(ReleaseUser(root, "ann", "one", True)) == Done()
     assert replicas.apply(ReleaseUser(root, "ann", "one", True)) == Done(changed=False)
-    assert machine.roles_of("ann") is None
+    assert machine.vhost(0).roles_of("ann") is None
     assert "user.ann" not in machine.role_names()
 
 

@@ -49,7 +49,7 @@ def test_a_poison_command_is_the_reply_internal_on_every_member_and_changes_noth
     assert reply == Rejected(Reason.INTERNAL, "Defect")
     assert replicas.machine.internal_errors == 1
     assert replicas.counts("q") == before
-    assert replicas.machine.queues_of("poison") is None
+    assert replicas.machine.vhost(0).queues_of("poison") is None
     assert replicas.apply(Purge(replicas.root, "q")) == Moved(3)
 
 
@@ -61,7 +61,7 @@ def test_the_reply_internal_of_a_numbered_request_is_its_first_reply(
     first = replicas.apply(command, origin=9, sequence=1, answered_below=1)
     monkeypatch.undo()
     assert replicas.apply(command, origin=9, sequence=1, answered_below=1) == first
-    assert replicas.machine.queues_of("poison") is None
+    assert replicas.machine.vhost(0).queues_of("poison") is None
 
 
 def test_an_exception_while_changing_is_not_swallowed(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -98,13 +98,13 @@ async def test_only_a_deletion_that_was_seen_with_delete_destroys_messages(
     for name in ("full", "empty"):
         world.delete(world.queue(name, onDelete=final), is_seen=is_seen)
     await world.settle()
-    names = world.machine.queue_names()
+    names = world.machine.vhost(0).queue_names()
     assert ("shop.full" in names, "shop.empty" in names) == (full_stays, empty_stays)
     world.restart_operator()
     if full_stays:
         world.by_hand(Purge(world.api.admin, "shop.full"))
     await world.settle()
-    assert ("shop.full" in world.machine.queue_names()) == empty_stays
+    assert ("shop.full" in world.machine.vhost(0).queue_names()) == empty_stays
     assert await world.settle() is None, "nothing is left to manage"
 
 
@@ -115,7 +115,7 @@ async def test_after_a_restore_a_resource_that_is_not_applied_yet_loses_nothing(
         world.delete(path, is_seen=False)
     world.set_cluster(cluster_uid="8", tenants=[{"namespace": "shop", "prefix": "shop."}])
     await world.settle()
-    assert (world.machine.queue_names(), "shop.app" in world.machine.user_names()) == ([QUEUE], True)
+    assert (world.machine.vhost(0).queue_names(), "shop.app" in world.machine.user_names()) == ([QUEUE], True)
 
 
 @pytest.mark.parametrize("status", [403, 404])
@@ -146,14 +146,14 @@ async def test_a_cluster_that_is_away_is_a_condition(world: World, monkeypatch: 
     assert (world.reason(path), world.events()) == ("Applied", [])
     del world.kube.objects[CLUSTER]
     await world.settle()
-    assert (world.reason(path), world.machine.queue_names()) == ("ClusterNotFound", [QUEUE])
+    assert (world.reason(path), world.machine.vhost(0).queue_names()) == ("ClusterNotFound", [QUEUE])
 
 
 async def test_a_tenant_is_confined_to_its_prefixes_also_when_it_loses_one(world: World) -> None:
     shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
     paths = world.queue("orders", routingKeys=["billing.paid"]), world.queue("theirs", name="billing.x")
     await world.settle()
-    assert ({*map(world.reason, paths)}, world.machine.queue_names()) == ({"NotAllowed"}, [])
+    assert ({*map(world.reason, paths)}, world.machine.vhost(0).queue_names()) == ({"NotAllowed"}, [])
     world.set_cluster(tenants=[shop, billing])
     await world.settle()
     assert {*map(world.reason, paths)} == {"Applied"}
@@ -163,7 +163,7 @@ async def test_a_tenant_is_confined_to_its_prefixes_also_when_it_loses_one(world
     assert world.machine.queue(QUEUE).keys == (QUEUE,)
     world.delete(paths[1])
     await world.settle()
-    assert world.machine.queue_names() == ["billing.x", QUEUE]
+    assert world.machine.vhost(0).queue_names() == ["billing.x", QUEUE]
 
 
 async def test_a_queue_gets_its_policy_and_a_change_by_hand_is_undone(world: World) -> None:
@@ -190,7 +190,7 @@ async def test_options_that_cannot_apply_are_reported(world: World) -> None:
     )
     await world.settle()
     assert [*map(world.reason, paths)] == ["InvalidSpec", "InvalidSpec", "NotAllowed", "Conflict"]
-    assert world.machine.queue_names() == ["shop.taken"]
+    assert world.machine.vhost(0).queue_names() == ["shop.taken"]
 
 
 async def test_a_tenant_that_loses_a_prefix_loses_its_dead_letter_target_there(world: World) -> None:
@@ -222,7 +222,7 @@ async def test_a_wrong_spec_creates_nothing_and_is_explained_in_its_own_terms(wo
         world.queue("slow", retryDelay="2h", retryDelayMax="1h"),
     )
     await world.settle()
-    assert (world.reason(open_to_all), world.machine.queue_names()) == ("Rejected", [])
+    assert (world.reason(open_to_all), world.machine.vhost(0).queue_names()) == ("Rejected", [])
     ready, stalled = world.status(slow)["conditions"]
     assert "spec.retryDelayMax must be at least spec.retryDelay, which is 2h" in ready["message"]
     assert (stalled["type"], stalled["status"]) == ("Stalled", "True")

@@ -29,7 +29,7 @@ async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(
     assert await accepts(world, url.password)
     assert (about["labels"]["team"], about["ownerReferences"][0]["name"]) == ("shop", "app")
     assert world.status(path)["secretVersion"] == about["resourceVersion"]
-    assert [world.machine.permits(USER, Action.GET_MESSAGES, each) for each in ("shop.orders", "shop.x")] == [
+    assert [world.machine.vhost(0).permits(USER, Action.GET_MESSAGES, each) for each in ("shop.orders", "shop.x")] == [
         True,
         False,
     ]
@@ -66,7 +66,10 @@ async def test_configure_lets_a_user_declare_and_bind_only_by_its_names(world: W
     world.user("app", configure=["shop.tmp.*"])
     await world.settle()
     for action in NAMED_ACTIONS:
-        assert [world.machine.permits(USER, action, name) for name in ("shop.tmp.1", "shop.orders")] == [True, False]
+        assert [world.machine.vhost(0).permits(USER, action, name) for name in ("shop.tmp.1", "shop.orders")] == [
+            True,
+            False,
+        ]
 
 
 async def test_a_secret_that_cannot_be_written_never_costs_the_password_in_use(world: World) -> None:
@@ -111,11 +114,11 @@ async def test_drift_is_repaired_but_a_disabled_user_stays_disabled(world: World
         await world.settle()
         assert text in world.status(path)["lastDrift"]["message"]
         assert (await accepts(world, password), await accepts(world, "other")) == (True, False)
-        assert world.machine.roles_of(USER) == (f"user.{USER}",)
+        assert world.machine.vhost(0).roles_of(USER) == (f"user.{USER}",)
     del world.kube.objects[world.secret_path("app")]
     world.by_hand(AssignRole(admin, USER, "DENY"))
     await world.settle()
-    assert (world.reason(path), "DENY" in world.machine.roles_of(USER)) == ("Disabled", True)
+    assert (world.reason(path), "DENY" in world.machine.vhost(0).roles_of(USER)) == ("Disabled", True)
     assert [await accepts(world, each) for each in (password, world.secret("app")["SYB_PASSWORD"])] == [True, True]
 
 
@@ -146,10 +149,10 @@ async def test_a_namespace_that_is_no_tenant_any_more_loses_its_permissions(worl
     await world.settle()
     world.set_cluster()
     await world.settle()
-    assert (world.reason(path), world.machine.permits(USER, Action.SUBMIT_MESSAGE)) == ("NotAllowed", False)
+    assert (world.reason(path), world.machine.vhost(0).permits(USER, Action.SUBMIT_MESSAGE)) == ("NotAllowed", False)
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}])
     await world.settle()
-    assert (world.machine.permits(USER, Action.SUBMIT_MESSAGE), world.events()) == (True, ["NotAllowed"])
+    assert (world.machine.vhost(0).permits(USER, Action.SUBMIT_MESSAGE), world.events()) == (True, ["NotAllowed"])
 
 
 @pytest.mark.parametrize(("policy", "stays"), [("Delete", False), ("Retain", True)])
@@ -164,7 +167,7 @@ async def test_a_user_follows_its_policy_also_if_no_operator_ran(world: World, p
 @pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "older image or recovery"])
 async def test_a_restore_revives_no_revoked_login(world: World, *, is_held_by_broker: bool) -> None:
     def may_publish(name: str) -> bool:
-        return bool(world.machine.permits(f"shop.{name}", Action.SUBMIT_MESSAGE, "shop.orders"))
+        return bool(world.machine.vhost(0).permits(f"shop.{name}", Action.SUBMIT_MESSAGE, "shop.orders"))
 
     paths = {name: world.user(name, publish=["shop.*"]) for name in ("app", "deleted", "banned", "blocked")}
     await world.settle()

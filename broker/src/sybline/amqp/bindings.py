@@ -1,38 +1,32 @@
-"""Adds and removes bindings. As in RabbitMQ, their arguments tell them apart without affecting the routing (R-10)."""
+"""Adds and removes bindings. As in RabbitMQ, their arguments tell them apart (R-10)."""
 
-import hashlib
-import json
 from typing import Final
 
 from sybline.amqp.context import Client
+from sybline.amqp_codec.binding_arguments import write_arguments
 from sybline.amqp_codec.fields import FieldTable
 from sybline.state_machine.commands import AddBinding, RemoveBinding, Unbind
 from sybline.state_machine.queues.exchanges import Binding
 from sybline.state_machine.replies import Reason, Rejected
 
-_DIGEST_BYTES: Final = 16
 _MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.EXCHANGE_NOT_FOUND)
 
 
-def _digest(client: Client, arguments: FieldTable) -> bytes | None:
-    """Return what identifies arguments in any order, or None while the cluster cannot store that."""
-    if client.machine().version < AddBinding.fields_since["arguments"]:
-        return None
-    if not arguments:
-        return b""
-    return hashlib.sha256(json.dumps(arguments, sort_keys=True, default=repr).encode()).digest()[:_DIGEST_BYTES]
+def _store(client: Client, arguments: FieldTable) -> bytes | None:
+    """Return the stored form of arguments, or None while the cluster cannot store them."""
+    return write_arguments(arguments) if client.machine().version >= AddBinding.fields_since["arguments"] else None
 
 
 async def add_binding(client: Client, binding: Binding, arguments: FieldTable) -> None:
     """Add a binding to a named exchange. One that exists in the local state writes nothing to the log."""
-    command = AddBinding(client.login, *binding, _digest(client, arguments) or b"")
-    if not client.machine().is_bound(command):
+    command = AddBinding(client.login, *binding, _store(client, arguments) or b"")
+    if not client.vhost().is_bound(command):
         await client.execute(command)
 
 
 async def remove_binding(client: Client, binding: Binding, arguments: FieldTable) -> None:
     """Remove a binding to a named exchange, if it exists with these arguments."""
-    await propose_removal(client, RemoveBinding(client.login, *binding, _digest(client, arguments)))
+    await propose_removal(client, RemoveBinding(client.login, *binding, _store(client, arguments)))
 
 
 async def propose_removal(client: Client, command: Unbind | RemoveBinding) -> None:

@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, split_ids
 from sybline.amqp.context import AmqpContext, Client
-from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error, session_ended
+from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error
 from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
@@ -23,7 +23,7 @@ from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
 from sybline.errors import DeadlinePassed
-from sybline.state_machine.read import Credential
+from sybline.state_machine.read_accounts import Credential
 
 log = structlog.get_logger(__name__)
 
@@ -185,8 +185,8 @@ class AmqpConnection:
             wire.abort()
         elif self._context.is_cut_off:
             self.fail(no_leader_error(), NO_METHOD)
-        elif not self._context.machine().has_session(self.client.login):
-            self.fail(session_ended(), NO_METHOD)
+        elif (rejected := self._context.machine().authenticate(self.client.login)) is not None:
+            self.fail(rejected, NO_METHOD)
         else:
             self.intake.check_progress()
             now_s = self._context.parts.clock.monotonic_s()

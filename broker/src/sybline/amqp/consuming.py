@@ -11,7 +11,7 @@ from sybline import limits
 from sybline.amqp.consumer import AmqpConsumer, Verdict
 from sybline.amqp.context import Client, wait_for_cluster
 from sybline.amqp.delivered import encode_messages
-from sybline.amqp.errors import Failure, no_leader_error, precondition_failed, session_ended
+from sybline.amqp.errors import Failure, no_leader_error, precondition_failed
 from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
 from sybline.amqp_codec import methods
@@ -57,8 +57,8 @@ class ChannelConsumers:
         consumer, owner.settling = owner.consumer, self._settling
         self._shortest_timeout_s = min(self._shortest_timeout_s, owner.ack_timeout_s)
         self._open[owner] = watcher = partial(self._review, owner)
-        self._context.queue_watchers.setdefault((consumer.queue, owner.queue_number), set()).add(watcher)
-        if self._client.machine().queue_number(consumer.queue) != owner.queue_number:  # It was deleted meanwhile.
+        self._context.queue_watchers.setdefault((consumer.key, owner.queue_number), set()).add(watcher)
+        if self._client.machine().queue_number(consumer.key) != owner.queue_number:  # It was deleted meanwhile.
             consumer.drain()
         if self.is_stopped:  # The method was in the backlog of a closing channel.
             consumer.stop_leasing()
@@ -69,7 +69,7 @@ class ChannelConsumers:
         if not owner.no_ack:
             consumer.share_credit(self.shared_prefetch)
         call, holder = self._client.new_call(), consumer.holder.consumer
-        self._context.directory.stream_opened(call, consumer.queue, holder, partial(self._prefetch_of, owner))
+        self._context.directory.stream_opened(call, consumer.key, holder, partial(self._prefetch_of, owner))
 
     def _prefetch_of(self, owner: AmqpConsumer) -> int:
         return min(owner.prefetch, self.shared_prefetch.limit or owner.prefetch)
@@ -95,7 +95,7 @@ class ChannelConsumers:
 
     async def send(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
         """Read and write messages, and return how many still existed."""
-        bodies, queue, writable = self._context.bodies, owner.consumer.queue, self._client.wire.writable
+        bodies, queue, writable = self._context.bodies, owner.consumer.key, self._client.wire.writable
         while not writable.is_set():  # The gets of other channels may have filled the socket.
             await writable.wait()
         if (rows := bodies.read_now(queue, deliveries)) is not None:
@@ -191,7 +191,7 @@ class ChannelConsumers:
         consumer, machine = owner.consumer, self._client.machine()
         failure = consumer.failure
         has_lost_queue = isinstance(failure, Rejected) and failure.reason in _LOST_QUEUE
-        if machine.queue_number(consumer.queue) != owner.queue_number:
+        if machine.queue_number(consumer.key) != owner.queue_number:
             self._cancel(owner, notifies=True)
             self._close(owner)
         elif failure is not None and not has_lost_queue:
@@ -200,8 +200,8 @@ class ChannelConsumers:
             self._notify()
         elif consumer.too_late:
             self._fail(precondition_failed("a message was acked after its lease had ended, and is delivered again"))
-        elif not machine.has_session(self._client.login):
-            self._fail(session_ended())
+        elif (rejected := machine.authenticate(self._client.login)) is not None:
+            self._fail(rejected)
         elif not owner.is_cancelled and self._context.parts.log.status().leader is None:
             self._fail(no_leader_error())
         else:
@@ -220,7 +220,7 @@ class ChannelConsumers:
             del self.pollers[consumer.queue]
             return
         del self.active[owner.tag]
-        self._context.directory.stream_closed(consumer.queue, consumer.holder.consumer)
+        self._context.directory.stream_closed(consumer.key, consumer.holder.consumer)
         if notifies:
             self._context.gate.consumers.unsubscribe(consumer, _leave_to_renewal)
             if self._client.supports("consumer_cancel_notify") and not self.is_stopped:
@@ -246,7 +246,7 @@ class ChannelConsumers:
             self._cancel(owner, notifies=False)
 
     def _close(self, owner: AmqpConsumer, *, is_broken: bool = False) -> "asyncio.Future[Outcome]":
-        key, watchers = (owner.consumer.queue, owner.queue_number), self._context.queue_watchers
+        key, watchers = (owner.consumer.key, owner.queue_number), self._context.queue_watchers
         watchers[key].remove(self._open.pop(owner))
         if not watchers[key]:
             del watchers[key]

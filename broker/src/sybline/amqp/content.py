@@ -12,7 +12,7 @@ from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.misspellings import DELAY_MISSPELLINGS, warn_of_delay_header
 from sybline.amqp.names import check_text, stored_exchange
 from sybline.amqp_codec.arguments import DELAY, delay_ms
-from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
+from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table, to_json
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
@@ -20,6 +20,7 @@ from sybline.amqp_codec.properties import join_properties, split_properties
 from sybline.service.errors import quote
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_MARKS, Marks
+from sybline.state_machine.header_values import COPIES_SINCE, COPY_HEADERS, list_copies
 from sybline.state_machine.replies import Rejected
 
 _DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
@@ -150,9 +151,11 @@ class ContentReader:
     def _read_properties(self, properties: bytes) -> None:
         self._last_properties = None
         values = split_properties(properties)
-        self._marks = NO_MARKS
+        self._marks, has_copies = NO_MARKS, False
         if "headers" in values or "priority" in values or "expiration" in values:
-            self._marks = _read_marks(values, decode_table(values.get("headers", b"")))
+            headers = decode_table(values.get("headers", b""))
+            self._marks = _read_marks(values, headers)
+            has_copies = ("CC" in headers or "BCC" in headers) and self._check_copies(headers)
         user = self._client.login.user
         if "user-id" in values and (claimed := values["user-id"].decode(errors="replace")) != user:
             raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
@@ -162,14 +165,28 @@ class ContentReader:
             properties = join_properties(values | {"reply-to": self.reply_queue.encode()})
         elif len(properties) <= _CACHED_BYTES_MAX:
             self._last_properties = properties
-        self._headers = amqp_header_set(properties)
+        self._headers = amqp_header_set(properties, has_copies=has_copies)
         if len(properties) > _CACHED_BYTES_MAX:
             self._hold(len(properties))
 
+    def _check_copies(self, headers: FieldTable) -> bool:
+        """Validate the headers CC and BCC, and return whether they take part in routing (R-13)."""
+        if self._client.machine().version < COPIES_SINCE:
+            if any(map(headers.get, COPY_HEADERS)):
+                raise precondition_failed("the headers CC and BCC need all members to be upgraded")
+            return False
+        for name in COPY_HEADERS:
+            # Release 0.3.0 accepts any empty value.
+            if headers.get(name) and not isinstance(headers[name], list):
+                raise precondition_failed(f"invalid message: the header {name} must be an array of routing keys")
+        keys = list_copies(to_json({name: headers.get(name) for name in COPY_HEADERS}))
+        if len(keys) > limits.COPY_KEYS_MAX or any(len(key.encode()) > limits.QUEUE_NAME_BYTES_MAX for key in keys):
+            most = f"{limits.COPY_KEYS_MAX} routing keys of {limits.QUEUE_NAME_BYTES_MAX} bytes"
+            raise precondition_failed(f"invalid message: the headers CC and BCC may have at most {most}")
+        return True
+
 
 def _read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
-    if headers.get("CC") or headers.get("BCC"):
-        raise precondition_failed("the headers CC and BCC are not supported; publish once for each routing key")
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_delay_header()
     marks = Marks(

@@ -19,6 +19,8 @@ from sybline.service.errors import quote
 from sybline.service.member import MemberServices
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
+from sybline.state_machine.names import QueueKey
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 
 log = structlog.get_logger(__name__)
@@ -32,7 +34,6 @@ class AmqpContext:
         services: MemberServices,
         *,
         version: str,
-        virtual_host: str,
         needs_certificate: bool,
         ack_timeout_s: float = limits.AMQP_ACK_TIMEOUT_S_DEFAULT,
     ) -> None:
@@ -40,14 +41,13 @@ class AmqpContext:
         self.bodies, self.directory = services.bodies, services.directory
         self.machine = services.parts.machine
         self.version = version
-        self.virtual_host = virtual_host
         self.needs_certificate = needs_certificate
         self.ack_timeout_s = ack_timeout_s or math.inf
         self.is_cut_off = False  # This member has had no leader for AMQP_LEADERLESS_S_MAX.
         self.errors = Counter[int]()  # Closed channels and connections, by reply code.
         self.unroutable = 0
-        # Callbacks of consumers for the deletion of their queue, by its name and number.
-        self.queue_watchers: dict[tuple[str, int], set[Callable[[], None]]] = {}
+        # Callbacks of consumers for the deletion of their queue, by its key and number.
+        self.queue_watchers: dict[tuple[QueueKey, int], set[Callable[[], None]]] = {}
 
     @property
     def has_endless_leases(self) -> bool:
@@ -81,6 +81,7 @@ class Client:
         self.wire = wire
         self.fail = fail
         self.login = Caller("", b"")
+        self.vhost_name = ""
         self.properties: Mapping[str, Any] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -106,6 +107,15 @@ class Client:
             self.fail(AmqpError(ReplyCode.INTERNAL_ERROR, "internal error of this member"))
 
     # --- the cluster ---
+    def vhost(self) -> VhostReads:
+        """Return the client's virtual host in the local state. Do not keep it across an await."""
+        return self.machine().vhost(self.login.vhost)
+
+    def check_session(self) -> None:
+        """Check in the local state that the connection's session and virtual host still exist."""
+        if (rejected := self.machine().authenticate(self.login)) is not None:
+            raise self.error(rejected)
+
     def new_call(self) -> Call:
         """Return a call with the default deadline, for the parts that all protocols share."""
         clock = self.context.parts.clock
@@ -129,11 +139,11 @@ class Client:
         return reply
 
     def error(self, failure: Failure) -> AmqpError:
-        return to_amqp_error(failure, self.context.virtual_host)
+        return to_amqp_error(failure, self.vhost_name)
 
     def describe(self, kind: str, name: str) -> str:
         """Name a queue or an exchange in an error, as RabbitMQ does."""
-        return f"{kind} {quote(name)} in vhost {quote(self.context.virtual_host)}"
+        return f"{kind} {quote(name)} in vhost {quote(self.vhost_name)}"
 
     def check_permission(self, action: Action, *entities: str) -> None:
         """Check a permission in the local state."""
@@ -142,7 +152,7 @@ class Client:
 
     def check_not_foreign(self, queue: str) -> None:
         """Check in the local state that a queue is not exclusive to another client."""
-        if self.machine().is_foreign_queue(queue, self.login):
+        if self.machine().is_foreign_queue(self.login.key(queue), self.login):
             raise self.error(Rejected(Reason.QUEUE_LOCKED, queue))
 
 

@@ -12,10 +12,11 @@ from sybline.amqp_codec.fields import FieldTable, Timestamp, decode_table, encod
 from sybline.amqp_codec.frames import append_deliveries
 from sybline.amqp_codec.method_codec import IDS
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.delivery.rows import Rows, is_amqp_set
+from sybline.delivery.rows import Rows
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.header_sets import read_properties
 from sybline.service.wall_time import ToWall, wall_time
+from sybline.state_machine.header_values import is_amqp_set
 from sybline.state_machine.queues import deaths
 from sybline.state_machine.queues.deaths import DeadLetterInfo, Route
 
@@ -30,7 +31,7 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     """Give each message a delivery tag, and return the frames. A poller's message is a basic.get-ok."""
     head, tail = _DELIVER + owner.encoded_tag, b""
     if owner.consumer.is_poller:
-        head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.queue) or 0, _COUNT_MAX).to_bytes(4)
+        head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.key) or 0, _COUNT_MAX).to_bytes(4)
     chunks: list[bytes | memoryview] = []
     sets, frame_bytes_max = list(map(_delivered_properties, read.headers)), client.wire.frame_bytes_max
     for row in read.rows:

@@ -104,6 +104,8 @@ def _rejection_error(rejected: Rejected, virtual_host: str) -> AmqpError:
     match rejected.reason:
         case Reason.UNAUTHENTICATED:
             return session_ended()
+        case Reason.VHOST_NOT_FOUND:
+            return AmqpError(ReplyCode.CONNECTION_FORCED, f"vhost {quote(virtual_host)} was deleted")
         case Reason.QUEUE_NOT_FOUND | Reason.BIND_QUEUE_NOT_FOUND:
             return AmqpError(ReplyCode.NOT_FOUND, f"no queue {subject}")
         case Reason.EXCHANGE_NOT_FOUND:

@@ -9,14 +9,14 @@ from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precon
 from sybline.amqp.names import check_not_default, check_not_reserved, check_text
 from sybline.amqp_codec import arguments, methods
 from sybline.amqp_codec.declarations import read_declaration, write_declaration
-from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.service.validation import check_binding_key, check_exchange_name
 from sybline.service.visibility import uses_messages
 from sybline.state_machine import commands
 from sybline.state_machine.access import destination_entity, forbidden
 from sybline.state_machine.actions import Action
 from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
-from sybline.state_machine.read_exchanges import DeclaredExchange
+from sybline.state_machine.read_vhost import DeclaredExchange
 from sybline.state_machine.replies import Done, Reason, Rejected
 
 _MANAGING: Final = (Action.CREATE_QUEUE, Action.ADD_ROUTING_KEY)
@@ -32,7 +32,7 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
     while True:  # It repeats only if another client has created the exchange in between.
         await client.catch_up()
         _check_visible(client, name)
-        found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.machine().declared_exchange(name)
+        found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.vhost().declared_exchange(name)
         if found is not None or method.passive:
             if found is None:
                 raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
@@ -51,7 +51,7 @@ def is_public(client: Client, name: str) -> bool:
     """Return whether the local state has an exchange, and it is not internal."""
     if name in _DEFAULTS:
         return True
-    found = client.machine().declared_exchange(name)
+    found = client.vhost().declared_exchange(name)
     return found is not None and not found.traits.is_internal
 
 
@@ -60,17 +60,16 @@ async def check_destination(client: Client, method: methods.BasicPublish) -> Non
     await client.catch_up()
     client.check_permission(Action.SUBMIT_BATCHED_MESSAGES, destination_entity(method.exchange, method.routing_key))
     if not is_public(client, method.exchange):
-        is_missing = client.machine().declared_exchange(method.exchange) is None
+        is_missing = client.vhost().declared_exchange(method.exchange) is None
         reason = Reason.EXCHANGE_NOT_FOUND if is_missing else Reason.EXCHANGE_INTERNAL
         raise client.error(Rejected(reason, method.exchange))
 
 
 def _check_visible(client: Client, name: str) -> None:
     """Clients declare their exchanges at every start, so any user of messages may learn whether one exists."""
-    machine, user = client.machine(), client.login.user
-    if not machine.has_session(client.login):
-        raise client.error(Rejected(Reason.UNAUTHENTICATED))
-    if not (uses_messages(machine, user) or any(machine.permits(user, each, name) for each in _MANAGING)):
+    client.check_session()
+    vhost, user = client.vhost(), client.login.user
+    if not (uses_messages(vhost, user) or any(vhost.permits(user, each, name) for each in _MANAGING)):
         raise client.error(forbidden(Action.CREATE_QUEUE, name))
 
 
@@ -80,9 +79,11 @@ def _build_declaration(client: Client, method: methods.ExchangeDeclare) -> comma
     with checking_arguments(client.describe("exchange", name)):
         kind = arguments.exchange_kind(method.exchange_type, method.arguments)
         alternate = arguments.alternate_exchange(method.arguments)
+        hashed = arguments.hashed_value(kind, method.arguments)
+    check_binding_key(hashed.get(arguments.HASH_HEADER, ""), field=arguments.HASH_HEADER)
     if alternate:
         check_exchange_name(alternate, field="alternate-exchange", what="alternate-exchange")
-    declaration = write_declaration({"durable": method.durable, "alternate-exchange": alternate or None})
+    declaration = write_declaration({"durable": method.durable, "alternate-exchange": alternate or None, **hashed})
     return commands.DeclareExchange(
         client.login, name, kind, alternate, method.auto_delete, method.internal, declaration
     )
@@ -91,8 +92,8 @@ def _build_declaration(client: Client, method: methods.ExchangeDeclare) -> comma
 def _compare(client: Client, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
     """Compare an exchange with its declaration. If an administrator has created it, only what is asked for counts."""
     wanted, traits = _build_declaration(client, method), found.traits
-    received: dict[str, object] = {"type": wanted.kind}
-    current: dict[str, object] = {"type": found.kind}
+    received: dict[str, object] = {"type": AMQP_TYPES[wanted.kind]}
+    current: dict[str, object] = {"type": AMQP_TYPES[found.kind]}
     if traits.declaration:
         received |= {"durable": method.durable, "auto_delete": method.auto_delete, "internal": method.internal}
         received["alternate-exchange"] = wanted.alternate or None
@@ -123,7 +124,7 @@ async def delete_exchange(client: Client, method: methods.ExchangeDelete) -> met
     if method.if_unused:
         await client.catch_up()
         client.check_permission(Action.DELETE_QUEUE, name)
-        if (found := client.machine().declared_exchange(name)) is not None and found.bindings:
+        if (found := client.vhost().declared_exchange(name)) is not None and found.bindings:
             raise precondition_failed(f"{client.describe('exchange', name)} in use")
     await client.execute(commands.DeleteExchange(client.login, name))
     return methods.ExchangeDeleteOk()

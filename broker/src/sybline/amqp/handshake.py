@@ -9,14 +9,17 @@ from sybline.amqp_codec import methods
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
 from sybline.service.errors import CallError, escape, quote
+from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo
-from sybline.state_machine.read import Credential
+from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.read_accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
 
 _CAPABILITIES: Final = (
     "publisher_confirms",
     "basic.nack",
     "consumer_cancel_notify",
+    "consumer_priorities",
     "exchange_exchange_bindings",
     "connection.blocked",
     "authentication_failure_close",
@@ -83,13 +86,22 @@ def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
 async def open_session(client: Client, credential: Credential, method: methods.ConnectionOpen) -> Caller:
     """Open the session of the connection (S-13). A URL that ends with a slash gives some clients an empty host."""
     context = client.context
-    if method.virtual_host not in ("", context.virtual_host):
-        text = f"vhost {quote(method.virtual_host)} not found; the only one is {quote(context.virtual_host)}"
-        raise AmqpError(ReplyCode.NOT_ALLOWED, f"{text} (the setting amqp.virtual_host)")
+    client.vhost_name = method.virtual_host or context.parts.default_vhost
+    if context.parts.find_vhost(method.virtual_host) != DEFAULT_VHOST:  # It may have just been created or replaced.
+        await client.catch_up()
+    # A user without a role there must not learn whether it exists (V-3).
+    text = f"vhost {quote(client.vhost_name)} not found, or user {quote(credential.username)} has no role in it"
+    if (vhost := context.parts.find_vhost(method.virtual_host)) is None:
+        raise AmqpError(ReplyCode.NOT_ALLOWED, text)
     name = client.properties.get("connection_name") or client.properties.get("product")
     name = escape(name) if isinstance(name, str) else ""
     info = ConnectionInfo("amqp", client.wire.address, name, context.parts.log.status().member)
-    login = await context.gate.consumers.connect(credential, info)
-    if isinstance(login, Rejected):
-        raise _refused("the password has changed") if login.reason is Reason.INVALID_LOGIN else client.error(login)
-    return login
+    login = await context.gate.consumers.connect(credential, info, vhost)
+    if not isinstance(login, Rejected):
+        return login
+    if login.reason is Reason.VHOST_NOT_FOUND:
+        raise AmqpError(ReplyCode.NOT_ALLOWED, text)
+    if login.reason is Reason.LIMIT and login.subject == VHOST_CONNECTIONS:
+        text = f"access to vhost {quote(client.vhost_name)} refused: connection limit ({login.values[0]}) is reached"
+        raise AmqpError(ReplyCode.NOT_ALLOWED, text)
+    raise _refused("the password has changed") if login.reason is Reason.INVALID_LOGIN else client.error(login)

@@ -14,6 +14,7 @@ from sybline import limits
 from sybline.amqp.context import Client
 from sybline.delivery.consumers import RENEW_S
 from sybline.errors import SyblineError
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 
 _POLL_S: Final = 0.2
@@ -29,7 +30,7 @@ class _Holder(NamedTuple):
     member: int | None
 
 
-async def outwait_owner(client: Client, queue: str) -> None:
+async def outwait_owner(client: Client, queue: QueueKey) -> None:
     """Wait while a queue is exclusive to a connection that may be dead, or that has ended and is being cleaned up."""
 
     async def find() -> Collection[_Holder]:
@@ -43,7 +44,7 @@ async def outwait_owner(client: Client, queue: str) -> None:
                 await asyncio.sleep(_POLL_S)
 
 
-async def outwait_consumers(client: Client, queue: str, *, is_exclusive: bool) -> None:
+async def outwait_consumers(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
     """Wait while consumers that may be dead keep a new one away: an exclusive one, or any if the new one is."""
 
     async def find() -> Collection[_Holder]:

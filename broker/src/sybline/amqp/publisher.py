@@ -24,12 +24,14 @@ from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_MARKS, EnqueueRun
+from sybline.state_machine.header_values import has_copies
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 
 _BATCH_BYTES: Final = 1 * limits.MIB  # A batch ends with the message that exceeds this.
 _BATCH_MESSAGES_MAX: Final = limits.MARKED_ROWS_MAX
 _NO_ROUTE: Final = 312
+_NACKED: Final = (*WITHOUT_ROOM, Reason.VHOST_FULL, Reason.ROUTES_CHANGED)
 _UNROUTABLE: Final = (Reason.UNROUTABLE, Reason.KEY_NOT_FOUND)
 
 
@@ -46,7 +48,7 @@ class _Batch:
     def __init__(self, client: Client, waiting: deque[Published]) -> None:
         """Take as many messages as one batch can hold."""
         self.messages: list[Published] = []
-        self.key_numbers: dict[tuple[str, str], int] = {}
+        self.key_numbers: list[int] = []  # Of each message.
         if len(waiting) == 1:
             self._take_only(client, waiting.pop())
         else:
@@ -54,9 +56,9 @@ class _Batch:
 
     def _take_only(self, client: Client, message: Published) -> None:
         """Take the message of a client that waits for each confirm. It needs no estimate of its cost."""
-        key, exchange = destination = message.target.destination
+        key, exchange = message.target.destination
         self.messages.append(message)
-        self.key_numbers[destination] = 0
+        self.key_numbers.append(0)
         self.bytes = held_bytes(message)
         rows, body = (EnqueueRun(0, 1, len(message.body)),), memoryview(message.body)
         headers, marks = (message.headers,), () if message.marks is NO_MARKS else (message.marks,)
@@ -68,17 +70,22 @@ class _Batch:
         self.bytes = 0
         rows: list[EnqueueRun] = []
         has_marks = any(each.marks is not NO_MARKS for each in islice(waiting, _BATCH_MESSAGES_MAX))
-        budget = EntryBudget(client.machine(), is_marked=has_marks)
+        vhost = client.vhost()
+        budget, has_header_routes = EntryBudget(vhost, is_marked=has_marks), vhost.has_header_routes
+        numbers: dict[tuple[str, str, bytes], int] = {}
         while waiting and self.bytes < _BATCH_BYTES and len(rows) < _BATCH_MESSAGES_MAX:
             message = waiting[0]
-            key, exchange = destination = message.target.destination
-            if not budget.spend((exchange, key), 1) and rows:
+            (key, exchange), stored = message.target.destination, message.headers
+            may_matter = stored and (has_header_routes or has_copies(stored))
+            destination = exchange, key, vhost.routing_headers(key, exchange, stored) if may_matter else b""
+            if not budget.spend(destination, 1) and rows:
                 break
-            number = self.key_numbers.setdefault(destination, len(self.key_numbers))
+            number = numbers.setdefault(destination, len(numbers))
+            self.key_numbers.append(number)
             self.messages.append(waiting.popleft())
             rows.append(EnqueueRun(number, 1, len(message.body)))
             self.bytes += held_bytes(message)
-        keys, exchanges = zip(*self.key_numbers, strict=True)
+        exchanges, keys, _ = zip(*numbers, strict=True)
         bodies = memoryview(b"".join([each.body for each in self.messages]))
         headers = [each.headers for each in self.messages]
         marks = [each.marks for each in self.messages] if has_marks else ()
@@ -188,8 +195,7 @@ class AmqpPublisher:
         for each in reply.keys:  # The rejection of a key precedes its skips.
             by_key.setdefault(each.key_number, []).append(each)
         seen = Counter[int]()
-        for message in batch.messages:
-            number = batch.key_numbers[message.target.destination]
+        for message, number in zip(batch.messages, batch.key_numbers, strict=True):
             rejected = next((each.refused for each in by_key.get(number, ()) if each.stored <= seen[number]), None)
             seen[number] += 1
             if rejected is None:
@@ -204,7 +210,7 @@ class AmqpPublisher:
             if message.target.method.mandatory and origin.is_open:
                 self._return(message)
             origin.confirm(message.tag)
-        elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in WITHOUT_ROOM):
+        elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
             origin.deny(message.tag)
         else:
             origin.reject(rejected)

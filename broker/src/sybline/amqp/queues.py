@@ -50,9 +50,14 @@ class QueueMethods:
         check_text(queue)
         return queue or self._last_declared
 
+    def _find(self, name: str) -> QueueStats | None:
+        return self._machine().queue(self._client.login.key(name))
+
     async def _count_consumers(self, queue: str) -> int:
         """Catch up with the leader, and return the queue's consumers."""
-        return await self._client.context.directory.count_streams(self._client.new_call(), queue)
+        return await self._client.context.directory.count_streams(
+            self._client.new_call(), self._client.login.key(queue)
+        )
 
     # --- declare ---
     async def declare(self, method: methods.QueueDeclare) -> methods.QueueDeclareOk:
@@ -72,13 +77,13 @@ class QueueMethods:
             check_not_reserved("queue", name)
         while True:  # It repeats only if another client has created the queue in between.
             consumers = await self._count_consumers(name)
-            queue = self._machine().queue(name)
+            queue = self._find(name)
             self._check_visible(name, queue)
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
             if queue is not None and queue.policy.exclusive:
-                await outwait_owner(self._client, name)
-                queue = self._machine().queue(name)
+                await outwait_owner(self._client, queue.key)
+                queue = self._find(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
                 return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready, consumers)
@@ -119,7 +124,10 @@ class QueueMethods:
             routing_key=name,
             dead_letter=False,
             policy=QueuePolicy(**options.policy()),
-            declaration=write_declaration(_compared_values(method) | {arguments.CONSUMER_TIMEOUT: timeout_ms}),
+            declaration=write_declaration(
+                _compared_values(method, self._client.vhost().settings.default_queue_type)
+                | {arguments.CONSUMER_TIMEOUT: timeout_ms}
+            ),
             **options.to_stored(),
         )
 
@@ -128,27 +136,27 @@ class QueueMethods:
         if queue is None:
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, name))
         client.check_not_foreign(name)
-        declaration = self._machine().queue_declaration(name)
+        declaration = self._machine().queue_declaration(queue.key)
         if not method.passive:
-            self._compare(queue, declaration, method)
+            self._compare(queue.without_policies(), declaration, method)
         if queue.policy.expires_ms and queue.keys:  # A declaration counts as a use (F-10), if the user may declare.
             key = name if name in queue.keys else queue.keys[0]
             # If the queue is deleted meanwhile, this creates it again. An administrator's changes must not come back.
-            stored, policy = queue.declared or queue, queue.declared_policy or queue.policy
+            own = queue.without_policies()
+            stored, policy = queue.declared or own, queue.declared_policy or own.policy
             config = stored.size, stored.retry_limit, bool(queue.dead_letters), stored.max_bytes
             await client.propose(commands.DeclareQueue(client.login, name, key, *config, policy, declaration))
 
     def _check_visible(self, name: str, queue: QueueStats | None) -> None:
         """Check that the user has some permission on the queue, before revealing whether it exists (A-2)."""
-        machine, login = self._machine(), self._client.login
-        if not machine.has_session(login):
-            raise self._client.error(Rejected(Reason.UNAUTHENTICATED))
+        self._client.check_session()
+        vhost, login = self._client.vhost(), self._client.login
         keys = (name,) if queue is None or not queue.keys else queue.keys
-        if sees_queue(machine, login.user, name) or machine.permits(login.user, Action.ADD_ROUTING_KEY, name):
+        if sees_queue(vhost, login.user, name) or vhost.permits(login.user, Action.ADD_ROUTING_KEY, name):
             return
-        if name.startswith(_REPLY_PREFIXES) and uses_messages(machine, login.user):  # Nobody can guess these (F-12).
+        if name.startswith(_REPLY_PREFIXES) and uses_messages(vhost, login.user):  # Nobody can guess these (F-12).
             return
-        if not any(machine.permits(login.user, Action.SUBMIT_BATCHED_MESSAGES, key) for key in keys):
+        if not any(vhost.permits(login.user, Action.SUBMIT_BATCHED_MESSAGES, key) for key in keys):
             raise self._client.error(forbidden(Action.CREATE_QUEUE, name))
 
     def _compare(self, queue: QueueStats, declaration: bytes, method: methods.QueueDeclare) -> None:
@@ -156,7 +164,7 @@ class QueueMethods:
             raise self._client.error(Rejected(Reason.QUEUE_LOCKED, queue.name))
         subject, options = self._client.describe("queue", queue.name), self._read_options(queue.name, method)
         if declaration:
-            received = _compared_values(method)
+            received = _compared_values(method, self._client.vhost().settings.default_queue_type)
             if method.exclusive:  # It ends with its connection either way.
                 del received["durable"]
             check_equivalent(subject, received, read_declaration(declaration))
@@ -182,7 +190,7 @@ class QueueMethods:
         client, binding = self._client, self._read_binding(method)
         exchange, key, name, _ = binding
         await client.catch_up()
-        queue = self._machine().queue(name)
+        queue = self._find(name)
         self._check_visible(name, queue)
         client.check_not_foreign(name)
         if exchange != ROUTING_KEYS_ALIAS:
@@ -220,13 +228,14 @@ class QueueMethods:
         client, name = self._client, self.resolve(method.queue)
         if await self._check_own(Action.DELETE_QUEUE, name) and method.if_unused:
             raise precondition_failed(f"{client.describe('queue', name)} in use")
-        ready = self._machine().ready_messages(name)
+        ready = self._machine().ready_messages(client.login.key(name))
         if ready is not None:
             await client.execute(commands.DeleteQueue(client.login, name, method.if_empty))
         return methods.QueueDeleteOk(ready or 0)
 
 
-def _compared_values(method: methods.QueueDeclare) -> dict[str, Any]:
+def _compared_values(method: methods.QueueDeclare, default_type: str) -> dict[str, Any]:
     values = {name: method.arguments.get(name) for name in arguments.COMPARED_ARGUMENTS}
-    values[arguments.QUEUE_TYPE] = values[arguments.QUEUE_TYPE] or "classic"
+    may_be_quorum = method.durable and not (method.exclusive or method.auto_delete)
+    values[arguments.QUEUE_TYPE] = values[arguments.QUEUE_TYPE] or (may_be_quorum and default_type) or "classic"
     return {"durable": method.durable, "auto_delete": method.auto_delete, **values}

@@ -14,6 +14,7 @@ from sybline.amqp.names import random_name
 from sybline.amqp.queues import QueueMethods
 from sybline.amqp_codec import arguments, methods
 from sybline.amqp_codec.declarations import read_declaration
+from sybline.amqp_codec.policy_keys import CONSUMER_TIMEOUT
 from sybline.service.errors import quote
 from sybline.state_machine.access import forbidden
 from sybline.state_machine.actions import Action
@@ -59,12 +60,13 @@ class ReceivingMethods:
         if tag in consumers.active:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {quote(tag)}")
         with checking_arguments(self._client.describe("consumer of queue", queue)):
-            arguments.check_consumer(method.arguments)
+            priority = arguments.consumer_priority(method.arguments)
             timeout_ms = arguments.consumer_timeout_ms(method.arguments)
         is_reply_consumer = queue == limits.DIRECT_REPLY_TO
         if is_reply_consumer:
             queue = await self._declare_reply_queue(method)
         owner = await self._open(queue, tag, method, timeout_ms)
+        owner.consumer.priority = priority
         consumers.add(owner)
         if is_reply_consumer:
             self._content.reply_queue = queue
@@ -73,14 +75,14 @@ class ReceivingMethods:
         owner.refill()
 
     async def _open(self, queue: str, tag: str, method: methods.BasicConsume, timeout_ms: int | None) -> AmqpConsumer:
-        client = self._client
+        client, key = self._client, self._client.login.key(queue)
         if self._context.gate.multiplexer.scheduler.consumers >= limits.AMQP_CONSUMERS_MAX:
             text = f"this member has its limit of {limits.AMQP_CONSUMERS_MAX} consumers; connect to another one"
             raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
         await client.catch_up()
         self._check_access(queue)
-        await outwait_consumers(client, queue, is_exclusive=method.exclusive)
-        is_in_use = method.exclusive and await self._context.directory.count_streams(client.new_call(), queue)
+        await outwait_consumers(client, key, is_exclusive=method.exclusive)
+        is_in_use = method.exclusive and await self._context.directory.count_streams(client.new_call(), key)
         self._check_access(queue)  # An auto-delete queue may have gone with its consumers.
         if is_in_use:
             raise self._in_exclusive_use(queue)
@@ -93,14 +95,15 @@ class ReceivingMethods:
         return owner
 
     def _new_consumer(self, queue: str, tag: str, *, no_ack: bool, timeout_ms: int | None = None) -> AmqpConsumer:
-        machine = self._client.machine()
-        declared = read_declaration(machine.queue_declaration(queue))
+        machine, key = self._client.machine(), self._client.login.key(queue)
+        declared = read_declaration(machine.queue_declaration(key))
         # A classic queue of RabbitMQ adds no header. A queue that was not declared over AMQP is like a quorum queue.
         counts = not declared or declared.get(arguments.QUEUE_TYPE) == "quorum" or "x-delivery-limit" in declared
-        timeout_ms = timeout_ms or arguments.consumer_timeout_ms(declared)
+        of_queue = arguments.consumer_timeout_ms(declared), machine.policy_definition(key).get(CONSUMER_TIMEOUT)
+        timeout_ms = timeout_ms or min(filter(None, of_queue), default=None)
         return AmqpConsumer(
             tag,
-            machine.queue_number(queue),
+            machine.queue_number(key),
             no_ack=no_ack,
             prefetch=self._prefetch,
             counts_deliveries=counts,
@@ -112,10 +115,10 @@ class ReceivingMethods:
         client, machine = self._client, self._client.machine()
         client.check_permission(Action.GET_MESSAGES, queue)
         client.check_permission(Action.BATCH_ACK, queue)
-        if not machine.queue_number(queue):
+        if not machine.queue_number(client.login.key(queue)):
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, queue))
         client.check_not_foreign(queue)
-        if not machine.may_consume(queue, client.login.user):
+        if not machine.may_consume(client.login.key(queue), client.login.user):
             raise client.error(forbidden(Action.GET_MESSAGES, queue))
 
     def _in_exclusive_use(self, queue: str) -> AmqpError:
@@ -143,9 +146,9 @@ class ReceivingMethods:
         await client.wire.writable.wait()
         await client.catch_up()
         self._check_access(queue)
-        if (rejected := client.machine().check_fetch(queue, client.login.consumer)) is not None:
+        if (rejected := client.machine().check_fetch(client.login.key(queue), client.login.consumer)) is not None:
             raise client.error(rejected)
-        while client.machine().has_work(queue, b"", self._context.parts.log.now_ms()):
+        while client.machine().has_work(client.login.key(queue), b"", self._context.parts.log.now_ms()):
             owner = self._find_poller(queue)
             deliveries = await owner.consumer.fetch()
             if isinstance(deliveries, Rejected):
@@ -168,5 +171,5 @@ class ReceivingMethods:
             on_change = partial(consumers.on_change, owner)
             owner.consumer = self._context.gate.consumers.open_poller(self._client.login, queue, on_change)
             consumers.add(owner)
-        self._context.directory.polled(self._client.new_call(), queue, 1)
+        self._context.directory.polled(self._client.new_call(), owner.consumer.key, 1)
         return owner

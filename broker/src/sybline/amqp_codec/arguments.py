@@ -9,7 +9,7 @@ from math import ceil, isfinite
 from typing import Any, Final, TypeVar
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME, KINDS, ROUTING_KEYS_ALIAS, ExchangeKind
+from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, HASH_PROPERTIES, ROUTING_KEYS_ALIAS, ExchangeKind
 from sybline.queue_options import QueueOptions
 
 _T = TypeVar("_T", str, bool)
@@ -34,18 +34,13 @@ COMPARED_ARGUMENTS: Final = (
 _OVERFLOWS: Final = {"drop-head": "drop_oldest", "reject-publish": "skip"}
 _NO_STREAMS: Final = "streams are not supported; bind one queue for each reader to a fanout exchange"
 # What would change delivery and has no equivalent. Elsewhere, the same names mean nothing to RabbitMQ either.
-_UNSUPPORTED_OF_CONSUMERS: Final = {
-    "x-stream-offset": _NO_STREAMS,
-    "x-priority": "consumer priorities are not supported; use x-single-active-consumer for a standby consumer",
-}
+_UNSUPPORTED_OF_CONSUMERS: Final = {"x-stream-offset": _NO_STREAMS}
 _UNSUPPORTED_OF_DECLARATIONS: Final = {
     "x-message-deduplication": "deduplication by header is not supported; deduplicate in the consumer",
     "x-delayed-retry-type": "it is not supported; set the queue's retry_delay_ms with `sybline queues`",
 }
-_EXCHANGE_ADVICE: Final = {
-    "headers": "put the header values into the routing key, and use a topic exchange",
-    "x-consistent-hash": "hash in the publisher, and use a direct exchange",
-}
+HASH_HEADER: Final = "hash-header"
+HASH_PROPERTY: Final = "hash-property"
 
 
 def _invalid(name: str, why: str) -> ValueError:
@@ -74,13 +69,14 @@ def _check_supported(arguments: Mapping[str, object], unsupported: Mapping[str, 
             raise _invalid(name, advice)
 
 
-def check_consumer(arguments: Mapping[str, object]) -> None:
-    """Reject the arguments of a consumer that are not supported.
+def consumer_priority(arguments: Mapping[str, object]) -> int:
+    """Return the priority in the arguments of a consumer.
 
     Raises:
-        ValueError: one is set. The text says what to do instead.
+        ValueError: it is invalid, or another argument is not supported. The text says what to do instead.
     """
     _check_supported(arguments, _UNSUPPORTED_OF_CONSUMERS)
+    return _read_number(arguments, "x-priority", -(1 << 63), (1 << 63) - 1) or 0
 
 
 def delay_ms(headers: Mapping[str, object]) -> int:
@@ -197,12 +193,21 @@ def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKi
         type_name = _read(arguments, "x-delayed-type", str) or ""
         if not type_name:
             raise _invalid("x-delayed-type", "an exchange of the type x-delayed-message needs it")
-    for kind in KINDS:
-        if kind == type_name:
+    for kind, name in AMQP_TYPES.items():
+        if name == type_name:
             return kind
-    if type_name in _EXCHANGE_ADVICE:
-        raise ValueError(f"exchange type {type_name!r} is not supported; {_EXCHANGE_ADVICE[type_name]}")
-    raise ValueError(f"unknown exchange type {type_name!r}; use direct, fanout or topic")
+    raise ValueError(f"unknown exchange type {type_name!r}; use one of {', '.join(AMQP_TYPES.values())}")
+
+
+def hashed_value(kind: ExchangeKind, arguments: Mapping[str, object]) -> dict[str, str]:
+    """Return the argument that names what a consistent-hash exchange hashes instead of the routing key, if any."""
+    names = (HASH_HEADER, HASH_PROPERTY) if kind == "consistent_hash" else ()
+    found = {name: value for name in names if (value := _read(arguments, name, str))}
+    if len(found) > 1:
+        raise _invalid(HASH_PROPERTY, f"it cannot be combined with {HASH_HEADER}")
+    if found.get(HASH_PROPERTY, HASH_PROPERTIES[0]) not in HASH_PROPERTIES:
+        raise _invalid(HASH_PROPERTY, f"it must be one of {', '.join(HASH_PROPERTIES)}, not {found[HASH_PROPERTY]!r}")
+    return found
 
 
 def alternate_exchange(arguments: Mapping[str, object]) -> str:

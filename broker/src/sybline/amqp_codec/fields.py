@@ -4,6 +4,8 @@ Decoding checks every length against the data and bounds the nesting depth, so i
 size of a frame.
 """
 
+import json
+import math
 import struct
 from collections.abc import Mapping
 from decimal import Decimal
@@ -111,6 +113,19 @@ def _decode_array(data: bytes, depth: int) -> list[Any]:
     return values
 
 
+def to_json(value: Any) -> Any:
+    """Convert what JSON has no type for: bytes, decimals, and numbers that are not finite."""
+    if isinstance(value, dict):
+        return {name: to_json(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return list(map(to_json, value))
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    if isinstance(value, float) and not math.isfinite(value):
+        return json.dumps(value)
+    return float(value) if isinstance(value, Decimal) else value
+
+
 # --- encoding ---
 def with_length(data: bytes, length_bytes: int) -> bytes:
     """Prefix bytes with their length, of 1 or 4 bytes."""
@@ -140,4 +155,8 @@ def _encode_value(value: Any) -> bytes:
         return b"A" + with_length(b"".join(map(_encode_value, value)), 4)
     if isinstance(value, dict):
         return b"F" + with_length(encode_table(value), 4)
+    if isinstance(value, float):
+        return b"d" + struct.pack(">d", value)
+    if value is None:
+        return b"V"
     raise TypeError(f"a member never sends a field of the type {type(value).__name__}")

@@ -44,7 +44,7 @@ from sybline.state_machine.commands import (
     SetPassword,
     UnassignRole,
 )
-from sybline.state_machine.read import Credential
+from sybline.state_machine.read_accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.v1 import admin_pb2, mq_pb2
 

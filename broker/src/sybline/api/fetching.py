@@ -25,6 +25,7 @@ from sybline.service.member import MemberServices
 from sybline.service.validation import read_flag, read_wait_ms
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Checkout, Nack
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.replies import Delivery, Rejected
 
 _NOTHING = b""  # A response without messages, encoded.
@@ -57,12 +58,12 @@ class Fetcher:
         """Lease up to `amount` ready messages. A retried call first gets those that the session already holds."""
         is_repeated = read_flag(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
-        caller = call.caller
+        caller, key = call.caller, call.caller.key(queue)
         await self._gate.admit(call, Action.GET_MESSAGES, (queue,))
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         note = b"" if has_work is None else self._note_poll(queue, caller)
-        if has_work is not None and self._machine().may_consume(queue, caller.user):
-            self._directory.polled(call, queue, amount)
+        if has_work is not None and self._machine().may_consume(key, caller.user):
+            self._directory.polled(call, key, amount)
         response = _NOTHING
         if (has_work and not note) or await self._has_current_work(call, queue, note, is_repeated=is_repeated):
             response = await self._lease(call, queue, amount, is_repeated=is_repeated)
@@ -86,11 +87,11 @@ class Fetcher:
                 if has_work:
                     if response := await self._lease(call, queue, amount, is_repeated=False):
                         return response
-                elif self._machine().ready_messages(queue):
+                elif self._machine().ready_messages(call.caller.key(queue)):
                     await asyncio.sleep(_WITHHELD_S)  # They are withheld from this consumer (N-6).
                 else:
                     wake.clear()
-                    within_s = min(left_s, self._report_interval_s(queue))
+                    within_s = min(left_s, self._report_interval_s(call.caller.key(queue)))
                     if response := await self._wait_for_message(call, queue, amount, wake, within_s):
                         return response
                     if not wake.is_set() and (note := self._note_poll(queue, call.caller)):
@@ -98,7 +99,7 @@ class Fetcher:
                             await self._gate.catch_up(call, note=note)
         return _NOTHING
 
-    def _report_interval_s(self, queue: str) -> float:
+    def _report_interval_s(self, queue: QueueKey) -> float:
         """Return how long a long poll may be silent. An expiring queue must learn in time that it is in use (F-10)."""
         expires_s = self._machine().queue_policy(queue).expires_ms / 1000
         return min(expires_s / 2, _POLL_REPORT_S) if expires_s else _POLL_REPORT_S
@@ -140,7 +141,7 @@ class Fetcher:
             deliveries = await fetch.result()
             if isinstance(deliveries, Rejected):
                 raise rejection_error(deliveries)
-            rows = self._bodies.read_now(queue, deliveries)
+            rows = self._bodies.read_now(call.caller.key(queue), deliveries)
             response = await self._reserve_and_read(call, queue, deliveries) if rows is None else self._encode(rows)
             if len(response) > limits.MESSAGE_BYTES_MAX:
                 response, left_out = await self._shorten(call, queue, deliveries, response)
@@ -163,7 +164,7 @@ class Fetcher:
         return await self._read(call, queue, deliveries, MemoryClaim(call.caller.consumer, call.wait_s(), call.on_done))
 
     async def _read(self, call: Call, queue: str, deliveries: Sequence[Delivery], claim: MemoryClaim | None) -> bytes:
-        read = self._bodies.read(queue, deliveries, claim, within_s=call.remaining_s())
+        read = self._bodies.read(call.caller.key(queue), deliveries, claim, within_s=call.remaining_s())
         return b"".join([self._encode(rows) async for rows in read])
 
     async def _shorten(
@@ -183,17 +184,18 @@ class Fetcher:
 
     def _note_poll(self, queue: str, caller: Caller) -> bytes:
         """Record the poll locally, and return the note for the leader, which is empty if no report is due."""
-        self._polls.note(queue, caller.consumer)
+        key = caller.key(queue)
+        self._polls.note(key, caller.consumer)
         status = self._log.status()
         if status.role == "leader":
             return b""
-        if not self._reports.is_due(queue, caller.consumer, status.term):
+        if not self._reports.is_due(key, caller.consumer, status.term):
             return b""
-        return poll_note(queue, caller.consumer)
+        return poll_note(key, caller.consumer)
 
     def _has_work(self, queue: str, caller: Caller, *, is_repeated: bool) -> bool | None:
         """Return whether the local state has something to lease or renew, or None for an unknown queue."""
-        return self._machine().has_work(queue, caller.consumer, self._log.now_ms(), is_repeated=is_repeated)
+        return self._machine().has_work(caller.key(queue), caller.consumer, self._log.now_ms(), is_repeated=is_repeated)
 
     async def _has_current_work(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
         """Return whether there is something to lease or renew, after the leader confirmed the state."""
@@ -203,8 +205,8 @@ class Fetcher:
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         if has_work is None:
             raise queue_not_found(queue)
-        if not machine.may_consume(queue, caller.user):
+        if not machine.may_consume(caller.key(queue), caller.user):
             raise forbidden(Action.GET_MESSAGES, queue)
-        if (rejected := machine.check_fetch(queue)) is not None:
+        if (rejected := machine.check_fetch(caller.key(queue))) is not None:
             raise rejection_error(rejected)
         return has_work

@@ -14,6 +14,7 @@ from sybline.api.admin.service import (
     ADMIN_SERVICE_NAME,
     EXCHANGES_SERVICE_NAME,
     QUEUES_SERVICE_NAME,
+    VHOSTS_SERVICE_NAME,
     build_admin_services,
 )
 from sybline.api.dispatch import Dispatcher
@@ -38,6 +39,7 @@ _SERVICES: Final = (
     SERVICE_NAME,
     ADMIN_SERVICE_NAME,
     QUEUES_SERVICE_NAME,
+    VHOSTS_SERVICE_NAME,
     EXCHANGES_SERVICE_NAME,
     ACCOUNTS_SERVICE_NAME,
     STREAMS_SERVICE_NAME,

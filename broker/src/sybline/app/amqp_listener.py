@@ -40,7 +40,6 @@ def build_amqp_server(
     context = AmqpContext(
         api.services,
         version=version("sybline"),
-        virtual_host=settings.amqp.virtual_host,
         needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
         ack_timeout_s=settings.amqp.consumer_timeout_s,
     )

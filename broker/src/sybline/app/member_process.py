@@ -332,6 +332,7 @@ class MemberProcess:
     def _api_parts(self, polls: RecentPolls) -> ApiContext:
         settings = self._settings
         return ApiContext(
+            default_vhost=self._settings.amqp.virtual_host,
             log=self._member,
             machine=lambda: self._member.machine,
             cluster_id=settings.member.cluster_id,

@@ -328,7 +328,7 @@ class AmqpSection(Section):
     """The AMQP 0-9-1 listener."""
 
     enabled: values.Flag = Field(default=False, description="Serve RabbitMQ clients on `listen.amqp_port`.")
-    virtual_host: values.VirtualHost = Field(default="/", description="Name of the only virtual host.")
+    virtual_host: values.VirtualHost = Field(default="/", description="Name of the default virtual host.")
     max_connections: values.AmqpConnections = Field(
         default=limits.AMQP_CONNECTIONS_DEFAULT, description="Maximum open AMQP connections of this member."
     )

@@ -22,6 +22,7 @@ from sybline.state_machine.commands import Enqueue, EnqueueFrame, plain_runs
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.labels import LabelRows
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import QueueKey, name_of
 from sybline.state_machine.queues.moves import COPY
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.sizes import has_own_sizes
@@ -32,6 +33,7 @@ _ENTRY_OVERHEAD_BYTES: Final = 512
 _RUN_OVERHEAD_BYTES: Final = 12
 _SET_OVERHEAD_BYTES: Final = 40  # Per header set.
 _LABEL_OVERHEAD_BYTES: Final = 120
+_NO_QUEUE: Final = QueueKey("")
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 _DELIVERIES_AHEAD: Final = 1_000  # How many deliveries one disk read-ahead covers.
 _RUNS_PER_TURN: Final = 5_000  # Decoding this many runs takes up to 10 ms, after which the event loop gets a turn.
@@ -154,7 +156,7 @@ class BodyReader:
         return self._cache_bytes
 
     async def read(
-        self, queue: str, deliveries: Sequence[Delivery], claim: MemoryClaim | None = None, *, within_s: float
+        self, queue: QueueKey, deliveries: Sequence[Delivery], claim: MemoryClaim | None = None, *, within_s: float
     ) -> AsyncIterator[Rows]:
         """Yield the messages that still exist, split at RESPONSE_BYTES. Without `claim`, the caller bounds the memory.
 
@@ -165,20 +167,20 @@ class BodyReader:
         if claim is not None and (size := body_bytes_of(deliveries)) > LARGE_BYTES:
             claim.on_sent((await self._memory.reserve(claim.holder, size, within_s=claim.within_s)).release)
         deliveries, facts = self._machine().dead_letters(queue, deliveries)
-        rows = Rows(queue, facts)
+        rows = Rows(name_of(queue), facts)
         async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
             for row in entry.rows(part):
                 while not rows.add(row):
                     yield rows
-                    rows = Rows(queue, facts)
+                    rows = Rows(name_of(queue), facts)
         yield rows
 
-    def read_now(self, queue: str, deliveries: Sequence[Delivery]) -> Rows | None:
+    def read_now(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> Rows | None:
         """Like `read`, for a callback. Return None if that needs a reservation, the disk or several responses."""
         if body_bytes_of(deliveries) > LARGE_BYTES:
             return None
         deliveries, facts = self._machine().dead_letters(queue, deliveries)
-        rows = Rows(queue, facts)
+        rows = Rows(name_of(queue), facts)
         for part in self._locate(queue, deliveries):
             entry = self._cached(queue, part)
             if entry is None and self._decoded_runs <= _RUNS_PER_TURN and self._is_in_memory(part[3] // _PER_ENTRY):
@@ -187,7 +189,7 @@ class BodyReader:
                 return None
         return rows
 
-    def _locate(self, queue: str, deliveries: Sequence[Delivery]) -> list[_Part]:
+    def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
         """Find the bodies of deliveries. An id is the position of its body, except that of a copy (D-10)."""
         parts: list[_Part] = []
         for each in deliveries:
@@ -200,7 +202,7 @@ class BodyReader:
         return parts
 
     async def _with_entries(
-        self, parts: Sequence[_Part], within_s: float, queue: str = ""
+        self, parts: Sequence[_Part], within_s: float, queue: QueueKey = _NO_QUEUE
     ) -> AsyncIterator[tuple[_Part, EntryBodies]]:
         """Yield each part with its log entry, skipping messages that were acked or purged in the meantime.
 
@@ -228,7 +230,7 @@ class BodyReader:
             if entry is not None:
                 yield part, entry
 
-    async def _read_missing(self, parts: Sequence[_Part], within_s: float, queue: str) -> set[int]:
+    async def _read_missing(self, parts: Sequence[_Part], within_s: float, queue: QueueKey) -> set[int]:
         """Read ahead the uncached entries of these parts, at least the first, and return their indexes."""
         missing = list(dict.fromkeys(part[3] // _PER_ENTRY for part in parts if self._find(queue, part) is None))
         try:
@@ -237,7 +239,7 @@ class BodyReader:
         except TimeoutError as error:
             raise DeadlinePassed("the disk did not bring the bodies") from error
 
-    def _find(self, queue: str, part: _Part) -> _CacheKey | None:
+    def _find(self, queue: QueueKey, part: _Part) -> _CacheKey | None:
         """Return under which key the cache has the messages of a part, if it does."""
         index, number = divmod(part[3], _PER_ENTRY)
         if index in self._cache:
@@ -245,7 +247,7 @@ class BodyReader:
         excerpt = self._cache.get((queue, index))
         return (queue, index) if excerpt is not None and _has_all(excerpt.numbers or (), number, part[2]) else None
 
-    def _cached(self, queue: str, part: _Part) -> EntryBodies | None:
+    def _cached(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
         key: _CacheKey | None = part[3] // _PER_ENTRY
         if key not in self._cache:
             key = self._find(queue, part)
@@ -254,7 +256,7 @@ class BodyReader:
         self._cache.move_to_end(key)
         return self._cache[key]
 
-    def _load(self, queue: str, part: _Part) -> EntryBodies | None:
+    def _load(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
         """Read and cache the entry of a part, or an excerpt of it. Return None if it is no longer stored."""
         index, number = divmod(part[3], _PER_ENTRY)
         try:
@@ -272,7 +274,7 @@ class BodyReader:
         self._add_to_cache((queue, index) if excerpt else index, entry)
         return entry
 
-    def _excerpt_numbers(self, queue: str, index: int) -> Sequence[int]:
+    def _excerpt_numbers(self, queue: QueueKey, index: int) -> Sequence[int]:
         """Return which messages to keep of an entry that is not cached, or none if it should be kept whole.
 
         A queue that reads an entry from start to end misses it only once. A second miss shows that its messages are

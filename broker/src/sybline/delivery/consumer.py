@@ -108,6 +108,8 @@ class Consumer:
         self._machine = machine
         self._clock = clock
         self.queue, self.login, self.holder, self._has_session, self.subscription, self.is_poller = identity
+        self.key = self.login.key(self.queue)
+        self.priority = 0  # See `Taker`. The adapter sets it before it grants credit.
         self.is_subscribed = False  # The log has confirmed its subscription.
         self._on_change = on_change
         self.failure: Rejected | SyblineError | None = None  # Once it is set, the adapter must close the consumer.
@@ -199,14 +201,14 @@ class Consumer:
     def offer(self) -> None:
         """Wait for messages, if it can take some."""
         if self.wants_more() and not self._stands_by():
-            self._multiplexer.scheduler.offer(self.queue, self)
+            self._multiplexer.scheduler.offer(self.key, self)
 
     def _stands_by(self) -> bool:
         """Return whether another consumer is the queue's active one, and if so, wait for this one's turn (F-9)."""
-        active = self._machine().active_consumer(self.queue)
+        active = self._machine().active_consumer(self.key)
         if active is None or active == self.holder.consumer:
             return False
-        self._multiplexer.scheduler.stand_by(self.queue, self.holder.consumer, self)
+        self._multiplexer.scheduler.stand_by(self.key, self.holder.consumer, self)
         return True
 
     def wants_more(self) -> bool:
@@ -314,7 +316,7 @@ class Consumer:
         """Return commands of bounded work, each with the number of ranges that it may affect without naming them."""
         if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
             return [(command, 0)]
-        held = len(self._machine().leased_keys(self.queue, self.holder.consumer))
+        held = len(self._machine().leased_keys(self.key, self.holder.consumer))
         if type(command) is Ack and max(held, len(command.ranges)) <= BATCH_WEIGHT_MAX:  # Long runs are cheap to ack.
             return [(command, held)]
         return [(each, BATCH_WEIGHT_MAX) for each in cut_messages(command)]
@@ -351,8 +353,8 @@ class Consumer:
     def stop_leasing(self) -> None:
         """Propose no more Checkouts. Acks and nacks are still accepted."""
         self._is_leasing = False
-        self._multiplexer.scheduler.withdraw(self.queue, self)
-        self._multiplexer.scheduler.stand_by(self.queue, self.holder.consumer, None)
+        self._multiplexer.scheduler.withdraw(self.key, self)
+        self._multiplexer.scheduler.stand_by(self.key, self.holder.consumer, None)
 
     def drain(self) -> None:
         """Stop leasing, and have the adapter ask its client to move to a new consumer."""

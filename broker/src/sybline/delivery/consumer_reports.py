@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 from msgspec import DecodeError, Struct, msgpack
 
 from sybline.clock import Clock
+from sybline.state_machine.names import QueueKey
 
 REPORT_INTERVAL_S: Final = 5.0
 _EXPIRY_S: Final = 3 * REPORT_INTERVAL_S  # The consumers of a dead member disappear after this time.
@@ -27,7 +28,7 @@ _BATCH_BYTES_MAX: Final = 4_000  # A note has at most 4 KiB, including its kind 
 class ConsumerInfo(Struct, array_like=True):
     """What a member knows about one consumer of one queue. Members exchange it, so add fields only at the end."""
 
-    queue: str
+    queue: QueueKey
     consumer: bytes
     user: str
     address: str

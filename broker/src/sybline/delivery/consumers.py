@@ -31,7 +31,8 @@ from sybline.state_machine.commands import (
     Unsubscribe,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.read import Credential
+from sybline.state_machine.names import principal_of
+from sybline.state_machine.read_accounts import Credential
 from sybline.state_machine.replies import Done, Rejected
 
 RENEW_S: Final = 4.0
@@ -66,28 +67,30 @@ class Consumers:
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
         """
-        holder = self._new_caller(login.user)
+        holder = self._new_caller(login.principal)
         has_session = self._machine().version < Checkout.fields_since["login"]
         if not has_session:
             # A partitioned member must not accept consumers, and a lagging one may not know the queue yet.
             await self._log.barrier(deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
         elif (rejected := await self._open_session(holder, queue)) is not None:
             return rejected
-        subscribes = is_sole or self._machine().tracks_consumers(queue)
-        if not subscribes and (rejected := self._machine().check_fetch(queue)) is not None:
+        subscribes = is_sole or self._machine().tracks_consumers(login.key(queue))
+        if not subscribes and (rejected := self._machine().check_fetch(login.key(queue))) is not None:
             return rejected
         consumer = self._add(ConsumerIdentity(queue, login, holder, has_session, subscription), on_change)
-        self._multiplexer.scheduler.count_consumer(queue, 1)
+        self._multiplexer.scheduler.count_consumer(login.key(queue), 1)
         if subscribes:
             return await self._subscribe(consumer, is_sole=is_sole) or consumer
         return consumer
 
     def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer:
         """Return a consumer that only fetches, and whose leases are renewed like a stream's. Close it like one."""
-        return self._add(ConsumerIdentity(queue, login, self._new_caller(login.user), False, is_poller=True), on_change)
+        return self._add(
+            ConsumerIdentity(queue, login, self._new_caller(login.principal), False, is_poller=True), on_change
+        )
 
-    def _new_caller(self, user: str) -> Caller:
-        return Caller(user, new_consumer()[len(self._process) :] + self._process)
+    def _new_caller(self, principal: str) -> Caller:
+        return Caller(principal, new_consumer()[len(self._process) :] + self._process)
 
     def _add(self, identity: ConsumerIdentity, on_change: Callable[[], None]) -> Consumer:
         consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)
@@ -135,39 +138,39 @@ class Consumers:
             on_done(Done(changed=False))
             return
         consumer.is_subscribed = False
-        self._multiplexer.submit(Unsubscribe(consumer.queue, consumer.holder.consumer, 0), on_done)
+        self._multiplexer.submit(Unsubscribe(consumer.key, consumer.holder.consumer, 0), on_done)
 
     def close(self, consumer: Consumer, on_closed: OnOutcome, *, is_broken: bool) -> None:
         """End a consumer and requeue its messages. With `is_broken`, they are treated like expired leases (N-5)."""
         del self._open[consumer.holder.consumer]
         if not consumer.is_poller:
-            self._multiplexer.scheduler.count_consumer(consumer.queue, -1)
+            self._multiplexer.scheduler.count_consumer(consumer.key, -1)
         if not consumer.is_subscribed:
             consumer.close(on_closed, is_broken=is_broken)
             return
         # The same entry first commits its acks, because the end of the subscription may delete the queue.
         consumer.close(_leave_to_renewal, is_broken=is_broken)
-        command = Unsubscribe(consumer.queue, consumer.holder.consumer, self._linger_ms(consumer, is_broken=is_broken))
+        command = Unsubscribe(consumer.key, consumer.holder.consumer, self._linger_ms(consumer, is_broken=is_broken))
         self._multiplexer.submit(command, on_closed)
 
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
         """Return how long a subscription waits for its client. A broken one holds up no standby consumer."""
-        policy = self._machine().queue_policy(consumer.queue)
+        policy = self._machine().queue_policy(consumer.key)
         may_return = consumer.is_draining or consumer.failure is not None
         may_return |= is_broken and (policy.exclusive or policy.auto_delete)
         return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0
 
     # --- connections (S-13) ---
-    async def connect(self, credential: Credential, connection: ConnectionInfo) -> Caller | Rejected:
+    async def connect(self, credential: Credential, connection: ConnectionInfo, vhost: int) -> Caller | Rejected:
         """Open the session of a connection whose password was verified. The adapter must `disconnect` it.
 
         Raises:
             SyblineError: there is no leader, or some members are too old for connections.
         """
-        login = self._new_caller(credential.username)
+        login = self._new_caller(principal_of(credential.username, vhost))
         # The id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
         command = OpenSession(
-            login.user, credential.epoch, login.consumer, login.consumer, _FOREVER_MS, b"", connection
+            login.user, credential.epoch, login.consumer, login.consumer, _FOREVER_MS, b"", connection, vhost
         )
         self._connected.add(login.consumer)
         self._start_renewing()
@@ -216,7 +219,7 @@ class Consumers:
         for holder, consumer in self._open.items():
             if holder in subscribed or holder in self._subscribing or consumer.is_draining or consumer.is_poller:
                 continue
-            if consumer.is_subscribed or machine.tracks_consumers(consumer.queue):
+            if consumer.is_subscribed or machine.tracks_consumers(consumer.key):
                 consumer.drain()  # Its subscription has lapsed or was taken over, or the queue's policy has changed.
 
     def _renew_leases(self) -> None:
@@ -229,7 +232,7 @@ class Consumers:
                 self._multiplexer.submit(renew, _leave_to_renewal, RENEW_S)
             elif ranges > BATCH_WEIGHT_MAX and machine.version >= RenewAll.fields_since["end_key"]:
                 consumer = holder.consumer
-                intervals = cut_keys(machine.leased_keys(self._open[consumer].queue, consumer))
+                intervals = cut_keys(machine.leased_keys(self._open[consumer].key, consumer))
                 renewals += [RenewAll(self._process, consumer, consumer, LEASE_MS, *keys) for keys in intervals]
                 held.append((consumer, 0))
             else:

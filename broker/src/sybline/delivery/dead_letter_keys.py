@@ -1,6 +1,7 @@
 """Finds the routing keys of dead letters whose queue has not kept them, because it had no dead-letter exchange (D-8).
 
-The state holds no key that it may never need, but the log entry of each message has it. The leader reads it there.
+The state holds no key that it may never need, and no headers, on which some routes depend (R-11). The log entry of each
+message has both, and the leader reads them there.
 """
 
 import asyncio
@@ -15,13 +16,16 @@ from sybline.errors import SyblineError
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.batches import messages_of
-from sybline.state_machine.commands import RouteDeadLetters
+from sybline.state_machine.commands import EnqueueFrame, RouteDeadLetters
+from sybline.state_machine.header_values import without_copies
+from sybline.state_machine.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.labels import LabelRows
 from sybline.state_machine.machine import StateMachine
 
 log = structlog.get_logger(__name__)
 
 KEYS_PER_COMMAND_MAX: Final = 500
+_HEADER_BYTES_MAX: Final = 256 * limits.KIB  # A command ends with the message that exceeds this.
 _IDLE_S: Final = 0.25
 _BUSY_S: Final = 0.02  # A tick has to move the last ones first.
 
@@ -43,9 +47,10 @@ async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], S
             log.info("dead_letter_keys_not_stored", why=str(error))
 
 
-async def _read_keys(replicated: ReplicatedLog, wanted: list[tuple[int, int]]) -> tuple[tuple[int, str], ...]:
-    """Return the order key and the routing key for each order key and position, except for messages that have left."""
-    found: list[tuple[int, str]] = []
+async def _read_keys(replicated: ReplicatedLog, wanted: list[tuple[int, int]]) -> tuple[tuple[int, str, bytes], ...]:
+    """Return the rows of `RouteDeadLetters` for order keys and positions, except for messages that have left."""
+    found: list[tuple[int, str, bytes]] = []
+    header_bytes = 0
     for index, of_entry in groupby(wanted, lambda each: each[1] // limits.BATCH_MESSAGES_MAX):
         await replicated.read_ahead([index])
         try:
@@ -54,8 +59,13 @@ async def _read_keys(replicated: ReplicatedLog, wanted: list[tuple[int, int]]) -
             continue
         assert messages is not None, "a position names an entry with messages"
         labels = LabelRows(messages)
+        header_rows = HeaderRows(messages.headers if isinstance(messages, EnqueueFrame) else NO_HEADERS)
         for key, position in of_entry:
-            if (label := labels.of(position % limits.BATCH_MESSAGES_MAX, size_bytes=1)) is not None:
-                found.append((key, label.routing_key))
+            number = position % limits.BATCH_MESSAGES_MAX
+            if (label := labels.of(number, size_bytes=1)) is not None:
+                _, headers = next(header_rows.of(number, 1))
+                found.append((key, label.routing_key, without_copies(headers)))
+                if (header_bytes := header_bytes + len(headers)) > _HEADER_BYTES_MAX:
+                    return tuple(found)
         await asyncio.sleep(0)  # Decoding an entry may take milliseconds.
     return tuple(found)

@@ -3,7 +3,8 @@
 The member that receives a publish can lease it first, and the leader is next, so the consumers of the third member
 would starve. A member whose consumers wait while others get messages therefore announces them in the log. From these
 announcements each member knows its share, and leaves the messages beyond it to the others. If they do not take them in
-time, it ignores their announcements until they make new ones.
+time, it ignores their announcements until they make new ones. It leaves them all messages if their consumers have a
+higher priority (T-11).
 """
 
 import math
@@ -20,7 +21,17 @@ _MEMORY_PER_CONSUMER: Final = 20  # Shares are balanced over about this many mes
 class FairShare:
     """This member's account for one queue. All times are log time."""
 
-    __slots__ = ("_announced_ms", "_delivered", "_ignored_until_ms", "_own", "_process", "_seen", "_surplus", "leased")
+    __slots__ = (
+        "_announced_ms",
+        "_delivered",
+        "_ignored_until_ms",
+        "_own",
+        "_priority",
+        "_process",
+        "_seen",
+        "_surplus",
+        "leased",
+    )
 
     def __init__(self, process: bytes, delivered: int) -> None:
         """`delivered` is the queue's counter of leased messages, here and in the other methods."""
@@ -30,32 +41,46 @@ class FairShare:
         self._surplus = 0.0  # How many messages more than its share this member has had recently.
         self._seen = delivered  # `delivered` minus `leased`, at the last announcement.
         self._announced_ms = -ANNOUNCE_MS
+        self._priority = 0  # That of the last announcement.
         self._ignored_until_ms = -1
 
-    def should_announce(self, delivered: int, now_ms: int) -> bool:
-        """Return whether other members have had messages since the last announcement, and if so, count a new one."""
-        if delivered - self.leased <= self._seen or now_ms - self._announced_ms < ANNOUNCE_MS:
+    def should_announce(self, delivered: int, now_ms: int, priority: int = 0) -> bool:
+        """Return whether other members have had messages or lack this priority, and if so, count an announcement."""
+        age_ms = now_ms - self._announced_ms
+        is_news = priority != self._priority or (priority != 0 and age_ms > limits.ANNOUNCEMENT_MS // 2)
+        if (delivered - self.leased <= self._seen and not is_news) or age_ms < ANNOUNCE_MS:
             return False
-        self._seen, self._announced_ms = delivered - self.leased, now_ms
+        self._seen, self._announced_ms, self._priority = delivered - self.leased, now_ms, priority
         return True
 
     def allowance(
-        self, messages: int, consumers: int, delivered: int, announced: Mapping[bytes, tuple[int, int]], now_ms: int
+        self,
+        messages: int,
+        own: tuple[int, int],
+        delivered: int,
+        announced: Mapping[bytes, tuple[int, int, int]],
+        now_ms: int,
     ) -> int:
-        """Return how many of the available messages this member may lease for its `consumers`.
+        """Return how many of the available messages this member may lease.
 
-        `announced` has the number of consumers and the time of the last announcement of each member process.
+        `own` is the number of its consumers and their highest priority. `announced` is that of `Queue`.
         """
-        total, own = max(0, delivered - self._delivered), self.leased - self._own
+        consumers, priority = own
+        total, leased = max(0, delivered - self._delivered), self.leased - self._own
         self._delivered, self._own = delivered, self.leased
         since_ms = max(self._ignored_until_ms, now_ms - limits.ANNOUNCEMENT_MS)
-        others = sum([count for each, (count, ms) in announced.items() if ms > since_ms and each != self._process])
+        others = 0
+        for process, (count, at_ms, theirs) in announced.items():
+            if at_ms > since_ms and process != self._process:
+                if theirs > priority:
+                    return 0
+                others += count if theirs == priority else 0
         if not others:
             self._surplus = 0.0
             return messages
         share = consumers / (consumers + others)
         kept = max(0.0, 1 - total / (_MEMORY_PER_CONSUMER * (consumers + others)))
-        self._surplus = kept * self._surplus + own - share * total
+        self._surplus = kept * self._surplus + leased - share * total
         # One message for each consumer is tolerated. Otherwise chance alone would cost many a second commit.
         return max(0, min(messages, math.floor(share * messages + consumers - self._surplus)))
 

@@ -17,11 +17,12 @@ from sybline.state_machine.replies import CheckedOut, Delivery, Rejected
 class Fetch:
     """A Checkout and its outcome. Call `submit` or `wait`, and then `result`."""
 
-    __slots__ = ("_command", "_is_abandoned", "_multiplexer", "_outcome", "_wake", "has_asked")
+    __slots__ = ("_command", "_is_abandoned", "_multiplexer", "_outcome", "_wake", "has_asked", "priority")
 
     def __init__(self, multiplexer: Multiplexer, command: Checkout) -> None:
         self._multiplexer = multiplexer
         self._command = command
+        self.priority = 0
         self._wake = asyncio.Event()
         self._outcome: Outcome | None = None
         self._is_abandoned = self.has_asked = False
@@ -34,13 +35,13 @@ class Fetch:
     async def wait(self, wake: asyncio.Event, within_s: float) -> None:
         """Wait for messages in turn with the consumers, until `wake` is set. `has_asked` says whether it got a turn."""
         scheduler, self._wake = self._multiplexer.scheduler, wake
-        scheduler.offer(self._command.queue, self)
+        scheduler.offer(self._command.caller.key(self._command.queue), self)
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(within_s):
                     await wake.wait()
         finally:
-            scheduler.withdraw(self._command.queue, self)
+            scheduler.withdraw(self._command.caller.key(self._command.queue), self)
 
     async def result(self) -> Sequence[Delivery] | Rejected:
         """Return the messages. The log bounds the wait.

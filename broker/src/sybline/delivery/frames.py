@@ -9,7 +9,7 @@ from typing import Final
 from sybline import limits
 from sybline.state_machine.commands import NO_MARKS, Caller, EnqueueFrame, EnqueueRun, Marks
 from sybline.state_machine.headers import NO_HEADERS, join_headers, shared_headers
-from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.util.binary import NUMBERS, column_bytes
 
@@ -22,23 +22,25 @@ _size_bytes = attrgetter("size_bytes")
 class EntryBudget:
     """The work of applying one log entry, as runs are added to it."""
 
-    __slots__ = ("_costs", "_is_marked", "_machine", "_steps", "cost")
+    __slots__ = ("_costs", "_is_marked", "_steps", "_vhost", "cost")
 
-    def __init__(self, machine: StateMachine, *, is_marked: bool) -> None:
-        self._machine, self._is_marked = machine, is_marked
-        self._costs: dict[tuple[str, str], int] = {}  # Of one run.
+    def __init__(self, vhost: VhostReads, *, is_marked: bool) -> None:
+        self._vhost, self._is_marked = vhost, is_marked
+        self._costs: dict[tuple[str, str, bytes], int] = {}  # Of one run.
         self._steps = 0
         self.cost = 0.0
 
-    def spend(self, destination: tuple[str, str], runs: float) -> bool:
-        """Add runs for an exchange and a routing key, and return whether the entry is still within its limits."""
+    def spend(self, destination: tuple[str, str, bytes], runs: float) -> bool:
+        """Add runs for the arguments of `Vhost.route`, and return whether the entry is still within its limits."""
         cost = self._costs.get(destination)
         if cost is None:
-            exchange, key = destination
-            if exchange and self._steps > limits.FRAME_ROUTE_STEPS_MAX // 2:  # Bindings may be added meanwhile (R-7).
+            exchange, key, headers = destination
+            if (
+                exchange or headers
+            ) and self._steps > limits.FRAME_ROUTE_STEPS_MAX // 2:  # Bindings may be added meanwhile (R-7).
                 return False
-            self._steps += self._machine.route_steps(key, exchange)
-            cost = self._costs[destination] = self._machine.run_cost(key, exchange, is_marked=self._is_marked)
+            self._steps += self._vhost.route_steps(key, exchange, headers)
+            cost = self._costs[destination] = self._vhost.run_cost(key, exchange, headers, is_marked=self._is_marked)
         self.cost += cost * runs
         return self.cost <= limits.PUBLISH_COST_MAX
 

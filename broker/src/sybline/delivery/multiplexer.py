@@ -30,6 +30,7 @@ from sybline.state_machine.commands import (
     Nack,
 )
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.replies import AnyReply
 
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
@@ -57,7 +58,7 @@ class Multiplexer:
         self._commands = Batcher(ConsumerBatch)
         self.scheduler = LeaseScheduler(machine, clock, self.request_flush, self.submit)
         # The queues and the cost of a run, by routing key and exchange, since the flush.
-        self._routes: dict[tuple[str, str], tuple[tuple[str, ...], int]] = {}
+        self._routes: dict[tuple[int, tuple[str, str]], tuple[tuple[QueueKey, ...], int]] = {}
         self._deferred: list[Callable[[], None]] = []
         self._linger: asyncio.TimerHandle | None = None
         self._is_due = False  # Commands are about to enter the log.
@@ -87,17 +88,18 @@ class Multiplexer:
                 weight += _MARKS_WEIGHT * len(command.marks) + _EXCHANGE_WEIGHT * len(command.exchanges)
                 size += sum([_MARKS_BYTES + len(each.group) for each in command.marks])
                 size += sum(map(len, command.exchanges))
-        steps = 0
+        steps, vhost = 0, command.caller.vhost
         for destination, messages in ready_runs(command):
-            route = self._routes.get(destination)
+            route = self._routes.get((vhost, destination))
             if route is None:
+                routes = self._machine().vhost(vhost)
                 if destination[1]:
                     if steps > limits.FRAME_ROUTE_STEPS_MAX:
                         break  # Apply rejects the other keys without routing them.
-                    steps += self._machine().route_steps(*destination)
-                queues = self._machine().queues_of(*destination) or ()
-                cost = self._machine().run_cost(*destination, is_marked=False) if len(queues) > 1 else len(queues)
-                route = self._routes[destination] = queues, cost
+                    steps += routes.route_steps(*destination)
+                queues = routes.queues_of(*destination) or ()
+                cost = routes.run_cost(*destination, is_marked=False) if len(queues) > 1 else len(queues)
+                route = self._routes[vhost, destination] = queues, cost
             queues, cost = route
             weight += cost
             if messages:

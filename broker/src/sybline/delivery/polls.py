@@ -12,6 +12,7 @@ from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.clock import Clock
 from sybline.delivery.consumer_reports import ReportedConsumers
+from sybline.state_machine.names import QueueKey
 
 _POLLED: Final = b"P"
 _ASKED: Final = b"A"
@@ -25,12 +26,12 @@ def _pad_consumer(consumer: bytes) -> bytes:
     return consumer.ljust(CONSUMER_BYTES, b"\0")
 
 
-def poll_note(queue: str, consumer: bytes) -> bytes:
+def poll_note(queue: QueueKey, consumer: bytes) -> bytes:
     """Return the note that reports a poll to the leader."""
     return _POLLED + _pad_consumer(consumer) + queue.encode()
 
 
-def poll_query_note(queue: str, consumer: bytes) -> bytes:
+def poll_query_note(queue: QueueKey, consumer: bytes) -> bytes:
     """Return the note that asks the leader whether another consumer polls. `is_yes` parses the reply."""
     return _ASKED + _pad_consumer(consumer) + queue.encode()
 
@@ -70,7 +71,7 @@ class RecentPolls:
     def __len__(self) -> int:
         return len(self._queues)
 
-    def note(self, queue: str, consumer: bytes) -> None:
+    def note(self, queue: QueueKey, consumer: bytes) -> None:
         """Record a poll."""
         recent = self._queues.get(queue)
         if recent is None:
@@ -81,7 +82,7 @@ class RecentPolls:
             self._queues.move_to_end(queue)
         recent.note(_pad_consumer(consumer), self._clock.monotonic_s())
 
-    def others_poll(self, queue: str, consumer: bytes) -> bool:
+    def others_poll(self, queue: QueueKey, consumer: bytes) -> bool:
         """Return whether another consumer polled within POLL_MEMORY_MS. Reports may be POLL_REPORT_MS late."""
         recent = self._queues.get(queue)
         if recent is None:
@@ -95,7 +96,7 @@ class RecentPolls:
         if kind not in (_POLLED, _ASKED):
             return self.consumers.on_note(note)
         try:
-            queue = note[1 + CONSUMER_BYTES :].decode()
+            queue = QueueKey(note[1 + CONSUMER_BYTES :].decode())
         except UnicodeDecodeError:
             return b""
         if kind == _POLLED:
@@ -112,7 +113,7 @@ class PollReports:
         self._reported_s: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # The oldest report is first.
         self._term = -1
 
-    def is_due(self, queue: str, consumer: bytes, term: int) -> bool:
+    def is_due(self, queue: QueueKey, consumer: bytes, term: int) -> bool:
         """Return whether to report a poll now, and count it as reported. A new leader gets all reports again."""
         if term != self._term:
             self._reported_s.clear()

@@ -6,6 +6,7 @@ from typing import Final
 from msgspec import Struct
 
 from sybline import limits
+from sybline.state_machine.header_values import is_amqp_set
 from sybline.state_machine.labels import Label
 from sybline.state_machine.queues.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
@@ -13,7 +14,6 @@ from sybline.state_machine.replies import Delivery
 # The limit for the bodies and metadata of one response. A single row may exceed it; its lease bounds its size.
 RESPONSE_BYTES: Final = 1 * limits.MIB
 _DEATH_BYTES: Final = 48  # An encoded death without the name of its queue.
-AMQP_MARK: Final = b"\0"  # It begins a stored header set that holds AMQP properties.
 _GROWTH_MAX: Final = 6  # In JSON, one byte of those may become `null, ` or `\u0001`.
 
 
@@ -81,8 +81,3 @@ class Rows:
         self.messages += row.count
         self.rows.append(row)
         return True
-
-
-def is_amqp_set(stored: bytes) -> bool:
-    """Return whether a header set was published over AMQP."""
-    return stored[:1] == AMQP_MARK

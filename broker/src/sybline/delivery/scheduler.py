@@ -10,6 +10,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from functools import partial
+from itertools import chain, groupby
 from typing import Final, Protocol
 
 from sybline import limits
@@ -19,6 +20,7 @@ from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.fair_share import YIELD_S, FairShare
 from sybline.state_machine.commands import (
     AnnounceConsumers,
+    AnnouncePriority,
     AnyCommand,
     Checkout,
     ConsumerBatch,
@@ -29,6 +31,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.labels import exchanges_of, marks_of
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import QueueKey, name_of
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import CheckedOut, Reason, Rejected
 
@@ -55,6 +58,8 @@ def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
 class Taker(Protocol):
     """A consumer that waits for messages of one queue."""
 
+    priority: int  # It gets messages only while no taker with a higher one waits (T-11).
+
     def ask(self, share: int, available: int) -> Checkout | None:
         """Return a Checkout for about its equal share of the available messages, or None if it can take none now."""
 
@@ -68,9 +73,19 @@ class Taker(Protocol):
 class _Demand:
     """This member's consumers of one queue."""
 
-    __slots__ = ("claimed", "consumers", "fair_share", "in_flight", "is_yielding", "queue", "standby", "takers")
+    __slots__ = (
+        "claimed",
+        "consumers",
+        "fair_share",
+        "has_priorities",
+        "in_flight",
+        "is_yielding",
+        "queue",
+        "standby",
+        "takers",
+    )
 
-    def __init__(self, queue: str, fair_share: FairShare) -> None:
+    def __init__(self, queue: QueueKey, fair_share: FairShare) -> None:
         self.queue = queue
         self.fair_share = fair_share
         self.consumers = 0  # The open consumers, whether or not they wait. Long polls are only takers.
@@ -79,6 +94,11 @@ class _Demand:
         self.in_flight = 0  # Checkouts without an outcome.
         self.claimed = 0  # Ready messages that they have asked for.
         self.is_yielding = False  # Messages are left to other members, and a timer will check on them.
+        self.has_priorities = False  # It has had a taker whose priority is not 0.
+
+    def top_priority(self) -> int:
+        """Return the highest priority of the takers."""
+        return max([each.priority for each in self.takers], default=0) if self.has_priorities else 0
 
 
 class LeaseScheduler:
@@ -98,9 +118,9 @@ class LeaseScheduler:
         self._submit = submit
         self.process = new_consumer()[:PROCESS_BYTES]  # Identifies this member process in the log.
         self.consumers = 0  # The open consumers of all queues.
-        self._demands: dict[str, _Demand] = {}
+        self._demands: dict[QueueKey, _Demand] = {}
         # The queues to serve in the next flush, each with the messages that it gains or loses ahead of that flush.
-        self._due: dict[str, int] = {}
+        self._due: dict[QueueKey, int] = {}
         self._next_scan_s = 0.0
         self._is_scan_scheduled = False
 
@@ -108,41 +128,43 @@ class LeaseScheduler:
         """Return whether this member must learn of commits promptly. A consumer without credit may soon get some."""
         return bool(self._demands)
 
-    def count_takers(self, queue: str) -> int:
+    def count_takers(self, queue: QueueKey) -> int:
         """Return how many consumers wait for a queue."""
         demand = self._demands.get(queue)
         return 0 if demand is None else len(demand.takers)
 
-    def count_consumer(self, queue: str, change: int) -> None:
+    def count_consumer(self, queue: QueueKey, change: int) -> None:
         """Count a consumer that opens (1) or closes (-1)."""
         demand = self._demand_for(queue)
         demand.consumers += change
         self.consumers += change
         self._drop_if_idle(demand)
 
-    def offer(self, queue: str, taker: Taker) -> None:
+    def offer(self, queue: QueueKey, taker: Taker) -> None:
         """Ask the taker when messages are available, until it wants no more or is withdrawn."""
         demand = self._demand_for(queue)
         demand.takers[taker] = None
+        if taker.priority:
+            demand.has_priorities = True
         if queue in self._due:  # Queues are served in the order of the offers, so takers that share credit take turns.
             self._due[queue] = self._due.pop(queue)
         self._check(demand, self._machine())
 
-    def stand_by(self, queue: str, consumer: bytes, taker: Taker | None) -> None:
+    def stand_by(self, queue: QueueKey, consumer: bytes, taker: Taker | None) -> None:
         """Offer an open consumer again once it is the queue's active one. None ends that."""
         if taker is not None:
             self._demands[queue].standby[consumer] = taker
         elif queue in self._demands:
             self._demands[queue].standby.pop(consumer, None)
 
-    def withdraw(self, queue: str, taker: Taker) -> None:
+    def withdraw(self, queue: QueueKey, taker: Taker) -> None:
         """Stop asking the taker. It still gets the outcomes of its Checkouts in flight."""
         demand = self._demands.get(queue)
         if demand is not None:
             demand.takers.pop(taker, None)
             self._drop_if_idle(demand)
 
-    def _demand_for(self, queue: str) -> _Demand:
+    def _demand_for(self, queue: QueueKey) -> _Demand:
         demand = self._demands.get(queue)
         if demand is None:
             supply = self._machine().supply(queue)
@@ -197,12 +219,14 @@ class LeaseScheduler:
         self._announce_if_due(demand, supply[1], machine)
 
     def _announce_if_due(self, demand: _Demand, delivered: int, machine: StateMachine) -> None:
-        if demand.fair_share.should_announce(delivered, machine.now_ms):
-            command = AnnounceConsumers(self.process, demand.queue, max(demand.consumers, len(demand.takers)))
+        priority = demand.top_priority() if machine.version >= AnnouncePriority.since else 0
+        if demand.fair_share.should_announce(delivered, machine.now_ms, priority):
+            fields = self.process, demand.queue, max(demand.consumers, len(demand.takers))
+            command = AnnouncePriority(*fields, priority) if priority else AnnounceConsumers(*fields)
             self._submit(command, lambda _outcome: None)  # If it fails, another one follows within ANNOUNCE_MS.
 
     # --- messages that are about to enter the log ---
-    def expect(self, queues: Iterable[str], messages: int) -> None:
+    def expect(self, queues: Iterable[QueueKey], messages: int) -> None:
         """Count messages that these queues gain ahead of the next flush, or lose if the number is negative."""
         for queue in queues:
             if queue in self._demands:
@@ -212,22 +236,24 @@ class LeaseScheduler:
         """Count what another caller's command publishes or leases ahead of the next flush."""
         if not self._demands:
             return
-        published: dict[tuple[str, str], int] = {}
+        published: dict[tuple[int, tuple[str, str]], int] = {}  # By virtual host and destination.
         for each in command.commands if isinstance(command, EnqueueBatch | ConsumerBatch) else (command,):
             if isinstance(each, Enqueue):
                 try:
                     runs = ready_runs(each)
                 except IndexError:  # A peer's command is not validated yet. Apply rejects a malformed one.
                     continue
+                vhost = each.caller.vhost
                 for destination, messages in runs:
-                    published[destination] = published.get(destination, 0) + messages
+                    published[vhost, destination] = published.get((vhost, destination), 0) + messages
             elif type(each) is Checkout:
-                self.expect((each.queue,), -each.amount)
+                self.expect((each.caller.key(each.queue),), -each.amount)
         machine, steps = self._machine(), 0
-        for destination, messages in published.items():
+        for (vhost, destination), messages in published.items():
             if messages and steps <= limits.FRAME_ROUTE_STEPS_MAX:  # Apply routes no further keys either (R-7).
-                steps += machine.route_steps(*destination)
-                self.expect(machine.queues_of(*destination) or (), messages)
+                routes = machine.vhost(vhost)
+                steps += routes.route_steps(*destination) if destination[1] else 0
+                self.expect(routes.queues_of(*destination) or (), messages)
 
     # --- leasing ---
     def distribute(self) -> None:
@@ -241,12 +267,13 @@ class LeaseScheduler:
             supply = machine.supply(queue)
             if supply is None:
                 while demand.takers:
-                    demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, queue))
+                    demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, name_of(queue)))
             else:
                 ready, delivered, announced = supply
                 ready = max(0, ready - demand.claimed)
                 consumers = max(demand.consumers, len(demand.takers))
-                allowed = demand.fair_share.allowance(ready + coming, consumers, delivered, announced, machine.now_ms)
+                own = consumers, demand.top_priority()
+                allowed = demand.fair_share.allowance(ready + coming, own, delivered, announced, machine.now_ms)
                 self._share(demand, ready, allowed)
                 if allowed < ready + coming and demand.takers and not demand.is_yielding:
                     demand.is_yielding = True
@@ -265,9 +292,10 @@ class LeaseScheduler:
             self._check(demand, machine)
 
     def _share(self, demand: _Demand, ready: int, messages: int) -> None:
-        """Give each taker an equal share, and move those that get one to the end of the line."""
+        """Give the takers of each priority equal shares, and move those that get one to the end of the line."""
         takers = demand.takers
-        for waiting in range(len(takers), 0, -1):
+        sizes = _rank(takers) if demand.has_priorities and messages > 0 else (len(takers),)
+        for waiting in chain.from_iterable([range(size, 0, -1) for size in sizes]):
             if messages <= 0:
                 return
             taker, _ = takers.popitem(last=False)
@@ -292,3 +320,11 @@ class LeaseScheduler:
             self._check(demand, self._machine())
         self._drop_if_idle(demand)
         taker.on_lease(amount, outcome)
+
+
+def _rank(takers: OrderedDict[Taker, None]) -> list[int]:
+    """Sort takers by falling priority, and return how many have each priority."""
+    ranked = sorted(takers, key=lambda each: -each.priority)
+    for each in ranked:
+        takers.move_to_end(each)
+    return [len(list(same)) for _, same in groupby(ranked, lambda each: each.priority)]

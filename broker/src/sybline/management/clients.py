@@ -19,7 +19,7 @@ _PROTOCOLS: Final = {"amqp": "AMQP 0-9-1"}
 def find_connections(request: ManagementRequest) -> list[bytes]:
     """Return the sessions of the connections that the user may see."""
     machine = request.machine
-    return machine.connections("" if machine.permits(request.user, Action.LIST_ACCOUNTS) else request.user)
+    return machine.connections("" if request.names.permits(request.user, Action.LIST_ACCOUNTS) else request.user)
 
 
 async def list_connections(request: ManagementRequest) -> Response:
@@ -88,11 +88,11 @@ async def get_user(request: ManagementRequest) -> Response:
 
 
 def _show_user(request: ManagementRequest, name: str) -> Json | None:
-    return None if request.machine.roles_of(name) is None else {"name": name, "tags": _find_tags(request, name)}
+    return None if request.names.roles_of(name) is None else {"name": name, "tags": _find_tags(request, name)}
 
 
 def _find_tags(request: ManagementRequest, user: str) -> list[str]:
     """Return the tag that describes what a user's roles allow here. Every user may use this API."""
-    if not request.machine.permits(user, Action.MANAGE_CLUSTER):
+    if not request.names.permits(user, Action.MANAGE_CLUSTER):
         return ["management"]
-    return ["administrator" if request.machine.permits(user, Action.CREATE_USER) else "monitoring"]
+    return ["administrator" if request.names.permits(user, Action.CREATE_USER) else "monitoring"]

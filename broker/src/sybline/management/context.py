@@ -16,6 +16,7 @@ from sybline.service.errors import no_session
 from sybline.service.member import MemberServices
 from sybline.state_machine.actions import Action
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.read_vhost import VhostReads
 
 Json: TypeAlias = dict[str, Any]
 T = TypeVar("T")
@@ -79,6 +80,11 @@ class ManagementRequest:
     def machine(self) -> StateMachine:
         """Return the current state. Do not keep it across an await."""
         return self.context.services.parts.machine()
+
+    @property
+    def names(self) -> VhostReads:
+        """Return the request's virtual host in the current state. Do not keep it across an await."""
+        return self.machine.vhost(self.call.caller.vhost)
 
     async def catch_up(self) -> None:
         """Wait until this member has applied everything that is committed (G-6)."""

@@ -8,7 +8,7 @@ from urllib.parse import quote_plus, unquote_plus
 from starlette.responses import Response
 
 from sybline.amqp_codec.declarations import read_declaration
-from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
+from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import not_found
 from sybline.management.queues import check_visible, is_listed
@@ -17,7 +17,7 @@ from sybline.service.error_mapping import forbidden
 from sybline.service.visibility import manages, sees_exchange
 from sybline.state_machine.actions import Action
 from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
-from sybline.state_machine.read_exchanges import DeclaredExchange
+from sybline.state_machine.read_vhost import DeclaredExchange
 
 _DEFAULTS: Final = ("", ROUTING_KEYS_ALIAS)  # Their bindings are the names and the routing keys of queues.
 _BUILT_IN: Final = frozenset({*_DEFAULTS, *PREDECLARED})
@@ -31,11 +31,11 @@ def _read_name(request: ManagementRequest, parameter: str) -> str:
 
 
 def _sees(request: ManagementRequest, name: str) -> bool:
-    return name in _BUILT_IN or sees_exchange(request.machine, request.user, name)
+    return name in _BUILT_IN or sees_exchange(request.names, request.user, name)
 
 
 def _list_all(request: ManagementRequest) -> list[str]:
-    names = request.machine.exchange_names()
+    names = request.names.exchange_names()
     return sorted([*names, *_BUILT_IN.difference(names)])
 
 
@@ -63,13 +63,13 @@ async def get_exchange(request: ManagementRequest) -> Response:
 
 
 def _show(request: ManagementRequest, name: str) -> Json | None:
-    found = _DEFAULT if name in _DEFAULTS else request.machine.declared_exchange(name)
+    found = _DEFAULT if name in _DEFAULTS else request.names.declared_exchange(name)
     if found is None:
         return None
     return {
         "name": name,
         "vhost": request.vhost,
-        "type": found.kind,
+        "type": AMQP_TYPES[found.kind],
         "durable": read_declaration(found.traits.declaration).get("durable", True),
         "auto_delete": found.traits.auto_delete,
         "internal": found.traits.is_internal,
@@ -114,17 +114,17 @@ async def get_binding(request: ManagementRequest) -> Response:
 def _find_bindings_from(request: ManagementRequest, source: str) -> Iterator[Binding]:
     """Yield the bindings of a source. The state may change in between."""
     if source == "":
-        yield from (Binding("", name, name, to_exchange=False) for name in request.machine.queue_names())
+        yield from (Binding("", name, name, to_exchange=False) for name in request.names.queue_names())
     elif source == ROUTING_KEYS_ALIAS:
-        for name in request.machine.queue_names():
+        for name in request.names.queue_names():
             yield from _find_key_bindings(request, name)
     else:
-        yield from request.machine.bindings_from(source)
+        yield from request.names.bindings_from(source)
 
 
 def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
     """Return the routing keys of a queue. Its own name is left out, because the default exchange has that."""
-    keys = request.machine.routing_keys_of(queue)
+    keys = request.names.routing_keys_of(queue)
     return [Binding(ROUTING_KEYS_ALIAS, key, queue, to_exchange=False) for key in keys if key != queue]
 
 
@@ -132,11 +132,17 @@ async def _find_bindings_to(request: ManagementRequest) -> list[Binding]:
     await request.catch_up()
     machine = request.machine
     if (queue := request.path.get("queue")) is None:
-        bindings = machine.bindings_to(_read_name(request, "exchange"), to_exchange=True)
+        bindings = request.names.bindings_to(_read_name(request, "exchange"), to_exchange=True)
     else:
         check_visible(request, queue)
-        implicit = [Binding("", queue, queue, to_exchange=False)] if machine.queue_number(queue) else []
-        bindings = [*implicit, *machine.bindings_to(queue, to_exchange=False), *_find_key_bindings(request, queue)]
+        implicit = (
+            [Binding("", queue, queue, to_exchange=False)] if machine.queue_number(request.names.key(queue)) else []
+        )
+        bindings = [
+            *implicit,
+            *request.names.bindings_to(queue, to_exchange=False),
+            *_find_key_bindings(request, queue),
+        ]
     if "source" in request.path:
         source = _read_name(request, "source")
         bindings = [each for each in bindings if each.exchange == source]
@@ -145,7 +151,7 @@ async def _find_bindings_to(request: ManagementRequest) -> list[Binding]:
 
 async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[Binding]:
     """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
-    is_managed = cache(lambda name: name not in _DEFAULTS and manages(request.machine, request.user, name))
+    is_managed = cache(lambda name: name not in _DEFAULTS and manages(request.names, request.user, name))
     is_seen = cache(partial(is_listed, request))
     return await request.select(
         bindings,
@@ -161,6 +167,6 @@ def _show_binding(request: ManagementRequest, binding: Binding) -> Json:
         "destination": binding.destination,
         "destination_type": "exchange" if binding.to_exchange else "queue",
         "routing_key": binding.routing_key,
-        **({} if request.machine.has_binding_arguments(binding) else {"arguments": {}}),
+        **({} if any(request.names.binding_arguments(binding)) else {"arguments": {}}),
         "properties_key": quote_plus(binding.routing_key).replace("~", "%7E") or "~",
     }

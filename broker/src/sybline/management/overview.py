@@ -5,7 +5,7 @@ from typing import Final
 
 from starlette.responses import Response
 
-from sybline.exchange_kinds import KINDS
+from sybline.exchange_kinds import AMQP_TYPES
 from sybline.management.clients import find_connections
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import not_found
@@ -32,7 +32,7 @@ class OverviewRoutes:
         queues = await list_queue_names(request)
         consumers = await context.services.directory.count_all_streams(request.call)
         counts, stats = await self._queues.sum_queues(request, queues)
-        consumer_sums = [sum(map(consumers, batch)) async for batch in context.batches(queues)]
+        consumer_sums = [sum(map(consumers, map(request.names.key, batch))) async for batch in context.batches(queues)]
         shown = {
             "product_name": "Sybline",
             "product_version": context.version,
@@ -42,7 +42,7 @@ class OverviewRoutes:
             "node": node,
             "disable_stats": False,
             "rates_mode": "basic",
-            "exchange_types": [{"name": kind, "enabled": True} for kind in KINDS],
+            "exchange_types": [{"name": kind, "enabled": True} for kind in AMQP_TYPES.values()],
             "listeners": [{"node": node, **asdict(each)} for each in context.listeners],
             "object_totals": {
                 "queues": len(queues),

@@ -20,6 +20,7 @@ from sybline.queue_options import QueueOptions
 from sybline.service.error_mapping import forbidden
 from sybline.service.visibility import sees_queue
 from sybline.state_machine.actions import Action
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.queue import QueueConfig
 from sybline.state_machine.read import QueueStats, totals_of
@@ -29,17 +30,17 @@ _HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues f
 
 def is_listed(request: ManagementRequest, queue: str) -> bool:
     """Return whether the lists of a user have a queue."""
-    return not queue.startswith(_HIDDEN_PREFIX) and sees_queue(request.machine, request.user, queue)
+    return not queue.startswith(_HIDDEN_PREFIX) and sees_queue(request.names, request.user, queue)
 
 
 async def list_queue_names(request: ManagementRequest) -> list[str]:
     """Return the names of the queues that the user may see, sorted."""
-    return await request.select(request.machine.queue_names(), lambda name: is_listed(request, name))
+    return await request.select(request.names.queue_names(), lambda name: is_listed(request, name))
 
 
 def check_visible(request: ManagementRequest, queue: str) -> None:
     """Check that the user may see a queue. Others do not learn whether it exists (A-2)."""
-    if not sees_queue(request.machine, request.user, queue):
+    if not sees_queue(request.names, request.user, queue):
         raise forbidden(Action.PEEK_QUEUE, queue)
 
 
@@ -59,16 +60,18 @@ class QueueRoutes:
         name = request.path["queue"]
         await request.catch_up()
         check_visible(request, name)
-        if not request.machine.queue_number(name):
+        if not request.machine.queue_number(request.names.key(name)):
             raise not_found("queue", name)
-        consumers = await request.context.services.directory.count_streams(request.call, name)
+        consumers = await request.context.services.directory.count_streams(request.call, request.names.key(name))
         if (shown := self._show(request, name, own_node(request), lambda _: consumers)) is None:
             raise not_found("queue", name)
         return respond(request, shown)
 
-    def _show(self, request: ManagementRequest, name: str, node: str, consumers: Callable[[str], int]) -> Json | None:
+    def _show(
+        self, request: ManagementRequest, name: str, node: str, consumers: Callable[[QueueKey], int]
+    ) -> Json | None:
         machine = request.machine
-        if (queue := machine.queue(name)) is None:
+        if (queue := machine.queue(request.names.key(name))) is None:
             return None
         config = QueueConfig(queue.size, queue.retry_limit, bool(queue.dead_letters), queue.max_bytes)
         return {
@@ -76,8 +79,8 @@ class QueueRoutes:
             "vhost": request.vhost,
             "node": node,  # Every member has every queue.
             "state": "running",
-            **_show_options(machine.queue_declaration(name), config, queue.policy),
-            "consumers": consumers(name),
+            **_show_options(machine.queue_declaration(queue.key), config, queue.policy),
+            "consumers": consumers(queue.key),
             **_count_messages(queue),
             "messages_delayed": queue.delayed + queue.scheduled,
             "messages_dlx": queue.parked,
@@ -91,7 +94,7 @@ class QueueRoutes:
         totals = NO_MESSAGES
         rates: Rates | None = self._rates.of(0)  # No queue has this number.
         async for batch in request.context.batches(names):
-            for queue in filter(None, map(request.machine.queue, batch)):
+            for queue in filter(None, map(request.machine.queue, map(request.names.key, batch))):
                 counts.update(_count_messages(queue))
                 totals = tuple(map(add, totals, totals_of(queue.counters)))
                 own = self._rates.of(queue.number)

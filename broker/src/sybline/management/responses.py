@@ -14,8 +14,8 @@ from starlette.responses import Response, StreamingResponse
 
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import ManagementError
-from sybline.management.name_filter import compile_search
 from sybline.service.errors import Word
+from sybline.util.name_patterns import compile_pattern
 
 K = TypeVar("K")
 _JSON: Final = "application/json"
@@ -120,7 +120,7 @@ def _build_filter(text: str, *, is_regex: bool) -> Callable[[str], bool]:
         raise ManagementError(400, "name exceeds the limit of {} characters", _FILTER_CHARACTERS_MAX)
     if is_regex:
         try:
-            return compile_search(text)
+            return compile_pattern(text, ignores_case=True).matches
         except ValueError as error:
             raise ManagementError(400, "name {} is no usable regular expression: {}", text, Word(error)) from error
     folded = text.lower()

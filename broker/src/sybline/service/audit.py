@@ -4,9 +4,10 @@ Publishing, consuming and logins are not audited.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, get_args
 
 import structlog
+from msgspec import structs
 
 from sybline.queue_options import QueueOptions
 from sybline.service.call import Call
@@ -46,6 +47,8 @@ _AUDITED: Final = frozenset(
         commands.UnassignRole,
         commands.EndSessions,
         commands.ChooseSettings,
+        commands.SetUserTags,
+        *get_args(commands.VhostCommand),
     }
 )
 # The fields of commands that are logged as they are. None of them contains a password.
@@ -72,19 +75,23 @@ _LOGGED_FIELDS: Final = (
     "password_version",
     "if_empty",
     "delete",
+    "tags",
+    "is_operator",
 )
 
 
-def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply) -> None:
-    """Log the user, the change, the client's address, and the reason if the change was rejected."""
+def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhost: str) -> None:
+    """Log the user, its virtual host, the change, the client's address, and the reason if the change was rejected."""
     if type(command) not in _AUDITED:
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
     changed |= _describe_queue(command)
-    if isinstance(command, commands.SetQueueOwner | commands.ApplyUser):
+    if isinstance(command, commands.SetQueueOwner | commands.ApplyUser | commands.SetClaim):
         changed["owner"] = command.owner.name
+    if isinstance(command, commands.PutVhost | commands.PutPolicy):
+        changed |= structs.asdict(command.settings if isinstance(command, commands.PutVhost) else command.policy)
     outcome = {"refused": reply.reason.value} if isinstance(reply, Rejected) else {}
-    _write_line(call, type(command).__name__, **changed, **outcome)
+    _write_line(call, type(command).__name__, vhost=vhost, **changed, **outcome)
 
 
 def _describe_queue(command: commands.AnyCommand) -> dict[str, object]:

@@ -31,6 +31,7 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
+from sybline.state_machine.names import QueueKey
 from sybline.v1 import queues_pb2 as pb
 
 LISTED_MAX: Final = 1_000  # consumers of one queue
@@ -40,7 +41,7 @@ _POLLER_UPDATE_S: Final = 1.0  # A busy poller is recorded only this often, beca
 _NEW_REPORTED_S: Final = 0.5  # New and closed consumers are reported after this time at most.
 _WITHDRAWAL_S: Final = 1.0  # A stopping member tries this long to report that its consumers are closed.
 _ADDRESS_CHARACTERS_MAX: Final = 100
-_Key = tuple[str, bytes]  # queue, consumer id
+_Key = tuple[QueueKey, bytes]  # queue, consumer id
 
 
 class _Stream(NamedTuple):
@@ -62,14 +63,14 @@ class ConsumerDirectory:
         self._clock = parts.clock
         self._reported = parts.polls.consumers
         self._streams: dict[_Key, _Stream] = {}
-        self._stream_counts = Counter[str]()  # By queue.
+        self._stream_counts = Counter[QueueKey]()  # By queue.
         self._pollers: OrderedDict[_Key, _Poller] = OrderedDict()  # The oldest fetch is first.
         self._unreported: set[_Key] = set()
         self._closed: list[ConsumerInfo] = []  # Streams that the leader still lists.
         self._is_stopping = False
 
     # --- tracking ---
-    def stream_opened(self, call: Call, queue: str, consumer: bytes, prefetch: Callable[[], int]) -> None:
+    def stream_opened(self, call: Call, queue: QueueKey, consumer: bytes, prefetch: Callable[[], int]) -> None:
         """Track a stream until `stream_closed`. `prefetch` returns its current prefetch."""
         key = (queue, consumer)
         info = self._describe(call, key, is_stream=True, prefetch=0)
@@ -78,7 +79,7 @@ class ConsumerDirectory:
         self._stream_counts[queue] += 1
         self._unreported.add(key)
 
-    def stream_closed(self, queue: str, consumer: bytes) -> None:
+    def stream_closed(self, queue: QueueKey, consumer: bytes) -> None:
         """Stop tracking a stream. It may have failed before `stream_opened`."""
         key = (queue, consumer)
         stream = self._streams.pop(key, None)
@@ -93,7 +94,7 @@ class ConsumerDirectory:
             stream.info.is_closed = True
             self._closed.append(stream.info)
 
-    def polled(self, call: Call, queue: str, amount: int) -> None:
+    def polled(self, call: Call, queue: QueueKey, amount: int) -> None:
         """Track the caller of a fetch that asks for `amount` messages."""
         key, now_s = (queue, call.caller.consumer), self._clock.monotonic_s()
         known = self._pollers.get(key)
@@ -166,7 +167,7 @@ class ConsumerDirectory:
         return self._reported.on_note(note)
 
     # --- listing ---
-    async def count_streams(self, call: Call, queue: str) -> int:
+    async def count_streams(self, call: Call, queue: QueueKey) -> int:
         """Catch up with the leader, and return the number of consumers of a queue that do not poll.
 
         Unless the queue tracks its consumers, those of other members count as of their last report.
@@ -178,7 +179,7 @@ class ConsumerDirectory:
         elsewhere = int.from_bytes(await self._log.barrier(deadline_s=call.remaining_s(), note=note))
         return self._count(queue, elsewhere)
 
-    async def count_all_streams(self, call: Call) -> Callable[[str], int]:
+    async def count_all_streams(self, call: Call) -> Callable[[QueueKey], int]:
         """Return a function that is like `count_streams` for any queue. It costs a barrier for each hundred or so.
 
         Raises:
@@ -191,14 +192,14 @@ class ConsumerDirectory:
             after = batch[-1][0]
         return lambda queue: self._count(queue, elsewhere.get(queue, 0))
 
-    def _count(self, queue: str, elsewhere: int) -> int:
+    def _count(self, queue: QueueKey, elsewhere: int) -> int:
         machine = self._machine()
         subscribed = machine.subscription_count(queue)
         if subscribed or machine.tracks_consumers(queue):
             return subscribed
         return elsewhere + self._stream_counts[queue]
 
-    async def find_streams(self, call: Call, queue: str) -> list[ConsumerInfo]:
+    async def find_streams(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
         """Return some of the streams that `count_streams` knows only from the reports of other members.
 
         Raises:
@@ -207,7 +208,7 @@ class ConsumerDirectory:
         reported = read_response(await self._ask_leader(query_note(queue, b""), call.remaining_s()))
         return [each for each in reported if each.is_counted and each.member != self._log.status().member]
 
-    async def list_consumers(self, call: Call, queue: str) -> list[pb.Consumer]:
+    async def list_consumers(self, call: Call, queue: QueueKey) -> list[pb.Consumer]:
         """Return up to LISTED_MAX consumers of a queue, those with the oldest unacked messages first.
 
         As with sessions, only a caller with the permission ListAccounts sees the names and addresses of other users.
@@ -237,7 +238,7 @@ class ConsumerDirectory:
                 listed[held.consumer] = self._show_holder(Caller(held.user, held.consumer), listed, members)
             shown = listed[held.consumer]
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
-        if not machine.permits(call.caller.user, Action.LIST_ACCOUNTS):
+        if not machine.vhost(call.caller.vhost).permits(call.caller.user, Action.LIST_ACCOUNTS):
             for shown in listed.values():
                 if shown.username != call.caller.user:
                     shown.username = shown.address = ""

@@ -14,6 +14,7 @@ from sybline.delivery.polls import RecentPolls
 from sybline.queue_options import QueueOptions
 from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.util.memory_budget import largest_request_bytes
 
 if TYPE_CHECKING:
@@ -127,6 +128,23 @@ class ApiContext:
     # Larger requests are read up to this size, so that they can be rejected with a reason.
     refused_request_bytes_max: int = limits.REFUSED_REQUEST_BYTES_MAX
     in_flight: InFlight = field(default_factory=InFlight)
+    default_vhost: str = "/"  # The name of the default virtual host.
+
+    def find_vhost(self, name: str) -> int | None:
+        """Return the number of a virtual host in the local state. An empty name means the default one.
+
+        If `default_vhost` was changed to the name of another one, that one keeps the name, and so its clients.
+        """
+        found = self.machine().vhost_number(name)
+        return DEFAULT_VHOST if found is None and name == self.default_vhost else found
+
+    def vhost_names(self) -> dict[int, str]:
+        """Return the name of each virtual host, by number."""
+        return self.machine().vhost_names() | {DEFAULT_VHOST: self.default_vhost}
+
+    def vhost_name(self, number: int) -> str:
+        """Return the name of a virtual host, which is empty once it is deleted."""
+        return self.machine().vhost(number).name if number else self.default_vhost
 
     @property
     def request_bytes_max(self) -> int:

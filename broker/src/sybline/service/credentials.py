@@ -16,7 +16,7 @@ from sybline.service.error_mapping import invalid_login, no_users_yet
 from sybline.service.errors import CallError, call_error
 from sybline.state_machine.commands import Caller, PasswordHash, RenewPasswordHash
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.read import Credential
+from sybline.state_machine.read_accounts import Credential
 from sybline.util.text import trim
 
 log = structlog.get_logger(__name__)

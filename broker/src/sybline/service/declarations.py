@@ -15,7 +15,7 @@ from sybline.state_machine.replies import Reason, Rejected
 
 
 def read_options(queue: QueueStats) -> QueueOptions:
-    """Return the effective options of a queue."""
+    """Return the options of a queue. The functions below get its own ones: see `QueueStats.without_policies`."""
     limits = QueueOptions.from_stored(queue, dead_letters=bool(queue.dead_letters))
     return limits.with_defaults(QueueOptions.from_policy(queue.policy))
 

@@ -74,6 +74,29 @@ def queue_not_found(queue: str) -> CallError:
     return call_error("NOT_FOUND", "queue does not exist: {}", queue, reason=Reason.QUEUE_NOT_FOUND.name)
 
 
+def vhost_not_found(name: str) -> CallError:
+    """Return the error that an unknown virtual host shares with one in which the user has no role (V-3)."""
+    text = "vhost {} not found, or the user has no role in it"
+    return call_error("NOT_FOUND", text, name, reason=Reason.VHOST_NOT_FOUND.name)
+
+
+def _vhost_full(rejected: Rejected) -> CallError:
+    most, present, asked = rejected.values
+    text = "virtual host is full: its queues hold {} of {} bytes, asked for {} more"
+    reason = rejected.reason.name
+    return call_error("RESOURCE_EXHAUSTED", text, present, most, asked, reason=reason, retry_after_s=_RETRY_AFTER_S)
+
+
+def _invalid_binding(rejected: Rejected) -> CallError:
+    text, why = "invalid binding to exchange {}: {}", Word(rejected.values[0])
+    return call_error("INVALID_ARGUMENT", text, rejected.subject, why, reason=rejected.reason.name)
+
+
+def _routes_changed(rejected: Rejected) -> CallError:
+    text = "the routes of exchange {} have just begun to depend on headers; publish again"
+    return call_error("ABORTED", text, rejected.subject, reason=rejected.reason.name, retry_after_s=0.0)
+
+
 def user_exists() -> CallError:
     """Return the error for CreateUser with a name that is taken."""
     return call_error("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
@@ -305,6 +328,11 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.OPTIONS_CHANGED: _text("ABORTED", "other calls keep changing the options of queue {0}; try again"),
     Reason.QUEUE_LOCKED: _text("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
     Reason.FETCH_NOT_ALLOWED: _naming_option("queue {0} has the option {1}, so it delivers only to consume streams"),
+    Reason.VHOST_NOT_FOUND: _text("NOT_FOUND", "the virtual host was deleted"),
+    Reason.DEFAULT_VHOST: _text("FAILED_PRECONDITION", "the default virtual host cannot be deleted"),
+    Reason.VHOST_FULL: _vhost_full,
+    Reason.INVALID_BINDING: _invalid_binding,
+    Reason.ROUTES_CHANGED: _routes_changed,
     Reason.LIMIT: _limit,
     Reason.REPLY_FORGOTTEN: lambda _: outcome_unknown(),
     Reason.INTERNAL: _internal,

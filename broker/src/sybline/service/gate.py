@@ -5,18 +5,20 @@ state machine checks every permission again when it applies the command (A-3).
 """
 
 from collections.abc import Sequence
+from urllib.parse import unquote
 
 from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.publisher import MemberPublisher
 from sybline.service.audit import audit_change
-from sybline.service.call import Call, HttpContext
+from sybline.service.call import VHOST_KEY, Call, HttpContext
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import rejection_error
+from sybline.service.error_mapping import rejection_error, vhost_not_found
 from sybline.service.errors import call_error, no_session
 from sybline.service.password_callers import PasswordCallers
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Rejected
 
 
@@ -36,6 +38,7 @@ class Gate:
     """Authenticates a call, checks its permission and proposes its command. All methods share one instance."""
 
     def __init__(self, parts: ApiContext) -> None:
+        self._parts = parts
         self._log = parts.log
         self._machine = parts.machine
         self.multiplexer = Multiplexer(parts.log, parts.machine, parts.clock)
@@ -47,26 +50,60 @@ class Gate:
         self._has_audit_log = parts.has_audit_log
 
     async def find_caller(self, call: Call) -> Caller:
-        """Authenticate a call by its token or, over REST, by its password, and return the caller.
+        """Authenticate a call by its token or, over REST, by its password, and return the caller in its virtual host.
 
         An unknown token costs a read barrier. Concurrent calls share one, so a flood of them costs the leader little.
 
         Raises:
             CallError: UNAUTHENTICATED if the token is missing or invalid, or UNAVAILABLE if the session store does not
-                respond (S-3).
+                respond (S-3). NOT_FOUND as in `enter_vhost`.
         """
         token = call.token()
-        if token is None:
-            if isinstance(call.context, HttpContext) and call.context.password is not None:
-                return await self.passwords.find_caller(call, *call.context.password)
-            raise no_session(self._cluster_id)
-        caller = self._machine().caller_of(*token) or await self._look_up(*token)
-        if caller is None:
-            await self.catch_up(call)
-            caller = await self._look_up(*token)
+        if token is not None:
+            caller = self._machine().caller_of(*token) or await self._look_up(*token)
             if caller is None:
-                raise no_session(self._cluster_id)
-        return caller
+                await self.catch_up(call)
+                caller = await self._look_up(*token)
+        elif isinstance(call.context, HttpContext) and call.context.password is not None:
+            caller = await self.passwords.find_caller(call, *call.context.password)
+        else:
+            caller = None
+        if caller is None:
+            raise no_session(self._cluster_id)
+        vhost = call.headers.get(VHOST_KEY)
+        return caller if vhost is None else await self.enter_vhost(call, caller, unquote(vhost))
+
+    async def enter_vhost(self, call: Call, caller: Caller, name: str) -> Caller:
+        """Return a caller in the virtual host with a name.
+
+        Raises:
+            CallError: NOT_FOUND if it does not exist, and likewise if the user has no role in it (V-3).
+        """
+        if (entered := self._enter_now(caller, name)) is None:
+            await self.catch_up(call)
+            if (entered := self._enter_now(caller, name)) is None:
+                raise vhost_not_found(name)
+        return entered
+
+    def _enter_now(self, caller: Caller, name: str) -> Caller | None:
+        machine, number = self._machine(), self._parts.find_vhost(name)
+        if number is None:
+            return None
+        entered = caller.in_vhost(number)
+        if not machine.has_session(entered):
+            raise no_session(self._cluster_id)
+        return entered if not number or machine.vhost(number).may_call(caller.user) else None
+
+    async def read_vhost(self, call: Call) -> VhostReads:
+        """Catch up with the leader, and return the caller's virtual host. Do not keep it across an await.
+
+        Raises:
+            CallError: the caller's session or virtual host has just ended.
+        """
+        await self.catch_up(call)
+        if (rejected := self._machine().authenticate(call.caller)) is not None:
+            raise rejection_error(rejected)
+        return self._machine().vhost(call.caller.vhost)
 
     async def _look_up(self, token_hash: bytes, user: str | None) -> Caller | None:
         caller = self._machine().caller_of(token_hash, user)
@@ -94,6 +131,13 @@ class Gate:
             await self.catch_up(call)
             self.check(call, action, entities)
 
+    async def admit_all_queues(self, call: Call) -> None:
+        """Like `admit`, for the permissions to create and delete every queue of the caller's virtual host."""
+        if self._machine().authorise_all_queues(call.caller) is not None:
+            await self.catch_up(call)
+            if (rejected := self._machine().authorise_all_queues(call.caller)) is not None:
+                raise rejection_error(rejected)
+
     def check(self, call: Call, action: Action, entities: Sequence[str] = ()) -> None:
         """Like `admit`, but checks only the local state. Call it after `catch_up`."""
         rejected = self._machine().authorise(call.caller, action, entities)
@@ -117,9 +161,10 @@ class Gate:
         """
         if isinstance(command, Enqueue):
             return await self.publisher.store(command, call.remaining_s())
+        vhost = self._parts.vhost_name(call.caller.vhost)
         reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
-            audit_change(call, command, reply)
+            audit_change(call, command, reply, vhost)
         return reply
 
     async def execute(self, call: Call, command: AnyCommand) -> AnyReply:

@@ -1,18 +1,15 @@
 """The stored headers of a message, in the form of either protocol.
 
-A set is an encoded protobuf `Headers`, or AMQP properties behind a zero byte, with which no protobuf message begins.
 Consumers of the publisher's protocol get the bytes that were published. For the others, a set is translated.
 """
 
 import json
-import math
 import re
-from decimal import Decimal
-from typing import Any, Final
+from typing import Final
 
-from sybline.amqp_codec.fields import decode_table, encode_table
+from sybline.amqp_codec.fields import decode_table, encode_table, split_table, to_json
 from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
-from sybline.delivery.rows import AMQP_MARK, is_amqp_set
+from sybline.state_machine.header_values import AMQP_MARK, COPIES_MARK, has_copies, is_amqp_set
 from sybline.v1 import streams_pb2 as pb
 
 _SHORT_STRING_BYTES_MAX: Final = 255
@@ -30,16 +27,16 @@ _TEXT_PROPERTIES: Final = (
 )
 
 
-def amqp_header_set(properties: bytes) -> bytes:
-    """Return the set that stores valid AMQP properties."""
-    return b"" if properties == NO_PROPERTIES else AMQP_MARK + properties
+def amqp_header_set(properties: bytes, *, has_copies: bool = False) -> bytes:
+    """Return the set that stores valid AMQP properties. With `has_copies`, CC and BCC take part in routing."""
+    return b"" if properties == NO_PROPERTIES else (COPIES_MARK if has_copies else AMQP_MARK) + properties
 
 
 def read_header_set(stored: bytes) -> pb.Headers:
     """Return a set as headers. AMQP values that are neither text nor bytes become JSON."""
     if not is_amqp_set(stored):
         return pb.Headers.FromString(stored)
-    properties = split_properties(stored[1:])
+    properties = split_properties(read_properties(stored))
     values = decode_table(properties.get("headers", b""))
     values |= {name: _as_text(properties[name]) for name in (*_TEXT_PROPERTIES, "user-id") if name in properties}
     if _TIMESTAMP in properties:
@@ -49,7 +46,7 @@ def read_header_set(stored: bytes) -> pb.Headers:
         if isinstance(value, bytes):
             headers.data[name] = value
         else:
-            headers.texts[name] = value if isinstance(value, str) else json.dumps(_to_json(value))
+            headers.texts[name] = value if isinstance(value, str) else json.dumps(to_json(value))
     return headers
 
 
@@ -60,21 +57,12 @@ def _as_text(raw: bytes) -> str | bytes:
         return raw
 
 
-def _to_json(value: Any) -> Any:
-    """Convert what JSON has no type for: nested bytes, decimals, and numbers that are not finite."""
-    if isinstance(value, dict):
-        return {name: _to_json(each) for name, each in value.items()}
-    if isinstance(value, list):
-        return list(map(_to_json, value))
-    if isinstance(value, bytes):
-        return value.decode(errors="backslashreplace")
-    if isinstance(value, float) and not math.isfinite(value):
-        return json.dumps(value)
-    return float(value) if isinstance(value, Decimal) else value
-
-
 def read_properties(stored: bytes) -> bytes:
-    """Return a set as AMQP properties."""
+    """Return a set as AMQP properties, without the header BCC."""
+    if has_copies(stored):
+        values = split_properties(stored[1:])
+        entries = (entry for name, entry in split_table(values["headers"]).items() if name != "BCC")
+        return join_properties(values | {"headers": b"".join(entries)})
     if is_amqp_set(stored):
         return stored[1:]
     if not stored:

@@ -4,14 +4,16 @@ Each check raises a `CallError` with INVALID_ARGUMENT, whose text names the fiel
 legacy clients know must not change. The checks use no sessions and no state.
 """
 
+import json
 import re
-from collections.abc import Mapping, Sequence
-from typing import Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
 
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from sybline import limits
+from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.service.errors import BYTES_MAX, CallError, Word, call_error
 from sybline.v1 import mq_pb2
@@ -91,6 +93,37 @@ def _check_name(name: str, what: str, field: str, bytes_max: int) -> None:
         raise invalid(field, "{} of {} bytes exceeds the limit of {} bytes", label, size, bytes_max)
     if _CONTROL.search(name):
         raise invalid(field, "{} must not contain control characters: {}", label, name)
+
+
+def check_vhost_name(name: str, *, field: str) -> None:
+    """Check the name of a virtual host, which may contain `/`."""
+    if not name:
+        raise invalid(field, "the name of a virtual host cannot be empty")
+    _check_name(name, "virtual host name", field, limits.VHOST_NAME_BYTES_MAX)
+
+
+def check_policy_name(name: str) -> None:
+    """Check the name of a policy."""
+    if not name:
+        raise invalid("name", "the name of a policy cannot be empty")
+    _check_name(name, "policy name", "name", limits.VHOST_NAME_BYTES_MAX)
+
+
+def check_notes(texts: Iterable[str], *, what: str, field: str) -> None:
+    """Check the size of texts that are only stored, such as tags."""
+    _check_bytes(",".join(texts), what, field, limits.NOTES_BYTES_MAX)
+
+
+def read_json_object(text: str, *, field: str) -> dict[str, Any]:
+    """Parse the arguments of a binding or the headers of a trace. An empty text is an empty object."""
+    _check_bytes(text, field, field, limits.HEADERS_BYTES_MAX)
+    try:
+        parsed = json.loads(text or "{}")
+        if isinstance(parsed, dict):
+            return decode_table(encode_table(parsed))  # This rejects what no AMQP client could send or get.
+    except (ValueError, OverflowError, RecursionError) as error:
+        raise invalid(field, "{} must be a JSON object that an AMQP table can hold: {}", Word(field), text) from error
+    raise invalid(field, "{} must be a JSON object: {}", Word(field), text)
 
 
 def check_user_name(name: str, *, field: str = "username") -> None:

@@ -53,6 +53,9 @@ ADMIN_ACTIONS: Final = tuple(action for action in Action if action not in ENTITY
 # The admin actions that roles may also allow or deny by name, from state version NAMES_SINCE on.
 NAMED_ACTIONS: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY)
 NAMES_SINCE: Final = 3
+# The actions that concern the whole cluster. Only the roles in the default virtual host allow or deny them (V-3).
+CLUSTER_ACTIONS: Final = frozenset(ADMIN_ACTIONS) - {*NAMED_ACTIONS, Action.MANAGE_QUEUE_ACCESS}
+MONITORING: Final = "monitoring"  # A user with this tag may list what every virtual host has.
 
 
 def is_pattern(entity: str) -> bool:

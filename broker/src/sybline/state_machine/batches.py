@@ -20,6 +20,7 @@ from sybline.state_machine.commands import (
     EnqueuePart,
     EnqueueRun,
 )
+from sybline.state_machine.header_values import has_copies
 from sybline.state_machine.headers import NO_HEADERS, HeaderRows, join_headers
 from sybline.state_machine.labels import exchanges_of, marks_of
 from sybline.state_machine.meta import Decision, Meta
@@ -79,8 +80,11 @@ def _plain_count(command: Enqueue) -> int:
         or type(command) is EnqueuePart
     ):
         return 0
-    if type(command) is EnqueueFrame and (command.sizes or command.marks or command.exchanges[1:]):
-        return 0
+    if type(command) is EnqueueFrame:
+        if command.sizes or command.marks or command.exchanges[1:]:
+            return 0
+        if command.headers.sets and any(map(has_copies, command.headers.sets)):
+            return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
     return run.count if is_whole and not run.key_number else 0
@@ -108,7 +112,7 @@ class _Appender:
         state, caller, run = self._state, command.caller, command.runs[0]
         if authenticate(state, caller) is not None:
             return False
-        route = (caller.user, command.destination(0), command.batch, type(command))
+        route = (caller.principal, command.destination(0), command.batch, type(command))
         queues = self._routes.get(route)
         if queues is None:
             queues = self._routes[route] = _find_plain_queues(state, command)
@@ -118,7 +122,9 @@ class _Appender:
             return False
         if type(command) is EnqueueFrame and command.producer:
             after, sequence = command.after, command.sequence
-            if not state.producers.advance(caller.user, command.producer, after, sequence, state.now_ms):
+            if not state.producers.advance(
+                state.accounts.scope_of(caller), command.producer, after, sequence, state.now_ms
+            ):
                 return False
         self._count += run.count
         self._room -= run.count
@@ -145,11 +151,14 @@ class _Appender:
 
 
 def _find_plain_queues(state: State, command: Enqueue) -> Sequence[Queue]:
-    """Return the queues of a publish's only destination, or () if it is rejected or one of them has a policy."""
+    """Return the queues of a publish's only destination, or () if it is rejected or needs a further rule."""
     exchange, key = command.destination(0)
     if check_key(state, command.caller, key, action_of(command), exchange) is not None:
         return ()
-    queues = state.route(exchange, key) or ()
+    vhost = state.vhost_of(command.caller)
+    if vhost.settings.max_bytes is not None or vhost.exchanges.reads_headers(exchange, key):
+        return ()
+    queues = vhost.route(exchange, key) or ()
     for queue in queues:
         if not queue.is_plain:
             return ()

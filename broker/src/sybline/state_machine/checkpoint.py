@@ -14,13 +14,14 @@ from sybline.state_machine.accounts import sessions
 from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
 from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.common_settings import CommonSettings
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader
 from sybline.state_machine.queues import dead_letters
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.routing import Routing
 from sybline.state_machine.state import State
 from sybline.state_machine.versions import Stored
+from sybline.state_machine.vhosts.vhost import VhostPages
 from sybline.util.binary import column_bytes, column_from
 
 # Release 0.1.0 reads only FORMAT_OF_FIRST, and silently drops unknown fields. A state with newer fields therefore uses
@@ -61,6 +62,8 @@ class Root(Stored, frozen=True):
     subscribing: tuple[tuple[bytes, int], ...] = ()
     waits: bytes = b""
     turns: _Turns = ()  # `Timers.served` of each kind, unless all are empty.
+    vhosts: tuple[VhostPages, ...] = ()
+    next_vhost: int = 1
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -72,6 +75,8 @@ class Root(Stored, frozen=True):
         "subscribing": 3,
         "waits": 4,
         "turns": 4,
+        "vhosts": 4,
+        "next_vhost": 4,
     }
 
 
@@ -83,6 +88,7 @@ def begin_capture(state: State, first_page: int) -> Capture:
     """Return a capture of the state as of now. The state can go on changing."""
     capture = Capture(first_page)
     queues = [queue.include_in(capture) for queue in state.queues.values()]
+    default = state.vhosts[DEFAULT_VHOST]
     root = Root(
         format_version=FORMAT_OF_FIRST if state.version == versions.FIRST else FORMAT,
         index=state.index,
@@ -91,7 +97,7 @@ def begin_capture(state: State, first_page: int) -> Capture:
         deleted_messages=state.deleted_messages,
         internal_errors=state.internal_errors,
         queues=column_bytes(array(PAGE_NUMBERS, queues)),
-        routing=state.routing.capture(capture),
+        routing=default.routing.capture(capture),
         idempotency=state.idempotency.capture(capture),
         retries=state.retries.capture(capture),
         requests=state.requests.capture(capture),
@@ -103,10 +109,12 @@ def begin_capture(state: State, first_page: int) -> Capture:
         settings=state.settings.encode(),
         ownership=state.ownership.capture(capture),
         calendar=state.calendar.encode(),
-        exchanges=state.exchanges.capture(capture),
+        exchanges=default.exchanges.capture(capture),
         subscribing=tuple(state.subscribing.items()),
         waits=state.waits.encode(),
         turns=_turns(state),
+        vhosts=tuple(each.capture(capture) for each in state.vhosts.values()) if state.version >= 4 else (),
+        next_vhost=state.next_vhost,
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
@@ -149,19 +157,13 @@ def check_readable(data: bytes) -> None:
 
 def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state = State()
-    state.version = root.version
+    state.set_version(root.version)
     state.index = root.index
     state.now_ms = root.now_ms
     state.next_number = root.next_number
     state.deleted_messages = root.deleted_messages
     state.internal_errors = root.internal_errors
-    owners: dict[str, str] = {}
-    for number in column_from(PAGE_NUMBERS, root.queues):
-        queue, owner = Queue.decode(reader.read(number), reader)
-        state.queues[queue.name] = queue
-        owners[queue.name] = owner
-        reader.adopt(queue, number)
-    state.routing = Routing.load_pages(root.routing, reader, state.queues)
+    _load_vhosts(state, root, reader)
     state.idempotency.load(root.idempotency, reader)
     state.producers.load(root.producers, reader)
     state.retries.load(root.retries, reader)
@@ -172,28 +174,38 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.settings = CommonSettings.decode(root.settings)
     state.ownership.load(root.ownership, reader)
     state.calendar = Calendar.decode(root.calendar)
-    state.exchanges.load(root.exchanges, reader)
     state.subscribing = dict(root.subscribing)
     state.waits.load(root.waits)
     for timers, served in zip(state.timers, root.turns, strict=False):
         timers.served = dict(served)
-    _join_owners(state, owners)
     _compute(state)
     return state
 
 
-def _join_owners(state: State, owners: dict[str, str]) -> None:
-    for name, owner_name in owners.items():
-        if owner_name:
-            letters, owner = state.queues[name], state.queues[owner_name]
-            letters.owner = owner
-            owner.dead_letters = letters
+def _load_vhosts(state: State, root: Root, reader: PageReader) -> None:
+    for saved in root.vhosts[1:]:
+        state.add_vhost(saved.number, saved.name, is_deleted=saved.is_deleted)
+    state.next_vhost = root.next_vhost
+    owners: dict[Queue, str] = {}
+    for number in column_from(PAGE_NUMBERS, root.queues):
+        queue, owner = Queue.decode(reader.read(number), reader)
+        state.index_queue(queue)
+        owners[queue] = owner
+        reader.adopt(queue, number)
+    for letters, owner in owners.items():
+        if owner:
+            letters.owner = state.vhosts[letters.vhost].queues[owner]
+            letters.owner.dead_letters = letters
+    state.vhosts[DEFAULT_VHOST].load_bindings(root.routing, root.exchanges, reader)
+    for saved in root.vhosts:
+        state.vhosts[saved.number].load(saved, reader)
+        if saved.is_deleted or saved.stale_queues:
+            state.busy_vhosts.add(saved.number)
 
 
 def _compute(state: State) -> None:
     """Compute what a checkpoint leaves out."""
     for queue in state.queues.values():
-        state.numbers[queue.number] = queue
         state.holdings += len(queue.holdings)
         for consumer in queue.holdings:
             state.holders.setdefault(consumer, {})[queue.number] = queue
@@ -211,7 +223,8 @@ def _compute(state: State) -> None:
 
 def dump(state: State) -> bytes:
     """Return the state as bytes to compare."""
-    parts = (state.routing, state.idempotency, state.retries, state.requests, state.accounts, state.sessions)
+    routing = state.vhosts[DEFAULT_VHOST].routing
+    parts = (routing, state.idempotency, state.retries, state.requests, state.accounts, state.sessions)
     return _encoder.encode(
         (
             (state.index, state.now_ms, state.next_number),
@@ -228,11 +241,8 @@ def _dump_later_parts(state: State) -> tuple[object, ...]:
     second = state.version, state.producers.dump(), state.outside.dump(), state.settings.encode()
     if state.version < 3:
         return second
-    return (
-        *second,
-        state.ownership.dump(),
-        state.calendar.encode(),
-        state.exchanges.dump(),
-        sorted(state.subscribing.items()),
-        *((state.waits.encode(), _turns(state)) if state.version >= 4 else ()),
-    )
+    exchanges = state.vhosts[DEFAULT_VHOST].exchanges.dump()
+    third = *second, state.ownership.dump(), state.calendar.encode(), exchanges, sorted(state.subscribing.items())
+    if state.version < 4:
+        return third
+    return *third, state.waits.encode(), _turns(state), state.next_vhost, [v.dump() for v in state.vhosts.values()]

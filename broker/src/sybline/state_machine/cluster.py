@@ -56,7 +56,7 @@ def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> De
     def change() -> AnyReply:
         if state.version < 4 <= command.version:
             unparking.begin_version_4(state)
-        state.version = command.version
+        state.set_version(command.version)
         return Done()
 
     return change

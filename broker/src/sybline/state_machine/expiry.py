@@ -12,6 +12,8 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import leasing, overflow, requeuing, storing, subscriptions, ttl, unparking
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts import admin as vhosts
+from sybline.state_machine.vhosts import policy_admin
 
 
 def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
@@ -52,6 +54,8 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         if state.version >= 4:
             overflow.drop_surplus(state)
             unparking.take_turns(state)
+            vhosts.clear_deleted(state)
+            policy_admin.match_stale_queues(state)
         return Done()
 
     return change
@@ -66,7 +70,7 @@ def _dues(state: State) -> Iterator[int]:
     lease = state.dues.first(state.numbers)
     if lease is not None:
         yield lease[0]
-    if unparking.is_due(state):
+    if unparking.is_due(state) or state.busy_vhosts:
         yield state.now_ms
     for timers in (state.timers.delays, state.timers.schedules, state.timers.expiries):
         if (due_ms := timers.next_due_ms()) is not None:

@@ -11,6 +11,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
 
 
 def check_invariants(state: State) -> None:
@@ -22,7 +23,6 @@ def check_invariants(state: State) -> None:
     state.producers.check_invariants()
     state.retries.check_invariants()
     state.requests.check_invariants()
-    state.exchanges.check_invariants()
     for queue in state.queues.values():
         _check_lists(queue)
         _check_marks(queue)
@@ -30,7 +30,9 @@ def check_invariants(state: State) -> None:
         _check_leases(state, queue)
         _check_origins(queue)
         _check_family(state, queue)
-    _check_routing(state)
+    for vhost in state.vhosts.values():
+        _check_vhost(state, vhost)
+        _check_routing(vhost)
     _check_people(state)
     _check_computed(state)
     assert all(name in state.queues for name in state.ownership.queues), "no owner outlives its queue"
@@ -156,17 +158,27 @@ def _check_family(state: State, queue: Queue) -> None:
         assert any(each in state.waits.woken for each in causes), "parked messages move as soon as they can (D-4)"
 
 
-def _check_routing(state: State) -> None:
+def _check_vhost(state: State, vhost: Vhost) -> None:
+    vhost.exchanges.check_invariants()
+    assert (state.named_vhosts.get(vhost.name) is vhost) != vhost.is_deleted
+    assert (vhost.number in state.busy_vhosts) == (vhost.is_deleted or bool(vhost.stale_queues))
+    assert vhost.stored.bytes == sum(queue.bytes for queue in vhost.queues.values()), "the quota is exact (V-4)"
+    for queue in vhost.queues.values():
+        assert state.queues[queue.key] is queue
+        assert queue.vhost == vhost.number == (queue.dead_letters or queue).vhost, "nothing crosses (V-1)"
+
+
+def _check_routing(vhost: Vhost) -> None:
     bindings = 0
-    for key, queues in state.routing.keys.items():
+    for key, queues in vhost.routing.keys.items():
         assert queues, "a key without queues does not exist (R-2)"
         assert len({queue.name for queue in queues}) == len(queues), "one copy a message (R-3)"
         for queue in queues:
-            assert state.queues[queue.name] is queue, "no binding outlives its queue (Q-4)"
+            assert vhost.queues[queue.name] is queue, "no binding outlives its queue (Q-4)"
             assert key in queue.keys
         bindings += len(queues)
-    assert bindings == state.routing.bindings
-    assert bindings == sum(len(queue.keys) for queue in state.queues.values())
+    assert bindings == vhost.routing.bindings
+    assert bindings == sum(len(queue.keys) for queue in vhost.queues.values())
 
 
 def _check_people(state: State) -> None:
@@ -178,7 +190,7 @@ def _check_people(state: State) -> None:
 
 
 def _check_computed(state: State) -> None:
-    assert len(state.numbers) == len(state.queues)
+    assert len(state.numbers) == len(state.queues) == sum(len(each.queues) for each in state.vhosts.values())
     assert state.holdings == sum(len(queue.holdings) for queue in state.queues.values())
     assert state.holdings == sum(map(len, state.holders.values()))
     assert not state.overflowed

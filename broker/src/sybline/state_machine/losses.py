@@ -13,6 +13,7 @@ class Loss(NamedTuple):
     queue: str
     reason: str
     moved_to: str = ""  # The dead-letter queue, or "" if the messages were dropped.
+    vhost: int = 0
 
 
 class Losses:

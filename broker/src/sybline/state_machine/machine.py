@@ -29,10 +29,12 @@ from sybline.state_machine.queues import (
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import StateReads
-from sybline.state_machine.read_exchanges import ExchangeReads
+from sybline.state_machine.read_accounts import AccountReads
 from sybline.state_machine.read_subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts import admin as vhosts
+from sybline.state_machine.vhosts import policy_admin
 
 Handler = Callable[[State, Meta, Any], Decision]  # Any: the table pairs each type with its handler
 
@@ -44,6 +46,8 @@ _ROUTING_COMMANDS = frozenset(
         commands.ConfigureQueue,
         commands.Bind,
         commands.Unbind,
+        commands.PutPolicy,
+        commands.DeletePolicy,
         *get_args(commands.ExchangeCommand),
     )
 )
@@ -80,6 +84,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Renew: login.decide_renew,
     commands.RenewAll: leasing.decide_renew_all,
     commands.AnnounceConsumers: leasing.decide_announce_consumers,
+    commands.AnnouncePriority: leasing.decide_announce_consumers,
     commands.Subscribe: subscriptions.decide_subscribe,
     commands.Unsubscribe: subscriptions.decide_unsubscribe,
     commands.RenewSubscriptions: subscriptions.decide_renew_subscriptions,
@@ -103,6 +108,11 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteExchange: exchange_admin.decide_delete_exchange,
     commands.AddBinding: exchange_admin.decide_add_binding,
     commands.RemoveBinding: exchange_admin.decide_remove_binding,
+    commands.PutVhost: vhosts.decide_put_vhost,
+    commands.DeleteVhost: vhosts.decide_delete_vhost,
+    commands.SetClaim: vhosts.decide_set_claim,
+    commands.PutPolicy: policy_admin.decide_put_policy,
+    commands.DeletePolicy: policy_admin.decide_delete_policy,
     commands.BootstrapAdmin: accounts.decide_bootstrap_admin,
     commands.CreateUser: accounts.decide_create_user,
     commands.DeleteUser: accounts.decide_delete_user,
@@ -114,6 +124,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteRole: accounts.decide_delete_role,
     commands.AssignRole: accounts.decide_assign_role,
     commands.UnassignRole: accounts.decide_unassign_role,
+    commands.SetUserTags: accounts.decide_set_user_tags,
     commands.ApplyUser: owned.decide_apply_user,
     commands.ReleaseUser: owned.decide_release_user,
     commands.OpenSession: login.decide_open_session,
@@ -128,7 +139,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
 }
 
 
-class StateMachine(StateReads, ExchangeReads, SubscriptionReads):
+class StateMachine(StateReads, AccountReads, SubscriptionReads):
     """A deterministic function of the committed log."""
 
     def __init__(self) -> None:

@@ -46,12 +46,12 @@ def decide_set_queue_owner(state: State, _meta: Meta, command: SetQueueOwner) ->
     rejected = authorise(state, command.caller, Action.CREATE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if queue.dead_letter_of:
         return Rejected(Reason.IS_DEAD_LETTER, queue.name, (queue.dead_letter_of,))
-    owner, wanted = state.ownership.queues.get(queue.name), command.owner
+    owner, wanted = state.ownership.queues.get(queue.key), command.owner
     rejected = _check_owner(queue.name, owner, command.expected_owner, wanted.name)
     if rejected is not None:
         return rejected
@@ -60,9 +60,9 @@ def decide_set_queue_owner(state: State, _meta: Meta, command: SetQueueOwner) ->
 
     def change() -> AnyReply:
         if wanted.name:
-            state.ownership.queues.put(queue.name, wanted)
+            state.ownership.queues.put(queue.key, wanted)
         else:
-            state.ownership.release_queue(queue.name)
+            state.ownership.release_queue(queue.key)
         return Done()
 
     return change
@@ -73,8 +73,8 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
     delete = queues.decide_delete_queue(state, meta, DeleteQueue(command.caller, command.queue))
     if isinstance(delete, Reply):
         return delete
-    queue = state.queues[command.queue]
-    rejected = _check_owner(queue.name, state.ownership.queues.get(queue.name), command.expected_owner)
+    queue = state.vhost_of(command.caller).queues[command.queue]
+    rejected = _check_owner(queue.name, state.ownership.queues.get(queue.key), command.expected_owner)
     if rejected is not None:
         return rejected
     letters = queue.dead_letters
@@ -84,7 +84,7 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
 
     def change() -> AnyReply:
         delete()
-        if letters is not None and letters.name in state.queues:  # DeleteQueue keeps dead letters
+        if letters is not None and letters.key in state.queues:  # DeleteQueue keeps dead letters
             deletion.delete(state, letters)
         return Done()
 
@@ -104,14 +104,14 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
         user = state.accounts.user(command.username)
         if user is None:
             assert command.password is not None
-            user = state.accounts.add_user(command.username, command.password, meta.index)
+            user = state.accounts.add_user(command.username, command.password, meta.index, state.version)
             state.outside.cut(user.name, state.now_ms)  # An earlier user of this name may have external sessions.
         if command.password is not None and state.ownership.is_held(user.name):
             _set_password(state, meta, user, structs.replace(command, grace_ms=0))
             _enable_held(state, user)
         else:
             _set_password(state, meta, user, command)
-        _set_roles(state, user, own, command.roles)
+        _set_roles(state, user, own, command.roles, command.caller.vhost)
         return Done()
 
     return change
@@ -148,7 +148,8 @@ def _check_roles(state: State, command: ApplyUser) -> Rejected | None:
     if own is None:
         is_full = state.accounts.created_roles() >= limits.ROLES_MAX
         return Rejected(Reason.LIMIT, "roles", (limits.ROLES_MAX,)) if is_full else None
-    is_shared = own.user_count > state.accounts.has_role(command.username, own_name)
+    user = state.accounts.user(command.username)
+    is_shared = own.user_count > (user is not None and own_name in user.roles_in(command.caller.vhost))
     if is_shared and own.permissions != command.permissions:  # The permissions of other users would change.
         return Rejected(Reason.ROLE_ASSIGNED, own_name)
     return None
@@ -191,22 +192,22 @@ def _enable_held(state: State, user: User) -> None:
         state.accounts.unassign(user, user.roles[roles.DENY])
 
 
-def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...]) -> None:
-    """Give a user exactly these roles. A disabled user stays disabled, because that may be an incident response."""
+def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vhost: int) -> None:
+    """Give a user exactly these roles in a virtual host. DENY stays, because it may be an incident response."""
     existing = state.accounts.role(own.name)
     if existing is None:
         state.accounts.add_role(own)
     elif existing.permissions != own.permissions:
         state.accounts.replace_role(own)
     wanted = (own.name, *others)
-    for role in list(user.roles.values()):
+    for role in list(user.roles_in(vhost).values()):
         if role.name not in wanted and role.name != roles.DENY:
-            state.accounts.unassign(user, role)
+            state.accounts.unassign(user, role, vhost)
     for name in wanted:
-        if name not in user.roles:
+        if name not in user.roles_in(vhost):
             found = state.accounts.role(name)
             assert found is not None
-            state.accounts.assign(user, found)
+            state.accounts.assign(user, found, vhost)
 
 
 def decide_release_user(state: State, meta: Meta, command: ReleaseUser) -> Decision:

@@ -8,6 +8,7 @@ from typing import ClassVar, Final
 from msgspec import msgpack, structs
 
 from sybline.state_machine.commands import Owner, PasswordHash
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.versions import Stored, trimmed
 
@@ -27,12 +28,12 @@ class OwnedUser(Stored, frozen=True):
     fields_since: ClassVar = {"is_held": 4}
 
 
-_queues_decoder = msgpack.Decoder(list[tuple[str, Owner]])
+_queues_decoder = msgpack.Decoder(list[tuple[QueueKey, Owner]])
 _users_decoder = msgpack.Decoder(list[tuple[str, OwnedUser]])
 _pages_decoder = msgpack.Decoder(tuple[bytes, bytes])
 
 
-def _encode(rows: dict[str, Owner] | dict[str, OwnedUser]) -> bytes:
+def _encode(rows: dict[QueueKey, Owner] | dict[str, OwnedUser]) -> bytes:
     return msgpack.encode([(name, trimmed(row)) for name, row in rows.items()])
 
 
@@ -42,13 +43,13 @@ class Ownership:
     __slots__ = ("queues", "users")
 
     def __init__(self) -> None:
-        self.queues: Table[str, Owner] = Table(_ROWS_PER_PAGE, _encode)
+        self.queues: Table[QueueKey, Owner] = Table(_ROWS_PER_PAGE, _encode)
         self.users: Table[str, OwnedUser] = Table(_ROWS_PER_PAGE, _encode)
 
-    def release_queue(self, name: str) -> None:
+    def release_queue(self, key: QueueKey) -> None:
         """Remove the owner of a queue, if it has one."""
-        if name in self.queues:
-            self.queues.remove(name)
+        if key in self.queues:
+            self.queues.remove(key)
 
     def release_user(self, name: str) -> None:
         """Remove the owner of a user, if it has one, and with it the previous password."""

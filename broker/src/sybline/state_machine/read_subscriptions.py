@@ -5,6 +5,7 @@ from collections.abc import Collection
 from sybline import limits
 from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.queues import subscriptions
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
@@ -15,50 +16,50 @@ class SubscriptionReads:
 
     _state: State
 
-    def check_fetch(self, queue: str, login: bytes = b"") -> Rejected | None:
+    def check_fetch(self, queue: QueueKey, login: bytes = b"") -> Rejected | None:
         """Return a rejection if the queue exists and serves only consumers with a subscription (F-9, F-11, F-13)."""
         found = self._state.queues.get(queue)
         return None if found is None else subscriptions.check_fetch(found, login)
 
-    def tracks_consumers(self, queue: str) -> bool:
+    def tracks_consumers(self, queue: QueueKey) -> bool:
         """Return whether the queue exists, and its consumers must subscribe in the log (T-9)."""
         found = self._state.queues.get(queue)
         return found is not None and found.tracks_consumers
 
-    def active_consumer(self, queue: str) -> bytes | None:
+    def active_consumer(self, queue: QueueKey) -> bytes | None:
         """Return the only consumer that may lease now, b"" if none may, or None if there is no such rule (F-9)."""
         found = self._state.queues.get(queue)
         return None if found is None or found.subscribers is None else subscriptions.active_consumer(found)
 
-    def subscription_count(self, queue: str) -> int:
+    def subscription_count(self, queue: QueueKey) -> int:
         """Return the number of subscriptions of a queue, or 0 if it is unknown."""
         found = self._state.queues.get(queue)
         return 0 if found is None or found.subscribers is None else len(found.subscribers.line)
 
-    def subscriptions_of_process(self, process: bytes) -> dict[bytes, tuple[str, bool]]:
+    def subscriptions_of_process(self, process: bytes) -> dict[bytes, tuple[QueueKey, bool]]:
         """Return the queue of each subscribed consumer of a member process, and whether the consumer has gone."""
         return {
-            consumer: (queue.name, queue.subscribers.by_consumer[consumer].ends_ms > 0)
+            consumer: (queue.key, queue.subscribers.by_consumer[consumer].ends_ms > 0)
             for consumer, queue in self._state.subscribed.items()
             if consumer.endswith(process) and queue.subscribers is not None
         }
 
-    def subscribed_consumers(self, queue: str) -> Collection[bytes]:
+    def subscribed_consumers(self, queue: QueueKey) -> Collection[bytes]:
         """Return the consumers that have a subscription of a queue. Use them before the next await."""
         found = self._state.queues.get(queue)
         return () if found is None or found.subscribers is None else found.subscribers.by_consumer.keys()
 
-    def has_sole_consumer(self, queue: str) -> bool:
+    def has_sole_consumer(self, queue: QueueKey) -> bool:
         """Return whether a consumer keeps all others away from a queue (F-13)."""
         found = self._state.queues.get(queue)
         return found is not None and found.subscribers is not None and found.subscribers.has_sole
 
-    def owning_connection(self, queue: str) -> bytes:
+    def owning_connection(self, queue: QueueKey) -> bytes:
         """Return the session of the connection to which a queue is exclusive, or b"" if there is none (F-11)."""
         found = self._state.queues.get(queue)
         return b"" if found is None or found.subscribers is None else found.subscribers.connection
 
-    def has_lost_owner(self, queue: str) -> bool:
+    def has_lost_owner(self, queue: QueueKey) -> bool:
         """Return whether the connection of an exclusive queue has ended, so that a tick will delete the queue."""
         owner = self.owning_connection(queue)
         return bool(owner) and self._state.sessions.has_ended(owner)
@@ -73,7 +74,7 @@ class SubscriptionReads:
         session = next(iter(self._state.sessions.connections_of(process)), None)
         return None if session is None or session.connection is None else session.connection.member
 
-    def leased_keys(self, queue: str, consumer: bytes) -> Collection[int]:
+    def leased_keys(self, queue: QueueKey, consumer: bytes) -> Collection[int]:
         """Return the key of each range that a consumer leases, in no order. Use them before the next await."""
         found = self._state.queues.get(queue)
         holding = None if found is None else found.holdings.get(consumer)
@@ -92,13 +93,13 @@ class SubscriptionReads:
         """Return the open connection that has this session for itself or for one of its consumers."""
         return listing.connection_of(self._state, consumer)
 
-    def is_foreign_queue(self, queue: str, connection: Caller) -> bool:
+    def is_foreign_queue(self, queue: QueueKey, connection: Caller) -> bool:
         """Return whether a queue is exclusive, and belongs to anyone but this connection (F-11)."""
         found = self._state.queues.get(queue)
         own = self._state.connection_queues.get(connection.consumer, ())
         return found is not None and found.policy.exclusive and found.number not in own
 
-    def queue_number(self, queue: str) -> int:
+    def queue_number(self, queue: QueueKey) -> int:
         """Return the number that tells a queue from earlier ones of its name (Q-6), or 0 if it is unknown."""
         found = self._state.queues.get(queue)
         return 0 if found is None else found.number

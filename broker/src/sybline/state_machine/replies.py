@@ -69,6 +69,12 @@ class Reason(StrEnum):
     OPTIONS_CHANGED = "options_changed"  # (queue) its options are no longer the expected ones
     QUEUE_LOCKED = "queue_locked"  # (queue) it is exclusive to another consumer
     FETCH_NOT_ALLOWED = "fetch_not_allowed"  # (queue; values: field of the policy) it serves only subscriptions
+    # virtual hosts and the remaining routing, from state version 4 on
+    VHOST_NOT_FOUND = "vhost_not_found"  # the caller's virtual host was deleted
+    DEFAULT_VHOST = "default_vhost"  # it cannot be deleted
+    VHOST_FULL = "vhost_full"  # (values: max bytes, bytes in its queues, asked)
+    INVALID_BINDING = "invalid_binding"  # (exchange; values: why)
+    ROUTES_CHANGED = "routes_changed"  # (exchange) the member did not know that the route depends on headers
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)
     # request numbers (P-9)

@@ -1,6 +1,7 @@
 """The replicated state as plain data, which every rule reads and changes.
 
-It holds the log clock, the settings, the accounts, the sessions, the queues and the deduplication tables, but no rules.
+It holds the log clock, the settings, the accounts, the sessions, the virtual hosts with their queues, and the
+deduplication tables, but no rules.
 """
 
 from collections.abc import Iterable
@@ -8,26 +9,28 @@ from heapq import heapify, heappop, heappush
 from typing import Final
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
 from sybline.state_machine.accounts.sessions import Sessions
 from sybline.state_machine.calendar import Calendar
+from sybline.state_machine.commands import Caller
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.losses import DeletedQueues, Losses
+from sybline.state_machine.names import DEFAULT_VHOST, QueueKey
 from sybline.state_machine.ownership import Ownership
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
-from sybline.state_machine.queues.exchanges import Exchanges
+from sybline.state_machine.queues.messages import ByteCount
 from sybline.state_machine.queues.queue import Queue, QueueConfig
-from sybline.state_machine.queues.routing import Routing
+from sybline.state_machine.queues.route_cache import RouteCaches
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
 from sybline.state_machine.queues.wait_lists import WaitLists
+from sybline.state_machine.vhosts.vhost import Vhost
 
 _STALE_DUES: Final = 1024
 
@@ -77,13 +80,13 @@ class State:
 
     __slots__ = (
         "accounts",
+        "busy_vhosts",
         "calendar",
         "connection_queues",
         "deleted_messages",
         "deleted_queues",
         "dropped_ranges",
         "dues",
-        "exchanges",
         "expired_units",
         "first_free_key",
         "holders",
@@ -93,7 +96,9 @@ class State:
         "internal_errors",
         "losses",
         "moved_dead_letters",
+        "named_vhosts",
         "next_number",
+        "next_vhost",
         "now_ms",
         "numbers",
         "outside",
@@ -104,7 +109,7 @@ class State:
         "requests",
         "retired_queues",
         "retries",
-        "routing",
+        "route_caches",
         "sessions",
         "settings",
         "subscribed",
@@ -113,6 +118,7 @@ class State:
         "timers",
         "unparking",
         "version",
+        "vhosts",
         "waits",
     )
 
@@ -125,10 +131,10 @@ class State:
         self.accounts = Accounts()
         self.sessions = Sessions()
         self.outside = Revocations()
-        self.queues: dict[str, Queue] = {}
+        self.queues: dict[QueueKey, Queue] = {}  # Those of all virtual hosts.
         self.next_number = 1  # of the next queue
-        self.routing = Routing()
-        self.exchanges = Exchanges(self.queues)
+        self.vhosts: dict[int, Vhost] = {}  # By number, including the deleted ones that still have queues.
+        self.next_vhost = DEFAULT_VHOST
         self.ownership = Ownership()
         self.idempotency = IdempotencyKeys()
         self.producers = Producers()
@@ -150,6 +156,10 @@ class State:
         self.subscribed_at: dict[bytes, set[bytes]] = {}  # These consumers by their member process.
         self.connection_queues: dict[bytes, dict[int, Queue]] = {}  # The exclusive queues of each connection.
         self.unparking: dict[int, Queue] = {}  # Before version 4: the queues whose parked messages ticks poll.
+        self.named_vhosts: dict[str, Vhost] = {}  # Those that are not deleted.
+        self.busy_vhosts: set[int] = set()  # Those that are deleted or have stale queues, so that ticks have work.
+        self.route_caches = RouteCaches()
+        self.add_vhost(DEFAULT_VHOST, "")
         # Only while an entry is applied:
         self.first_free_key = 0  # The first key for messages that it moves.
         # The work that it has done, which is limited.
@@ -163,12 +173,27 @@ class State:
         self.first_free_key = index * limits.BATCH_MESSAGES_MAX
         self.moved_dead_letters = self.expired_units = self.dropped_ranges = self.retired_queues = 0
 
-    def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
-        """Return the queues that a message enters, or None if the exchange or a default exchange's key is unknown."""
-        if exchange == BY_QUEUE_NAME:
-            queue = self.queues.get(routing_key)
-            return () if queue is None else (queue,)
-        return self.exchanges.route(exchange, routing_key) if exchange else self.routing.keys.get(routing_key)
+    def vhost_of(self, caller: Caller) -> Vhost:
+        """Return the virtual host of an authenticated caller."""
+        return self.vhosts[caller.vhost]
+
+    def find_queue(self, caller: Caller, name: str) -> Queue | None:
+        """Return the queue that an authenticated caller means by a name."""
+        return self.vhosts[caller.vhost].queues.get(name)
+
+    def add_vhost(self, number: int, name: str, *, is_deleted: bool = False) -> Vhost:
+        """Create a virtual host whose number and name are free."""
+        vhost = self.vhosts[number] = Vhost(number, name, self.route_caches, self.version)
+        self.next_vhost = max(self.next_vhost, number + 1)
+        if not is_deleted:
+            self.named_vhosts[name] = vhost
+        return vhost
+
+    def set_version(self, version: int) -> None:
+        """Enable the rules of a state version."""
+        self.version = version
+        for vhost in self.vhosts.values():
+            vhost.exchanges.set_version(version)
 
     @property
     def timer_ms(self) -> int:
@@ -176,13 +201,20 @@ class State:
         return self.now_ms + self.calendar.timer_offset_ms
 
     def add_queue(
-        self, name: str, config: QueueConfig, *, dead_letter_of: str, policy: QueuePolicy = DEFAULT_POLICY
+        self, vhost: int, name: str, config: QueueConfig, *, dead_letter_of: str, policy: QueuePolicy = DEFAULT_POLICY
     ) -> Queue:
         """Create a queue whose name is free."""
-        queue = Queue(self.next_number, name, config, dead_letter_of, policy)
+        queue = Queue(self.next_number, name, config, dead_letter_of, policy, vhost)
         self.next_number += 1
-        self.queues[name] = self.numbers[queue.number] = queue
+        self.index_queue(queue)
         return queue
+
+    def index_queue(self, queue: Queue) -> None:
+        """Add a new or loaded queue to the tables."""
+        vhost = self.vhosts[queue.vhost]
+        vhost.queues[queue.name] = self.queues[queue.key] = self.numbers[queue.number] = queue
+        queue.shared = vhost.stored
+        vhost.stored.bytes += queue.bytes
 
     def add_subscription(self, consumer: bytes, queue: Queue) -> None:
         """Index a subscription of a queue."""
@@ -213,6 +245,8 @@ class State:
         self.waits.put(queue.number, ())
         for timers in self.timers:
             timers.served.pop(queue.number, None)
-        self.ownership.release_queue(queue.name)
-        del self.queues[queue.name], self.numbers[queue.number]
+        self.ownership.release_queue(queue.key)
+        del self.vhosts[queue.vhost].queues[queue.name], self.queues[queue.key], self.numbers[queue.number]
+        queue.shared.bytes -= queue.bytes  # Before version 4, what it has just dropped may still be in it.
+        queue.shared = ByteCount()
         self.unparking.pop(queue.number, None)

@@ -12,11 +12,12 @@ from sybline.state_machine.access import (
     authorise_publish,
     destination_entity,
     forbidden,
+    grants_of,
     is_denied,
     may_declare_reply_queue,
     permits,
 )
-from sybline.state_machine.actions import KEY_ACTIONS, Action
+from sybline.state_machine.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.commands import AddBinding, Caller, DeclareQueue, RemoveBinding
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues import topics
@@ -32,11 +33,11 @@ def authorise_declaration(state: State, command: DeclareQueue) -> Rejected | Non
     rejected = authorise_options(state, command.caller, command.name, command.policy, command.declaration)
     if rejected is not None:
         return rejected
-    user, key = command.caller.user, command.routing_key
-    if permits(state, user, Action.ADD_ROUTING_KEY, key):
+    caller, key = command.caller, command.routing_key
+    if permits(state, caller, Action.ADD_ROUTING_KEY, key):
         return None
     # CreateQueue implies the first binding, but must not get around a deny that names the key.
-    if permits(state, user, Action.CREATE_QUEUE, key) and not is_denied(state, user, Action.ADD_ROUTING_KEY, key):
+    if permits(state, caller, Action.CREATE_QUEUE, key) and not is_denied(state, caller, Action.ADD_ROUTING_KEY, key):
         return None
     return forbidden(Action.ADD_ROUTING_KEY, key)
 
@@ -51,8 +52,8 @@ def _is_reply_queue(state: State, command: DeclareQueue) -> bool:
         return False
     if command.routing_key != name or authenticate(state, command.caller) is not None:
         return False
-    has_room = name in state.queues or len(state.queues) < limits.QUEUES_MAX // 2
-    return has_room and may_declare_reply_queue(state, command.caller.user, name)
+    has_room = state.find_queue(command.caller, name) is not None or len(state.queues) < limits.QUEUES_MAX // 2
+    return has_room and may_declare_reply_queue(state, command.caller, name)
 
 
 def authorise_options(
@@ -63,37 +64,46 @@ def authorise_options(
     if rejected is not None or policy is None or not policy.routes_dead_letters:
         return rejected
     target = _dead_letter_target(policy)
-    existing = state.queues.get(queue)
-    if existing is not None and _dead_letter_target(existing.policy) == target:
+    vhost = state.vhost_of(caller)
+    existing = vhost.queues.get(queue)
+    if existing is not None and _dead_letter_target(existing.own_options[1]) == target:
         return None
     exchange, key = target
     is_amqp = bool(declaration if existing is None else existing.declaration)
-    if not exchange and named_target(state, key, is_amqp=is_amqp) is not None:
+    if not exchange and state.version >= 4 and named_target(vhost, key, is_amqp=is_amqp) is not None:
         may_publish = any(authorise_publish(state, caller, each, BY_QUEUE_NAME, key) is None for each in KEY_ACTIONS)
-        if not (may_publish or permits(state, caller.user, Action.CREATE_QUEUE, key)):
+        if not (may_publish or permits(state, caller, Action.CREATE_QUEUE, key)):
             return forbidden(Action.SUBMIT_MESSAGE, key)
-        if key not in state.routing.keys:
+        if key not in vhost.routing.keys:
             return None
-    return authorise_target(state, caller.user, exchange, key)
+    return authorise_target(state, caller, exchange, key)
 
 
 def _dead_letter_target(policy: QueuePolicy) -> tuple[str, str]:
     return policy.dead_letter_exchange, policy.dead_letter_routing_key
 
 
-def authorise_target(state: State, user: str, exchange: str, routing_key: str = "") -> Rejected | None:
+def authorise_target(state: State, caller: Caller, exchange: str, routing_key: str = "") -> Rejected | None:
     """Return a rejection unless the user may have messages forwarded there. Without a key, they keep their own."""
     if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
         routing_key = ""
-        if _covers(state, user, Action.CREATE_QUEUE, ""):
+        if _covers(state, caller, Action.CREATE_QUEUE, ""):
             return None
-    elif permits(state, user, Action.CREATE_QUEUE, exchange or routing_key):
+    elif permits(state, caller, Action.CREATE_QUEUE, exchange or routing_key):
         return None
     entity = destination_entity(exchange, routing_key)
     for action in KEY_ACTIONS:
-        if permits(state, user, action, entity) if routing_key else _covers(state, user, action, entity):
+        if permits(state, caller, action, entity) if routing_key else _covers(state, caller, action, entity):
             return None
     return forbidden(Action.SUBMIT_MESSAGE, entity if routing_key else entity + "*")
+
+
+def authorise_all_queues(state: State, caller: Caller) -> Rejected | None:
+    """Return a rejection unless the caller may create and delete every queue and exchange of its virtual host."""
+    if (rejected := authenticate(state, caller)) is not None:
+        return rejected
+    denied = (each for each in (Action.CREATE_QUEUE, Action.DELETE_QUEUE) if not _covers(state, caller, each, ""))
+    return next((forbidden(action, ANY) for action in denied), None)
 
 
 def binding_entities(command: AddBinding | RemoveBinding) -> tuple[str, str]:
@@ -104,31 +114,30 @@ def binding_entities(command: AddBinding | RemoveBinding) -> tuple[str, str]:
 def authorise_binding(state: State, command: AddBinding | RemoveBinding, action: Action) -> Rejected | None:
     """Return a rejection unless the caller has the permission on the destination and on every key that would match."""
     rejected = authorise(state, command.caller, action, binding_entities(command))
-    exchange = state.exchanges.find(command.exchange)
-    if rejected is not None or exchange is None:
+    if rejected is not None or (exchange := state.vhost_of(command.caller).exchanges.find(command.exchange)) is None:
         return rejected
-    if exchange.kind == "fanout":
+    if not exchange.matches_keys:
         prefix = ""
     elif exchange.is_pattern(command.routing_key):
         prefix = topics.literal_prefix(command.routing_key)
     else:
         return None
-    user, entity = command.caller.user, destination_entity(exchange.name, prefix)
-    if not _covers(state, user, action, entity):
+    caller, entity = command.caller, destination_entity(exchange.name, prefix)
+    if not _covers(state, caller, action, entity):
         return forbidden(action, entity + "*")
     # `orders.#` also matches the key `orders`, which is shorter than its prefix.
     stem = entity.removesuffix(".")
-    if prefix and state.accounts.grants_of(user)[action].denies(stem):
+    if prefix and grants_of(state, caller)[action].denies(stem):
         return forbidden(action, stem)
     return None
 
 
-def _covers(state: State, user: str, action: Action, prefix: str) -> bool:
-    grant = state.accounts.grants_of(user).get(action)
+def _covers(state: State, caller: Caller, action: Action, prefix: str) -> bool:
+    grant = grants_of(state, caller).get(action)
     return grant is not None and grant.covers(prefix)
 
 
-def may_bind_to(state: State, user: str, exchange: str) -> bool:
+def may_bind_to(state: State, caller: Caller, exchange: str) -> bool:
     """Return whether a role of an existing user allows bindings to some routing key of an exchange."""
-    grant = state.accounts.grants_of(user).get(Action.ADD_ROUTING_KEY)
+    grant = grants_of(state, caller).get(Action.ADD_ROUTING_KEY)
     return grant is not None and grant.allows_some(destination_entity(exchange, ""))

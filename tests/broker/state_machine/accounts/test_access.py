@@ -371,7 +371,7 @@ class RolesAgainstModel(RuleBasedStateMachine):
     @invariant()
     def every_answer_agrees(self) -> None:
         for user in USERS:
-            assert self.replicas.machine.roles_of(user) == tuple(sorted(self.assigned[user]))
+            assert self.replicas.machine.vhost(0).roles_of(user) == tuple(sorted(self.assigned[user]))
             for action in MODEL_ACTIONS:
                 entities = (ANY,) if action in ADMIN_ACTIONS else ENTITIES
                 for entity in entities:

@@ -64,7 +64,7 @@ def lease(replicas: Replicas, login: Caller, holder: str, queue: str = "q") -> A
 
 
 def queues(replicas: Replicas) -> list[str]:
-    return sorted(replicas.machine.queue_names())
+    return sorted(replicas.machine.vhost(0).queue_names())
 
 
 # --- connections ---

@@ -115,9 +115,9 @@ def test_a_predeclared_exchange_always_routes_and_is_stored_with_its_first_bindi
     wrong = DeclareExchange(root, name, "topic" if name == "amq.direct" else "direct")
     assert reason_of(replicas.apply(wrong)) is Reason.EXCHANGE_EXISTS
     assert replicas.apply(RemoveBinding(root, name, "k", "q")) == Done(changed=False)
-    assert (publish(replicas, name, "k"), machine.exchange_names()) == (Reason.UNROUTABLE, [])
+    assert (publish(replicas, name, "k"), machine.vhost(0).exchange_names()) == (Reason.UNROUTABLE, [])
     apply_all(replicas, AddBinding(root, name, "k", "q"))
-    assert (publish(replicas, name, "k"), machine.exchange_names()) == (None, [name])
+    assert (publish(replicas, name, "k"), machine.vhost(0).exchange_names()) == (None, [name])
     apply_all(replicas, DeleteExchange(root, name))
     assert publish(replicas, name, "k") is Reason.UNROUTABLE
 
@@ -136,7 +136,10 @@ def test_an_auto_delete_exchange_goes_with_its_last_binding(replicas: Replicas) 
     apply_all(replicas, RemoveBinding(root, "x", "a", "q"))
     assert publish(replicas, "x", "b") is None
     apply_all(replicas, RemoveBinding(root, "x", "b", "q"))
-    assert (publish(replicas, "x", "b"), replicas.machine.exchange_names()) == (Reason.EXCHANGE_NOT_FOUND, ["unused"])
+    assert (publish(replicas, "x", "b"), replicas.machine.vhost(0).exchange_names()) == (
+        Reason.EXCHANGE_NOT_FOUND,
+        ["unused"],
+    )
 
 
 def test_deleting_a_queue_deletes_the_chain_of_auto_delete_exchanges_that_led_to_it(replicas: Replicas) -> None:
@@ -148,7 +151,7 @@ def test_deleting_a_queue_deletes_the_chain_of_auto_delete_exchanges_that_led_to
     apply_all(replicas, AddBinding(root, "a", "", "q"), AddBinding(root, "b", "", "q"))
     apply_all(replicas, AddBinding(root, "a", "", "b", True), AddBinding(root, "kept", "", "a", True))
     apply_all(replicas, DeleteQueue(root, "q"))
-    assert replicas.machine.exchange_names() == ["kept"]
+    assert replicas.machine.vhost(0).exchange_names() == ["kept"]
 
 
 def test_deleting_an_exchange_ends_a_cycle_of_auto_delete_exchanges(replicas: Replicas) -> None:
@@ -156,7 +159,7 @@ def test_deleting_an_exchange_ends_a_cycle_of_auto_delete_exchanges(replicas: Re
     apply_all(replicas, *(DeclareExchange(root, name, "fanout", auto_delete=True) for name in "abc"))
     apply_all(replicas, *(AddBinding(root, source, "", target, True) for source, target in ("aa", "ab", "bc", "ca")))
     apply_all(replicas, DeleteExchange(root, "a"))
-    assert replicas.machine.exchange_names() == []
+    assert replicas.machine.vhost(0).exchange_names() == []
 
 
 def test_an_internal_exchange_gets_messages_only_from_another_exchange(replicas: Replicas) -> None:

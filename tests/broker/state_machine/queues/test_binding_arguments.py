@@ -19,7 +19,7 @@ def bound(version: int) -> Replicas:
 
 def routes_after_unbind(replicas: Replicas, arguments: bytes | None) -> bool:
     replicas.apply(RemoveBinding(replicas.root, *BINDING, arguments))
-    return bool(replicas.machine.queues_of("k", "amq.direct"))
+    return bool(replicas.machine.vhost(0).queues_of("k", "amq.direct"))
 
 
 def test_a_binding_lasts_until_each_of_its_arguments_is_unbound() -> None:

@@ -307,14 +307,14 @@ def test_an_empty_dead_letter_queue_goes_with_its_owner(replicas: Replicas) -> N
     replicas.apply(Bind(replicas.root, "q-dlq", "letters"))
     assert replicas.apply(DeleteQueue(replicas.root, "q")) == Done()
     assert replicas.machine.queue("q-dlq") is None
-    assert replicas.machine.queues_of("letters") is None
+    assert replicas.machine.vhost(0).queues_of("letters") is None
 
 
 def test_a_dead_letter_queue_may_lose_its_last_binding(replicas: Replicas) -> None:
     replicas.declare("q", dead_letter=True)
     replicas.apply(Bind(replicas.root, "q-dlq", "letters"))
     assert replicas.apply(Unbind(replicas.root, "q-dlq", "letters")) == Done()
-    assert replicas.machine.queues_of("letters") is None
+    assert replicas.machine.vhost(0).queues_of("letters") is None
 
 
 def test_an_adopted_queue_above_its_new_size_takes_dead_letters_again_once_it_is_drained(replicas: Replicas) -> None:

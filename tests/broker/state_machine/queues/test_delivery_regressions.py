@@ -65,7 +65,7 @@ def test_the_consumers_of_a_temporary_queue_and_of_its_dead_letter_queue_lapse_t
     for consumer, queue in (b"consumer", "q"), (b"observer", "q-dlq"):
         assert replicas.apply(Subscribe(replicas.root, queue, consumer + heavy_loads.PROCESS, "", True)) == Done()
     replicas.tick(limits.SUBSCRIPTION_MS)
-    assert not replicas.machine.queue_names()
+    assert not replicas.machine.vhost(0).queue_names()
 
 
 def test_a_queue_drops_its_oldest_again_once_its_dead_letter_route_is_removed() -> None:
@@ -103,7 +103,7 @@ def test_an_exclusive_queue_is_without_its_owner_until_a_tick_deletes_it() -> No
     log.apply(CloseSession(connection))
     assert log.machine.has_lost_owner(last)
     log.tick(1)
-    assert not log.machine.queue_names()
+    assert not log.machine.vhost(0).queue_names()
     assert not log.machine.has_lost_owner(last)
 
 

@@ -42,8 +42,8 @@ def bind(replicas: Replicas, exchange: str, key: str, destination: str) -> AnyRe
 
 def route(replicas: Replicas, exchange: str, key: str) -> str | None:
     """Return the names of the queues, which a state loaded from a checkpoint must find too."""
-    queues = replicas.machine.queues_of(key, exchange)
-    assert replicas._restored.queues_of(key, exchange) == queues
+    queues = replicas.machine.vhost(0).queues_of(key, exchange)
+    assert replicas._restored.vhost(0).queues_of(key, exchange) == queues
     return None if queues is None else "".join(queues)
 
 
@@ -122,7 +122,7 @@ def test_a_recreated_queue_or_exchange_inherits_no_bindings(replicas: Replicas) 
     declare(replicas, "y", "fanout")
     bind(replicas, "y", "", "c")
     assert (route(replicas, "x", ""), route(replicas, "y", "")) == ("", "c")
-    assert list(replicas.machine.bindings(Binding("", "", "", False))) == [("y", "", "c", False)]
+    assert list(replicas.machine.vhost(0).bindings(Binding("", "", "", False))) == [("y", "", "c", False)]
 
 
 def test_only_a_topic_exchange_limits_the_wildcards_of_a_pattern(replicas: Replicas) -> None:
@@ -211,14 +211,14 @@ def test_a_frame_routes_no_more_keys_once_it_has_used_its_steps(
     replicas.declare("d", size=10)
     declare(replicas, "x", "topic")
     replicas.apply(AddBinding(replicas.root, "x", "#", "d", False))
-    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", replicas.machine.route_steps("0", "x"))
+    monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", replicas.machine.vhost(0).route_steps("0", "x"))
     messages = [(key, b"body") for key in "0123a"]  # Only one of the replicas has the first route in its cache.
     reply = replicas.apply(frame(replicas.root, *messages, exchanges=("x", "x", "x", "x", "")))
     assert isinstance(reply, PartlyEnqueued)
     rejected = {each.key_number: each.refused.reason for each in reply.keys}
     assert rejected == dict.fromkeys((2, 3), Reason.ROUTING_BUDGET_EXCEEDED)
     assert (replicas.stats("d").ready, replicas.stats("a").ready) == (2, 1)
-    assert ("x", "3") not in replicas.machine._state.exchanges._cache
+    assert ("x", "3", b"") not in replicas.machine._state.vhosts[0].exchanges._cache
 
 
 def test_an_exchange_does_not_get_around_the_access_list_of_a_queue(replicas: Replicas) -> None:

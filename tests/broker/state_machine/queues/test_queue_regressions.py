@@ -289,7 +289,7 @@ def test_a_repeated_create_is_ok(replicas: Replicas) -> None:
         (DeclareQueue(replicas.root, "q", "k", 1_000, 3, True), ("routingKey", "q", "k")),
     ):
         assert replicas.apply(other) == Rejected(Reason.QUEUE_EXISTS, "q", difference)
-    assert replicas.machine.queues_of("k") is None
+    assert replicas.machine.vhost(0).queues_of("k") is None
 
 
 def test_a_repeated_ack_is_ok_in_the_retry_window(replicas: Replicas) -> None:

@@ -48,7 +48,7 @@ def test_a_costly_route_counts_as_several_moves(
     for pattern in ("#.z", *(f"#{'.*' * words}.z" for words in range(1, 30)), *(f"{'*.' * n}#.z" for n in range(30))):
         replicas.apply(AddBinding(replicas.root, "x", pattern, "other", False))
     key = "a." * 120 + "a"
-    assert 200 <= replicas.machine.route_steps(key, "x") < 300
+    assert 200 <= replicas.machine.vhost(0).route_steps(key, "x") < 300
     options = {"dead_letter_exchange": "x", "dead_letter_routing_key": "" if is_own_key else key}
     declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, **options)
     replicas.apply(Bind(replicas.root, "q", key))

@@ -13,14 +13,14 @@ from sybline.service.call import Call
 from sybline.service.consumers import member_names
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, unknown_user_named
-from sybline.service.errors import Word, build_text, call_error, no_session
+from sybline.service.errors import Word, build_text, call_error
 from sybline.service.gate import Gate, require_token
-from sybline.service.validation import check_role_document, check_role_name, check_user_name, invalid
+from sybline.service.validation import check_notes, check_role_document, check_role_name, check_user_name, invalid
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT, has_names
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import DeleteRole, EndSessions, Permission, RenewSession, ReplaceRole
+from sybline.state_machine.commands import DeleteRole, EndSessions, Permission, RenewSession, ReplaceRole, SetUserTags
 from sybline.state_machine.replies import Moved, Reason, Rejected, SessionOpened
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import mq_pb2
@@ -32,6 +32,7 @@ class AccountAdministration:
     """The methods of the service."""
 
     def __init__(self, parts: ApiContext, gate: Gate, accounts: AccountMethods) -> None:
+        self._parts = parts
         self._log = parts.log
         self._machine = parts.machine
         self._token_ms = parts.settings.token_ms
@@ -43,15 +44,12 @@ class AccountAdministration:
     # --- the caller ---
     async def who_am_i(self, call: Call, _: pb.WhoAmIRequest) -> bytes:
         """Return the caller's name, roles and permissions, and when its token expires."""
-        await self._gate.catch_up(call)
-        machine, caller = self._machine(), call.caller
-        roles = machine.roles_of(caller.user)
-        if roles is None:
-            raise no_session()
+        vhost, caller = await self._gate.read_vhost(call), call.caller
         return pb.WhoAmIResponse(
             username=caller.user,
-            roles=roles,
-            rights=map(_show_right, machine.permissions_of(caller.user)),
+            roles=vhost.roles_of(caller.user),
+            vhost=self._parts.vhost_name(caller.vhost),
+            rights=list(map(_show_right, vhost.permissions_of(caller.user))),
             token_ends_in_ms=self._left_ms(await self._gate.token_until_ms(call)),
             session=caller.consumer.hex(),
             cluster_id=self._cluster_id,
@@ -74,10 +72,10 @@ class AccountAdministration:
         if action is None:
             raise invalid("action", "there is no action {}; a role document names them", request.action)
         await self._admit_about(call, user, Action.LIST_ACCOUNTS)
-        machine = self._machine()
-        if machine.roles_of(user) is None:
+        vhost = self._machine().vhost(call.caller.vhost)
+        if vhost.roles_of(user) is None:
             raise unknown_user_named(user)
-        denial = machine.explain(user, action, request.entity)
+        denial = vhost.explain(user, action, request.entity)
         if denial is None:
             text = build_text("user {} may do it", user)
         elif denial.queue:
@@ -95,19 +93,20 @@ class AccountAdministration:
         A hash allows offline guessing without the login throttle, including the passwords of ROOT users.
         """
         await self._admit_listing(call)
-        if request.password_hashes and ROOT not in (self._machine().roles_of(call.caller.user) or ()):
+        if request.password_hashes and not self._machine().is_root(call.caller.user):
             text = "password hashes are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
-        users = {user.name: user for user in self._machine().users() if user.name.startswith(request.prefix)}
+        vhost, names = self._machine().vhost(call.caller.vhost), self._parts.vhost_names()
+        users = {user.name: user for user in vhost.users() if user.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(users), request.page_size, request.page_token)
-        shown = [self._show_user(users[name]) for name in page]
+        shown = [self._show_user(users[name], names) for name in page]
         if request.password_hashes:
             for user in shown:
                 credential = self._machine().credential(user.name)
                 assert credential is not None, "no command was applied since the users were listed"
                 user.password_hash = write_password_hash(credential.password)
             audit_password_hashes(call, page)
-        may_create = self._machine().permits(call.caller.user, Action.CREATE_USER)
+        may_create = vhost.permits(call.caller.user, Action.CREATE_USER)
         return pb.ListUsersResponse(
             users=shown,
             next_page_token=following,
@@ -115,8 +114,9 @@ class AccountAdministration:
             pepper_ids=self._accounts.pepper_ids() if may_create else (),
         ).SerializeToString()
 
-    def _show_user(self, user: ListedUser) -> pb.User:
-        shown = pb.User(name=user.name, roles=user.roles, sessions=user.sessions)
+    def _show_user(self, user: ListedUser, vhost_names: Mapping[int, str]) -> pb.User:
+        vhosts = sorted(vhost_names[number] for number in user.vhosts)
+        shown = pb.User(name=user.name, roles=user.roles, sessions=user.sessions, tags=user.tags, vhosts=vhosts)
         machine = self._machine()
         if (owner := machine.user_owner(user.name)) and (credential := machine.credential(user.name)):
             shown.owner.name, shown.owner.data = owner.name, owner.data
@@ -164,6 +164,14 @@ class AccountAdministration:
         await self._accounts.unassign_role(call, request_)
         return b""
 
+    async def set_user_tags(self, call: Call, request: pb.SetUserTagsRequest) -> bytes:
+        """Replace the tags of a user."""
+        check_user_name(request.username)
+        check_notes(request.tags, what="tags", field="tags")
+        await self._gate.admit(call, Action.ASSIGN_ROLE)
+        await self._gate.execute(call, SetUserTags(call.caller, request.username, tuple(request.tags)))
+        return b""
+
     # --- roles ---
     async def list_roles(self, call: Call, request: pb.ListRolesRequest) -> bytes:
         """Return a page of the roles."""
@@ -176,6 +184,7 @@ class AccountAdministration:
                 built_in=roles[name].is_built_in,
                 rights=map(_show_right, roles[name].permissions),
                 users=roles[name].users,
+                expressions=roles[name].expressions,
             )
             for name in page
         )
@@ -184,8 +193,12 @@ class AccountAdministration:
     async def put_role(self, call: Call, request: pb.PutRoleRequest) -> bytes:
         """Create a role or replace its permissions (A-6), which are validated like a role document."""
         raw, document = parse_rights(request.name, request.rights)
+        check_role_document("".join(request.expressions))
+        if len(request.expressions) not in (0, 3):
+            raise invalid("expressions", "expressions must be those for configure, write and read, or none")
         await self._gate.admit(call, Action.CREATE_ROLE)
-        command = ReplaceRole(call.caller, document.name, raw, document.permissions, has_names(document.permissions))
+        permissions, expressions = document.permissions, tuple(request.expressions)
+        command = ReplaceRole(call.caller, document.name, raw, permissions, has_names(permissions), expressions)
         await self._gate.execute(call, command)
         return b""
 
@@ -203,7 +216,7 @@ class AccountAdministration:
         found = {_session_key(each): each for each in self._machine().sessions(request.username)}
         page, following = paginate_names(sorted(found), request.page_size, request.page_token)
         members = member_names(self._log)
-        shown = (self._show_session(found[key], members) for key in page)
+        shown = (self._show_session(found[key], members, call.caller.vhost) for key in page)
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
     async def end_sessions(self, call: Call, request: pb.EndSessionsRequest) -> bytes:
@@ -221,7 +234,8 @@ class AccountAdministration:
         assert isinstance(reply, Moved)
         return pb.EndSessionsResponse(ended=reply.count).SerializeToString()
 
-    def _show_session(self, session: ListedSession, members: Mapping[int, str]) -> pb.Session:
+    def _show_session(self, session: ListedSession, members: Mapping[int, str], vhost: int) -> pb.Session:
+        """Return a session with what it leases in one virtual host."""
         now_ms, connection = self._log.now_ms(), session.connection
         return pb.Session(
             id=session.consumer.hex(),
@@ -231,8 +245,11 @@ class AccountAdministration:
             held=(
                 pb.HeldMessages(queue=each.queue, messages=each.messages, held_ms=max(0, now_ms - each.since_ms))
                 for each in session.held
+                if each.vhost == vhost
             ),
-            connection=None if connection is None else _show_connection(connection, members),
+            connection=None
+            if connection is None
+            else _show_connection(connection, members, self._parts.vhost_name(connection.vhost)),
         )
 
     # --- helpers ---
@@ -265,7 +282,7 @@ def _show_right(permission: Permission) -> pb.Right:
     return pb.Right(action=permission.action, allow=permission.allow, deny=permission.deny)
 
 
-def _show_connection(connection: ListedConnection, members: Mapping[int, str]) -> pb.Connection:
+def _show_connection(connection: ListedConnection, members: Mapping[int, str], vhost: str) -> pb.Connection:
     info = connection.info
     return pb.Connection(
         session=connection.session.hex(),
@@ -273,6 +290,7 @@ def _show_connection(connection: ListedConnection, members: Mapping[int, str]) -
         address=info.address,
         client_name=info.client,
         member=members.get(info.member) or str(info.member),
+        vhost=vhost,
     )
 
 

@@ -48,7 +48,7 @@ class BackupsService(grpc.GenericRpcHandler):
     async def _serve(self, call: Call) -> None:
         await self._gate.catch_up(call)
         self._gate.check(call, Action.MANAGE_CLUSTER)
-        if ROOT not in (self._parts.machine().roles_of(call.caller.user) or ()):
+        if not self._parts.machine().is_root(call.caller.user):
             text = "backups are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
         if self._streams >= limits.BACKUPS_AT_ONCE_MAX:

@@ -4,24 +4,36 @@ from functools import cache, partial
 from itertools import islice
 from typing import Final
 
+from sybline import limits
+from sybline.amqp_codec.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
+from sybline.amqp_codec.binding_arguments import write_arguments
+from sybline.amqp_codec.declarations import write_declaration
+from sybline.amqp_codec.fields import encode_table
+from sybline.amqp_codec.policy_keys import ALTERNATE
+from sybline.amqp_codec.properties import join_properties
 from sybline.api.admin.paging import paginate_names, read_page_size
 from sybline.api.admin.tracing import DEFAULT_EXCHANGES, explain_route
-from sybline.exchange_kinds import kind_from_proto, kind_to_proto
+from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import forbidden, rejection_error
+from sybline.service.errors import Word, escape
 from sybline.service.gate import Gate
+from sybline.service.header_sets import amqp_header_set
 from sybline.service.validation import (
     check_binding_key,
     check_exchange_name,
     check_new_exchange_name,
     check_queue_name,
     invalid,
+    read_json_object,
 )
 from sybline.service.visibility import manages, sees_exchange, sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
+from sybline.state_machine.header_values import list_copies
 from sybline.state_machine.queues.exchanges import Binding
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.topology_access import binding_entities
 from sybline.v1 import exchanges_pb2 as pb
@@ -39,20 +51,20 @@ class ExchangeAdministration:
     # --- reads ---
     async def list_exchanges(self, call: Call, request: pb.ListExchangesRequest) -> bytes:
         """Return a page of the exchanges that the caller may see."""
-        await self._catch_up(call)
-        names = [name for name in self._machine().exchange_names(request.prefix) if self._sees(call, name)]
+        vhost = await self._gate.read_vhost(call)
+        names = [name for name in vhost.exchange_names(request.prefix) if sees_exchange(vhost, call.caller.user, name)]
         page, following = paginate_names(names, request.page_size, request.page_token)
         return pb.ListExchangesResponse(
-            exchanges=map(self._describe, page), next_page_token=following, total=len(names)
+            exchanges=(_describe(vhost, name) for name in page), next_page_token=following, total=len(names)
         ).SerializeToString()
 
     async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
         """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
         check_exchange_name(request.name, field="name")
-        await self._catch_up(call)
-        if not self._sees(call, request.name):
+        vhost = await self._gate.read_vhost(call)
+        if not sees_exchange(vhost, call.caller.user, request.name):
             raise forbidden(Action.CREATE_QUEUE, request.name)
-        return pb.GetExchangeResponse(exchange=self._describe(request.name)).SerializeToString()
+        return pb.GetExchangeResponse(exchange=_describe(vhost, request.name)).SerializeToString()
 
     async def list_bindings(self, call: Call, request: pb.ListBindingsRequest) -> bytes:
         """Return a page of the bindings that the caller may see."""
@@ -61,17 +73,17 @@ class ExchangeAdministration:
         if request.queue:
             check_queue_name(request.queue, field="queue")
         size, after = read_page_size(request.page_size), _read_token(request.page_token)
-        await self._catch_up(call)
-        machine, user = self._machine(), call.caller.user
-        is_managed, is_seen = cache(partial(manages, machine, user)), cache(partial(sees_queue, machine, user))
+        vhost = await self._gate.read_vhost(call)
+        user = call.caller.user
+        is_managed, is_seen = cache(partial(manages, vhost, user)), cache(partial(sees_queue, vhost, user))
         visible = (
             each
-            for each in machine.bindings(after, exchange=request.exchange, queue=request.queue)
+            for each in vhost.bindings(after, exchange=request.exchange, queue=request.queue)
             if is_managed(each.exchange) or (is_managed if each.to_exchange else is_seen)(each.destination)
         )
         page = list(islice(visible, size + 1))
         following = _write_token(page[size - 1]) if len(page) > size else ""
-        shown = map(_show_binding, page[:size])
+        shown = (_show_binding(each, arguments) for each in page[:size] for arguments in vhost.binding_arguments(each))
         return pb.ListBindingsResponse(bindings=shown, next_page_token=following).SerializeToString()
 
     async def trace_route(self, call: Call, request: pb.TraceRouteRequest) -> bytes:
@@ -80,35 +92,14 @@ class ExchangeAdministration:
         if exchange:
             check_exchange_name(exchange, field="exchange")
         check_binding_key(key, field="routing_key")
-        await self._catch_up(call)
+        headers = _read_headers(request.headers)
+        vhost = await self._gate.read_vhost(call)
         if exchange in DEFAULT_EXCHANGES:
-            if not sees_queue(self._machine(), user, key):
+            if not sees_queue(vhost, user, key):
                 raise forbidden(Action.PEEK_QUEUE, key)
-        elif not self._sees(call, exchange):
+        elif not sees_exchange(vhost, call.caller.user, exchange):
             raise forbidden(Action.CREATE_QUEUE, exchange)
-        return explain_route(self._machine(), user, exchange, key).SerializeToString()
-
-    async def _catch_up(self, call: Call) -> None:
-        """Wait for the leader's state, in which the caller's user may be deleted."""
-        await self._gate.catch_up(call)
-        if not self._machine().has_session(call.caller):
-            raise rejection_error(Rejected(Reason.UNAUTHENTICATED))
-
-    def _sees(self, call: Call, name: str) -> bool:
-        return sees_exchange(self._machine(), call.caller.user, name)
-
-    def _describe(self, name: str) -> pb.Exchange:
-        found = self._machine().exchange(name)
-        if found is None:
-            raise rejection_error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
-        return pb.Exchange(
-            name=name,
-            kind=kind_to_proto(found.kind),
-            alternate=found.alternate,
-            bindings=found.bindings,
-            auto_delete=found.auto_delete,
-            internal=found.is_internal,
-        )
+        return explain_route(self._machine(), call.caller, exchange, key, headers).SerializeToString()
 
     # --- changes ---
     async def create_exchange(self, call: Call, request: pb.CreateExchangeRequest) -> bytes:
@@ -118,8 +109,11 @@ class ExchangeAdministration:
             kind = kind_from_proto(request.kind)
         except ValueError as error:
             raise invalid("kind", str(error)) from error
+        declaration = _read_hashed(request, kind)
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
-        command = DeclareExchange(call.caller, request.name, kind, request.alternate, is_internal=request.internal)
+        command = DeclareExchange(
+            call.caller, request.name, kind, request.alternate, is_internal=request.internal, declaration=declaration
+        )
         await self._gate.execute(call, command)
         return b""
 
@@ -141,17 +135,63 @@ class ExchangeAdministration:
 
     async def bind(self, call: Call, request: pb.BindRequest) -> bytes:
         """Bind a queue or an exchange to an exchange."""
-        command = AddBinding(call.caller, *_read_binding(request))
+        command = AddBinding(call.caller, *_read_binding(request), _read_arguments(request.arguments))
         await self._gate.admit(call, Action.ADD_ROUTING_KEY, binding_entities(command))
         await self._gate.execute(call, command)
         return b""
 
     async def unbind(self, call: Call, request: pb.UnbindRequest) -> bytes:
         """Remove a binding."""
-        command = RemoveBinding(call.caller, *_read_binding(request))
+        arguments = _read_arguments(request.arguments) if request.HasField("arguments") else None
+        command = RemoveBinding(call.caller, *_read_binding(request), arguments)
         await self._gate.admit(call, Action.DELETE_ROUTING_KEY, binding_entities(command))
         await self._gate.execute(call, command)
         return b""
+
+
+def _describe(vhost: VhostReads, name: str) -> pb.Exchange:
+    found = vhost.exchange(name)
+    if found is None:
+        raise rejection_error(Rejected(Reason.EXCHANGE_NOT_FOUND, name))
+    matched = vhost.exchange_policy(name)
+    return pb.Exchange(
+        name=name,
+        kind=kind_to_proto(found.kind),
+        alternate=found.alternate,
+        bindings=found.bindings,
+        auto_delete=found.auto_delete,
+        internal=found.is_internal,
+        hash_header=found.hashed.get(HASH_HEADER),
+        hash_property=found.hashed.get(HASH_PROPERTY),
+        policy=matched.policy.name if matched.policy else None,
+        effective_alternate=found.alternate or matched.definition().get(ALTERNATE),
+    )
+
+
+def _read_hashed(request: pb.CreateExchangeRequest, kind: ExchangeKind) -> bytes:
+    """Return the declaration of an exchange that hashes something else than the routing key."""
+    given = {HASH_HEADER: request.hash_header, HASH_PROPERTY: request.hash_property}
+    if not any(given.values()):
+        return b""
+    if kind != "consistent_hash":
+        raise invalid("kind", "only a consistent-hash exchange has hash_header or hash_property")
+    check_binding_key(request.hash_header, field="hash_header")
+    try:
+        hashed = hashed_value(kind, given)
+    except ValueError as error:
+        raise invalid("hash_property", "{}", Word(escape(str(error)))) from error
+    return write_declaration({"durable": True, "alternate-exchange": request.alternate or None, **hashed})
+
+
+def _read_arguments(text: str) -> bytes:
+    return write_arguments(read_json_object(text, field="arguments"))
+
+
+def _read_headers(text: str) -> bytes:
+    headers = read_json_object(text, field="headers")
+    if len(copies := list_copies(headers)) > limits.COPY_KEYS_MAX:
+        raise invalid("headers", "CC and BCC may have at most {} routing keys", limits.COPY_KEYS_MAX)
+    return amqp_header_set(join_properties({"headers": encode_table(headers)}), has_copies=bool(copies))
 
 
 def _check_names(request: pb.CreateExchangeRequest | pb.UpdateExchangeRequest) -> None:
@@ -175,10 +215,14 @@ def _read_binding(request: pb.BindRequest | pb.UnbindRequest) -> Binding:
     return Binding(request.exchange, request.routing_key, destination, to_exchange=not request.queue)
 
 
-def _show_binding(binding: Binding) -> pb.Binding:
+def _show_binding(binding: Binding, arguments: bytes) -> pb.Binding:
     queue, exchange = ("", binding.destination) if binding.to_exchange else (binding.destination, "")
     return pb.Binding(
-        exchange=binding.exchange, routing_key=binding.routing_key, queue=queue, destination_exchange=exchange
+        exchange=binding.exchange,
+        routing_key=binding.routing_key,
+        queue=queue,
+        destination_exchange=exchange,
+        arguments=arguments.decode(),
     )
 
 

@@ -21,6 +21,7 @@ from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
 from sybline.state_machine.labels import Label
+from sybline.state_machine.names import QueueKey, name_of
 from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, Peeked
 from sybline.state_machine.replies import Delivery, Moved, Rejected
 from sybline.v1 import queues_pb2 as pb
@@ -63,16 +64,17 @@ class MessageAdministration:
         holder = read_session_id(request.session, field="session") if request.session else b""
         await self._gate.catch_up(call)
         self._gate.check(call, Action.PEEK_QUEUE, (request.name,))
-        if self._machine().queue(request.name) is None:
+        key = call.caller.key(request.name)
+        if self._machine().queue(key) is None:
             raise queue_not_found(request.name)
         if request.id:
-            messages = self._machine().peek_one(request.name, request.id, holder)
+            messages = self._machine().peek_one(key, request.id, holder)
         else:
-            messages = self._machine().peek(request.name, request.after, holder)
+            messages = self._machine().peek(key, request.after, holder)
         found = list(islice(messages, (request.page_size or _PEEK_PAGE_SIZE) + 1))
         body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
         page = _fitting(found[: request.page_size or _PEEK_PAGE_SIZE], body_bytes_max)
-        contents = await self._read(call, request.name, page)
+        contents = await self._read(call, key, page)
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
             body, headers, label = contents.get(each.position, (b"", b"", Label("")))
@@ -86,7 +88,7 @@ class MessageAdministration:
             response.next = page[len(response.messages) - 1].key
         return response.SerializeToString()
 
-    async def _read(self, call: Call, queue: str, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes, Label]]:
+    async def _read(self, call: Call, queue: QueueKey, page: Sequence[Peeked]) -> dict[int, tuple[bytes, bytes, Label]]:
         """Return bodies, headers and labels by id, skipping messages that have left the queue in the meantime."""
         deliveries = [Delivery(each.position, 1, each.size_bytes, each.failures, each.acquired_count) for each in page]
         read = self._bodies.read(queue, deliveries, within_s=call.remaining_s())
@@ -151,13 +153,15 @@ class MessageAdministration:
         before = self._machine().moved_before(command)
         if isinstance(before, Rejected):
             raise rejection_error(before)
-        source = self._machine().queue(command.queue)
+        source = self._machine().queue(command.caller.key(command.queue))
         there = before.count + (0 if source is None else source.ready)
         wanted, moved, after = min(count or there, there), before.count, 0
-        ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.queue)
+        ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.caller.key(command.queue))
         while moved < wanted and call.remaining_s() > ends_s:
             if reason or by_id:
-                positions, after = self._find(command.queue, reason, after, min(wanted - moved, _IDS_MAX))
+                positions, after = self._find(
+                    command.caller.key(command.queue), reason, after, min(wanted - moved, _IDS_MAX)
+                )
                 if positions:
                     moved = await self._redrive(call, replace(command, positions=positions), moved, wanted)
                 if not after:
@@ -176,11 +180,11 @@ class MessageAdministration:
         assert isinstance(reply, Moved)
         return uncounted + reply.count
 
-    def _find(self, queue: str, reason: str, after: int, amount: int) -> tuple[tuple[PositionRange, ...], int]:
+    def _find(self, queue: QueueKey, reason: str, after: int, amount: int) -> tuple[tuple[PositionRange, ...], int]:
         """Return ready dead letters with this reason, or any, after the key `after`, and a cursor (0 at the end)."""
         found: list[int] = []
         if self._machine().queue(queue) is None:
-            raise queue_not_found(queue)
+            raise queue_not_found(name_of(queue))
         scanned = 0
         for peeked in islice(self._machine().peek(queue, after), _SCANNED_AT_ONCE):
             scanned, after = scanned + 1, peeked.key

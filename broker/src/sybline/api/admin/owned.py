@@ -8,7 +8,6 @@ from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.gate import Gate
 from sybline.service.validation import check_password, check_queue_name, check_role_name, check_user_name, invalid
-from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     ApplyUser,
@@ -37,7 +36,7 @@ class OwnerMethods:
         if not request.HasField("owner"):
             raise invalid("owner", "owner is required; one without a name removes the owner")
         _check_text(request.expected_owner, field="expected_owner")
-        command = SetQueueOwner(call.caller, request.name, _read_owner(request.owner), request.expected_owner)
+        command = SetQueueOwner(call.caller, request.name, read_owner(request.owner), request.expected_owner)
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.execute(call, command)
         return b""
@@ -54,7 +53,7 @@ class OwnerMethods:
     async def apply_user(self, call: Call, request: accounts_pb2.ApplyUserRequest) -> bytes:
         """Create or change a user, its roles and its password in one step (M-3, M-4)."""
         _check_user(request)
-        owner, raw = _read_owner(request.owner), ""
+        owner, raw = read_owner(request.owner), ""
         permissions: tuple[Permission, ...] = ()
         if request.rights:
             raw, document = parse_rights(own_role(request.username), request.rights)
@@ -81,7 +80,7 @@ class OwnerMethods:
         """Return the user's hash if it has this password, which tells the state machine that nothing rotates."""
         credential = self._credentials.of(username)
         # The command is rejected for a ROOT user, and the time that a comparison takes must not reveal its password.
-        is_root = ROOT in (self._machine().roles_of(username) or ())
+        is_root = self._machine().is_root(username)
         if credential is None or is_root or credential.password.is_imported:  # No login renews an owned user's hash.
             return await self._credentials.hash(call, password)
         if await self._credentials.is_current(call, password, credential):
@@ -111,7 +110,8 @@ def _check_user(request: accounts_pb2.ApplyUserRequest) -> None:
         raise invalid("grace_ms", "grace_ms {} exceeds the limit of {}", request.grace_ms, limits.PASSWORD_GRACE_MS_MAX)
 
 
-def _read_owner(owner: accounts_pb2.Owner) -> Owner:
+def read_owner(owner: accounts_pb2.Owner) -> Owner:
+    """Validate the owner in a request."""
     _check_text(owner.name, field="owner.name", is_required=bool(owner.data))
     _check_text(owner.data, field="owner.data")
     return Owner(owner.name, owner.data)

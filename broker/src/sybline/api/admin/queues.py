@@ -1,7 +1,7 @@
 """Queues, their bindings and access lists: one half of the service sybline.v1.Queues."""
 
 from collections.abc import Iterable
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from sybline.api.admin.option_requests import naming_invalid_options, read_creation, read_limits, read_requested
 from sybline.api.admin.paging import paginate_names
@@ -18,6 +18,7 @@ from sybline.service.validation import check_queue_name, check_routing_key, chec
 from sybline.service.visibility import sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, SetQueueAccess, Unbind
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.policy import DEFAULT_POLICY
 from sybline.state_machine.read import QueueStats
 from sybline.state_machine.replies import Reason, Rejected
@@ -39,65 +40,73 @@ class QueueAdministration:
     # --- reads ---
     async def list_queues(self, call: Call, request: pb.ListQueuesRequest) -> bytes:
         """Return a page of the queues that the caller may see."""
-        await self._gate.catch_up(call)
-        machine, user = self._machine(), call.caller.user
-        names = machine.queue_names(request.prefix)
-        if not machine.permits(user, Action.MANAGE_CLUSTER):
-            names = [name for name in names if sees_queue(machine, user, name)]
+        vhost, user = await self._gate.read_vhost(call), call.caller.user
+        names = vhost.queue_names(request.prefix)
+        if not vhost.permits(user, Action.MANAGE_CLUSTER):
+            names = [name for name in names if sees_queue(vhost, user, name)]
         page, following = paginate_names(names, request.page_size, request.page_token)
         return pb.ListQueuesResponse(
-            queues=map(self._describe_queue, page), next_page_token=following, total=len(names)
+            queues=(self._describe_queue(call, name) for name in page), next_page_token=following, total=len(names)
         ).SerializeToString()
 
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
         """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""
         check_queue_name(request.name, field="name")
-        await self._gate.catch_up(call)
-        machine, user = self._machine(), call.caller.user
-        if not sees_queue(machine, user, request.name):
+        vhost, user = await self._gate.read_vhost(call), call.caller.user
+        if not sees_queue(vhost, user, request.name):
             raise forbidden(Action.PEEK_QUEUE, request.name)
-        consumers = await self._consumers.list_consumers(call, request.name) if request.with_consumers else []
-        queue = self._describe_queue(request.name)
+        consumers = (
+            await self._consumers.list_consumers(call, vhost.key(request.name)) if request.with_consumers else []
+        )
+        queue = self._describe_queue(call, request.name)
         queue.consumers.extend(consumers)
         return pb.GetQueueResponse(queue=queue).SerializeToString()
 
-    def _describe_queue(self, name: str) -> pb.Queue:
+    def _describe_queue(self, call: Call, name: str) -> pb.Queue:
         """Return the current state of a queue.
 
         Raises:
             CallError: it does not exist.
         """
-        machine = self._machine()
-        stats, access = machine.queue(name), machine.access_list(name)
+        machine, key = self._machine(), call.caller.key(name)
+        stats, access = machine.queue(key), machine.access_list(key)
         if stats is None or access is None:
             raise queue_not_found(name)
         shown = show_queue(stats, access, self._log.now_ms())
-        if (owner := machine.queue_owner(name)) is not None:
+        if stats.governed is not None:
+            shown.option_sources.update(machine.option_sources(key))
+        if (owner := machine.queue_owner(key)) is not None:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown
 
-    def _warn(self, name: str) -> list[str]:
+    def _warn(self, call: Call, name: str) -> list[str]:
         """Return the warnings about the options of a queue."""
         machine = self._machine()
+        vhost = machine.vhost(call.caller.vhost)
 
         def has_route(exchange: str, key: str) -> bool:
-            return bool(machine.queues_of(key, exchange) or (not exchange and machine.queue_number(key)))
+            return bool(vhost.queues_of(key, exchange) or (not exchange and machine.queue_number(vhost.key(key))))
 
-        options = QueueOptions.from_policy(machine.queue_policy(name))
-        return list(find_warnings(options, has_exchange=lambda each: bool(machine.exchange(each)), has_route=has_route))
+        options = QueueOptions.from_policy(machine.queue_policy(vhost.key(name)))
+        return list(find_warnings(options, has_exchange=lambda each: bool(vhost.exchange(each)), has_route=has_route))
+
+    def _find_own(self, call: Call, name: str) -> QueueStats | None:
+        """Return a queue with its own options."""
+        found = self._machine().queue(call.caller.key(name))
+        return found and found.without_policies()
 
     # --- changes ---
     async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
         """Create a queue with any options, or check that it has them (Q-3)."""
         await self._declare(call, request, read_requested(request.options))
         return pb.DeclareQueueResponse(
-            queue=self._describe_queue(request.name), warnings=self._warn(request.name)
+            queue=self._describe_queue(call, request.name), warnings=self._warn(call, request.name)
         ).SerializeToString()
 
     async def create_queue(self, call: Call, request: pb.CreateQueueRequest) -> bytes:
         """Create a queue with limits only."""
         await self._declare(call, request, read_creation(request))
-        return pb.CreateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+        return pb.CreateQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()
 
     async def _declare(
         self, call: Call, request: pb.DeclareQueueRequest | pb.CreateQueueRequest, requested: QueueOptions
@@ -108,12 +117,15 @@ class QueueAdministration:
         for key in keys:
             check_routing_key(key, field="routing_keys")
         machine, caller = self._machine(), call.caller
-        if not (machine.has_session(caller) and machine.may_declare_reply_queue(caller.user, request.name)):
+        if not (
+            machine.has_session(caller)
+            and machine.vhost(caller.vhost).may_declare_reply_queue(caller.user, request.name)
+        ):
             await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         if len(keys) > 1:
             await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))
         await self._gate.catch_up(call)
-        existing = self._machine().queue(request.name)
+        existing = self._find_own(call, request.name)
         limits = resolve_limits(requested, existing, self._settings.queue_defaults())
         with naming_invalid_options():
             policy = resolve_policy(requested, existing, dead_letters=request.dead_letters)
@@ -139,13 +151,13 @@ class QueueAdministration:
         if isinstance(reply, Rejected):
             raise rejection_error(reply)
         return pb.ConfigureQueueResponse(
-            queue=self._describe_queue(request.name), warnings=self._warn(request.name)
+            queue=self._describe_queue(call, request.name), warnings=self._warn(call, request.name)
         ).SerializeToString()
 
     def _merge_options(self, call: Call, name: str, requested: QueueOptions) -> ConfigureQueue:
         """Return a command with all options of the queue, which is rejected if another one changes them first."""
         machine = self._machine()
-        if (queue := machine.queue(name)) is None:
+        if (queue := self._find_own(call, name)) is None:
             raise queue_not_found(name)
         with naming_invalid_options():
             policy = change_policy(requested, queue)
@@ -160,7 +172,7 @@ class QueueAdministration:
         options = read_limits(request.limits).with_defaults(self._settings.queue_defaults())
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.execute(call, ConfigureQueue(call.caller, request.name, **options.to_stored()))
-        return pb.UpdateQueueResponse(queue=self._describe_queue(request.name)).SerializeToString()
+        return pb.UpdateQueueResponse(queue=self._describe_queue(call, request.name)).SerializeToString()
 
     async def delete_queue(self, call: Call, request: pb.DeleteQueueRequest) -> bytes:
         """Delete a queue and everything in it (Q-4)."""
@@ -191,11 +203,11 @@ class QueueAdministration:
         consumers = _check_entries(request.access.consumers, field="access.consumers")
         await self._gate.admit(call, Action.MANAGE_QUEUE_ACCESS)
         await self._gate.catch_up(call)
-        self._check_known(request.name, (*producers, *consumers))
+        self._check_known(call.caller.key(request.name), (*producers, *consumers))
         await self._gate.execute(call, SetQueueAccess(call.caller, request.name, producers, consumers))
         return b""
 
-    def _check_known(self, queue: str, entries: Iterable[str]) -> None:
+    def _check_known(self, queue: QueueKey, entries: Iterable[str]) -> None:
         """Reject new entries that name no user or role, because a typo would silently lock a user out.
 
         Names that are on the list may stay, because their users or roles may have been deleted since.
@@ -216,13 +228,16 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
     """
     producers, consumers = access
     counters = stats.counters
-    limits = QueueOptions.from_stored(stats, dead_letters=bool(stats.dead_letters))
-    policy = {} if stats.policy == DEFAULT_POLICY else QueueOptions.from_policy(stats.policy).custom_policy()
+    limits, options = _show_options(stats.without_policies())
+    policy, operator_policy = stats.matched
     return pb.Queue(
         name=stats.name,
         routing_keys=stats.keys,
         limits=limits.to_limits(),
-        options={each.name: getattr(limits, each.name) for each in LIMITS} | policy,
+        options=options,
+        policy=policy.name if policy else None,
+        operator_policy=operator_policy.name if operator_policy else None,
+        effective_options=_show_options(stats)[1] if stats.governed else None,
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.owner,
         access={"producers": producers, "consumers": consumers},
@@ -254,6 +269,12 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "refused": counters.refused or None,
         },
     )
+
+
+def _show_options(stats: QueueStats) -> tuple[QueueOptions, dict[str, Any]]:
+    limits = QueueOptions.from_stored(stats, dead_letters=bool(stats.dead_letters))
+    policy = {} if stats.policy == DEFAULT_POLICY else QueueOptions.from_policy(stats.policy).custom_policy()
+    return limits, {each.name: getattr(limits, each.name) for each in LIMITS} | policy
 
 
 def _age_ms(at_ms: int | None, now_ms: int) -> int:

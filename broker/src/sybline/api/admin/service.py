@@ -1,4 +1,4 @@
-"""The method tables of sybline.v1.Admin, Queues, Exchanges and Accounts."""
+"""The method tables of sybline.v1.Admin, Queues, Exchanges, Vhosts and Accounts."""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -11,20 +11,22 @@ from sybline.api.admin.messages import MessageAdministration
 from sybline.api.admin.owned import OwnerMethods
 from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.settings import SettingsAdministration
+from sybline.api.admin.vhosts import VhostAdministration
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.service.credentials import Credentials
 from sybline.service.member import MemberServices
-from sybline.v1 import accounts_pb2, exchanges_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline.v1 import admin_pb2 as admin
 
 ADMIN_SERVICE_NAME: Final = "sybline.v1.Admin"
 QUEUES_SERVICE_NAME: Final = "sybline.v1.Queues"
 EXCHANGES_SERVICE_NAME: Final = "sybline.v1.Exchanges"
+VHOSTS_SERVICE_NAME: Final = "sybline.v1.Vhosts"
 ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
 
 
 def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tuple[Service, ...]:
-    """Return the four services."""
+    """Return the services."""
     parts, gate = services.parts, services.gate
     credentials = Credentials(parts)
     accounts = AccountMethods(gate, credentials)
@@ -37,6 +39,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
         Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(Members(parts, gate, credentials), settings, accounts)),
         Service(QUEUES_SERVICE_NAME, dispatcher, queues),
         Service(EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(parts, gate))),
+        Service(VHOSTS_SERVICE_NAME, dispatcher, _vhost_methods(VhostAdministration(parts, gate))),
         Service(
             ACCOUNTS_SERVICE_NAME, dispatcher, _account_methods(AccountAdministration(parts, gate, accounts), owned)
         ),
@@ -77,6 +80,18 @@ def _exchange_methods(exchanges: ExchangeAdministration) -> Iterator[Method[Any]
     yield Method("TraceRoute", pb.TraceRouteRequest.FromString, exchanges.trace_route)
 
 
+def _vhost_methods(vhosts: VhostAdministration) -> Iterator[Method[Any]]:
+    pb = vhosts_pb2
+    yield Method("ListVhosts", pb.ListVhostsRequest.FromString, vhosts.list_vhosts)
+    yield Method("PutVhost", pb.PutVhostRequest.FromString, vhosts.put_vhost)
+    yield Method("DeleteVhost", pb.DeleteVhostRequest.FromString, vhosts.delete_vhost)
+    yield Method("ListPolicies", pb.ListPoliciesRequest.FromString, vhosts.list_policies)
+    yield Method("PutPolicy", pb.PutPolicyRequest.FromString, vhosts.put_policy)
+    yield Method("DeletePolicy", pb.DeletePolicyRequest.FromString, vhosts.delete_policy)
+    yield Method("ListClaims", pb.ListClaimsRequest.FromString, vhosts.list_claims)
+    yield Method("SetClaim", pb.SetClaimRequest.FromString, vhosts.set_claim)
+
+
 def _account_methods(accounts: AccountAdministration, owned: OwnerMethods) -> Iterator[Method[Any]]:
     pb = accounts_pb2
     yield Method("WhoAmI", pb.WhoAmIRequest.FromString, accounts.who_am_i)
@@ -87,6 +102,7 @@ def _account_methods(accounts: AccountAdministration, owned: OwnerMethods) -> It
     yield Method("DeleteUser", pb.DeleteUserRequest.FromString, accounts.delete_user)
     yield Method("AssignRole", pb.AssignRoleRequest.FromString, accounts.assign_role)
     yield Method("UnassignRole", pb.UnassignRoleRequest.FromString, accounts.unassign_role)
+    yield Method("SetUserTags", pb.SetUserTagsRequest.FromString, accounts.set_user_tags)
     yield Method("ListRoles", pb.ListRolesRequest.FromString, accounts.list_roles)
     yield Method("PutRole", pb.PutRoleRequest.FromString, accounts.put_role)
     yield Method("DeleteRole", pb.DeleteRoleRequest.FromString, accounts.delete_role)

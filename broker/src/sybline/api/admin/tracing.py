@@ -6,8 +6,11 @@ from typing import Final
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.visibility import sees_exchange, sees_queue
+from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import name_of
 from sybline.state_machine.queues.tracing import Hop, Remark, Via
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.v1 import exchanges_pb2 as pb
 
 DEFAULT_EXCHANGES: Final = ("", BY_QUEUE_NAME)
@@ -31,12 +34,15 @@ _OVERFLOWS: Final = {
 }
 
 
-def explain_route(machine: StateMachine, user: str, exchange: str, routing_key: str) -> pb.TraceRouteResponse:
+def explain_route(
+    machine: StateMachine, caller: Caller, exchange: str, routing_key: str, headers: bytes
+) -> pb.TraceRouteResponse:
     """Return the part of a route that a user may see."""
-    hops, is_complete = machine.trace(exchange, routing_key)
-    shown = list(_visible(machine, user, hops))
-    found = machine.exchange(exchange)
-    queues = machine.queues_of(routing_key, exchange) or ()
+    vhost, user = machine.vhost(caller.vhost), caller.user
+    hops, is_complete = vhost.trace(exchange, routing_key, headers)
+    shown = list(_visible(vhost, user, hops))
+    found = vhost.exchange(exchange)
+    queues = tuple(map(name_of, vhost.queues_of(routing_key, exchange, headers) or ()))
     problem = ""
     if found is not None and found.is_internal:
         queues, problem = (), "the exchange is internal, and rejects publishes"
@@ -45,31 +51,31 @@ def explain_route(machine: StateMachine, user: str, exchange: str, routing_key: 
     elif not queues:
         problem = _REMARKS[hops[0].remark] if len(hops) == 1 else "no exchange on the route leads to a queue"
     return pb.TraceRouteResponse(
-        hops=[_show(machine, hop) for hop in shown],
-        queues=[name for name in sorted(queues) if sees_queue(machine, user, name)],
+        hops=[_show(machine, caller, hop) for hop in shown],
+        queues=[name for name in sorted(queues) if sees_queue(vhost, user, name)],
         problem=problem,
         partial=not is_complete or len(shown) < len(hops),
     )
 
 
-def _visible(machine: StateMachine, user: str, hops: Iterable[Hop]) -> Iterator[Hop]:
+def _visible(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator[Hop]:
     """Leave out what the user may not see, and everything behind it."""
     depth_max = 0
     for hop in hops:
         if hop.depth > depth_max:
             continue
         if hop.is_queue:
-            is_visible = sees_queue(machine, user, hop.name)
+            is_visible = sees_queue(vhost, user, hop.name)
         else:
-            is_visible = hop.name in DEFAULT_EXCHANGES or sees_exchange(machine, user, hop.name)
+            is_visible = hop.name in DEFAULT_EXCHANGES or sees_exchange(vhost, user, hop.name)
         depth_max = hop.depth + is_visible
         if is_visible:
             yield hop
 
 
-def _show(machine: StateMachine, hop: Hop) -> pb.RouteHop:
+def _show(machine: StateMachine, caller: Caller, hop: Hop) -> pb.RouteHop:
     if hop.remark == "full":
-        remark = f"is full, and {_OVERFLOWS[machine.queue_policy(hop.name).overflow]}"
+        remark = f"is full, and {_OVERFLOWS[machine.queue_policy(caller.key(hop.name)).overflow]}"
     else:
         remark = _REMARKS[hop.remark]
     via = _VIAS[hop.via].format(hop.key)

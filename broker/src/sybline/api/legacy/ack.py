@@ -12,6 +12,7 @@ from sybline.service.gate import Gate
 from sybline.service.validation import check_ack, check_ids
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Ack, Nack
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply
 from sybline.v1 import mq_pb2
 
@@ -54,11 +55,11 @@ class AckMethods:
     async def _nack(self, call: Call, queue: str, ids: Sequence[bytes], action: Action) -> bytes:
         await self._gate.admit(call, action, (queue,))
         named, is_batch = RequestedIds(ids, self._ids), action is Action.BATCH_ACK
-        others_poll = await self._others_poll(call, queue)
+        others_poll = await self._others_poll(call, call.caller.key(queue))
         reply = await self._gate.execute(call, Nack(call.caller, queue, named.ranges, is_batch, others_poll))
         return _build_response(reply, named, is_batch=is_batch)
 
-    async def _others_poll(self, call: Call, queue: str) -> bool:
+    async def _others_poll(self, call: Call, queue: QueueKey) -> bool:
         """Return whether, as far as the leader knows, another session polls the queue (N-6)."""
         consumer = call.caller.consumer
         if self._log.status().role == "leader":

@@ -34,7 +34,8 @@ class Queues:
             dead_letter=request.hasDLQueue,
         )
         requested = QueueOptions.from_stored(command, dead_letters=request.hasDLQueue)
-        if matching := match_existing(requested, self._machine().queue(request.name)):
+        existing = self._machine().queue(call.caller.key(request.name))
+        if matching := match_existing(requested, existing and existing.without_policies()):
             command = replace(command, **matching)
         await self._gate.execute(call, command)
         return OK_STATUS

@@ -89,6 +89,7 @@ class ConsumeStream:
         consumer = await self._consumers.open(self._call.caller, first.queue, self._on_change, first.subscription)
         if isinstance(consumer, Rejected):
             raise rejection_error(consumer)
+        consumer.priority = first.priority
         self._consumer = consumer
         consumer.credit_bytes = 0 if first.credit_bytes else None
         reading = asyncio.create_task(self._read(first))
@@ -96,7 +97,7 @@ class ConsumeStream:
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         is_broken = False
         try:
-            self._directory.stream_opened(self._call, first.queue, consumer.holder.consumer, lambda: self._prefetch)
+            self._directory.stream_opened(self._call, consumer.key, consumer.holder.consumer, lambda: self._prefetch)
             await asyncio.create_task(self._deliver())  # Each wakeup would otherwise resume the whole call stack.
             reading.result()
             if consumer.unacked and not consumer.is_draining:
@@ -109,7 +110,7 @@ class ConsumeStream:
             reading.cancel()
             if self._answer_timer is not None:
                 self._answer_timer.cancel()
-            self._directory.stream_closed(first.queue, consumer.holder.consumer)
+            self._directory.stream_closed(consumer.key, consumer.holder.consumer)
             self._consumers.close(consumer, partial(resolve, closed), is_broken=is_broken)
         # Requeue the messages before the client sees the end. The wait is bounded, because nothing commits while the
         # whole cluster shuts down.
@@ -256,7 +257,7 @@ class ConsumeStream:
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:
         """Send the next lease, or return the work that is left of it."""
         deliveries = self._consumer.take_lease()
-        rows = self._bodies.read_now(self._consumer.queue, deliveries)
+        rows = self._bodies.read_now(self._consumer.key, deliveries)
         if rows is None:
             return partial(self._read_and_send, deliveries)
         response = self._encode(rows)
@@ -264,7 +265,7 @@ class ConsumeStream:
         return None if self._try_write and self._try_write(response) else partial(self._call.context.write, response)
 
     async def _read_and_send(self, deliveries: Sequence[Delivery]) -> None:
-        queue, write = self._consumer.queue, self._call.context.write
+        queue, write = self._consumer.key, self._call.context.write
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
         with ExitStack() as held:

@@ -21,7 +21,7 @@ from sybline import limits
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.streams.publish_outcome import SkippedMessages, find_unstored
-from sybline.api.streams.publish_parts import cut, find_cut, is_light
+from sybline.api.streams.publish_parts import cut, find_cut, is_light, split_by_headers
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.multiplexer import resolve
@@ -150,6 +150,8 @@ class PublishStream:
             )
         first, bodies = self._check_numbers(request), memoryview(data)[start:end]
         content = read_frame(request, bodies, first, self._call.caller, self._parts.body_bytes_max)
+        if len(content.command.headers.sets) > 1 and split_by_headers(self._parts.machine(), request, content):
+            content = read_frame(request, bodies, first, self._call.caller, self._parts.body_bytes_max, is_split=True)
         frame = _Frame(content, len(raw), reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
@@ -169,8 +171,8 @@ class PublishStream:
         machine = self._parts.machine()
         if machine.version < EnqueuePart.since:
             return False
-        is_begun = command.after < machine.last_sequence(command.caller.user, command.producer) < command.sequence
-        return is_begun or not is_light(machine, command)
+        is_begun = command.after < machine.last_sequence(command.caller, command.producer) < command.sequence
+        return is_begun or not is_light(machine.vhost(command.caller.vhost), command)
 
     async def _propose_parts(
         self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _Frame
@@ -183,12 +185,16 @@ class PublishStream:
         try:
             while start < len(content.rows):
                 machine, outcome = self._parts.machine(), _NOT_PROPOSED
-                stored = machine.last_sequence(caller.user, request.producer)
+                stored = machine.last_sequence(caller, request.producer)
                 if firsts[start] <= stored < frame.last:  # An earlier stream has got this far, with cuts of its own.
                     start = bisect_right(firsts, stored + 1) - 1
-                end = find_cut(machine, content, start)
+                end = find_cut(machine.vhost(caller.vhost), content, start)
                 part = read_frame(
-                    *cut(request, bodies, content.rows, start, end), firsts[start], caller, body_bytes_max
+                    *cut(request, bodies, content.rows, start, end),
+                    firsts[start],
+                    caller,
+                    body_bytes_max,
+                    is_split=True,
                 )
                 command = EnqueuePart(**structs.asdict(part.command), part_of=frame.last)
                 reply: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()

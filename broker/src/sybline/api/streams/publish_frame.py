@@ -53,9 +53,17 @@ class _Headers(NamedTuple):
 
 
 def read_frame(
-    request: pb.PublishRequest, bodies: memoryview, first: int, caller: Caller, body_bytes_max: int
+    request: pb.PublishRequest,
+    bodies: memoryview,
+    first: int,
+    caller: Caller,
+    body_bytes_max: int,
+    *,
+    is_split: bool = False,
 ) -> FrameContent:
     """Parse a frame whose first message has the sequence number `first`.
+
+    With `is_split`, this member has derived it from a valid one, and it may have more destinations.
 
     Raises:
         CallError: the columns are inconsistent, or a field is unknown.
@@ -70,7 +78,8 @@ def read_frame(
     if request.destinations or has_options(request):
         destinations = read_destinations(request)
         keys, exchanges = split_destinations(destinations)
-        _check_keys(keys, exchanges, "destinations")
+        if not is_split:
+            _check_keys(keys, exchanges, "destinations")
         rows = _read_rows(request, len(keys), len(bodies))
         options = read_options(request, destinations, list(map(_key_number, rows)))
     else:

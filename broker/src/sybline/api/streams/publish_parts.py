@@ -7,39 +7,66 @@ from collections.abc import Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.api.streams.publish_frame import FrameContent
+from sybline.api.streams.publish_frame import ROUTING_KEYS_MAX, FrameContent
 from sybline.delivery.frames import ROW_MESSAGES, EntryBudget
+from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.publishing import SIZES_PER_RUN
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.v1 import streams_pb2 as pb
 
+_SPLIT_KEYS_MAX: Final = ROUTING_KEYS_MAX + limits.HEADER_SETS_MAX
 _SHARED_FIELDS: Final = ("routing_keys", "destinations", "headers")  # Rows refer to these by number.
 _ROW_FIELDS: Final = tuple(
     each.name for each in pb.PublishRequest.DESCRIPTOR.fields if each.is_repeated and each.name not in _SHARED_FIELDS
 )
 
 
-def is_light(machine: StateMachine, command: EnqueueFrame) -> bool:
+def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content: FrameContent) -> bool:
+    """Give each header set a destination of its own where the route depends on it (R-11). Return whether any does.
+
+    Raises:
+        CallError: that makes too many destinations.
+    """
+    mixed = machine.vhost(content.command.caller.vhost).destinations(content.command).mixed
+    if not mixed:
+        return False
+    numbers: dict[tuple[int, int], int] = {}  # By the original key number and the number of the header set.
+    pairs = zip([row.key_number for row in content.rows], request.header_numbers, strict=True)
+    key_numbers = [numbers.setdefault((key, each if key in mixed else -1), len(numbers)) for key, each in pairs]
+    if len(numbers) > _SPLIT_KEYS_MAX:
+        text = "frame of {} combinations of routing key and headers exceeds the limit of {}"
+        raise invalid("headers", text, len(numbers), _SPLIT_KEYS_MAX)
+    destinations = [request.destinations[key] for key, _ in numbers]
+    split = pb.PublishRequest(destinations=destinations, key_numbers=key_numbers)
+    request.ClearField("destinations")
+    request.ClearField("key_numbers")
+    request.MergeFrom(split)
+    return True
+
+
+def is_light(vhost: VhostReads, command: EnqueueFrame) -> bool:
     """Return whether a frame needs no cut, and may share a turn of the event loop with others of its stream."""
-    budget = EntryBudget(machine, is_marked=bool(command.marks))
+    budget = EntryBudget(vhost, is_marked=bool(command.marks))
+    destinations = vhost.destinations(command)
     for run in command.runs:
         runs = 1 + run.count // SIZES_PER_RUN if has_own_sizes(run.size_bytes) else 1
-        if not budget.spend(command.destination(run.key_number), runs):
+        if not budget.spend(destinations.of(run.key_number), runs):
             return False
     return budget.cost <= limits.PUBLISH_COST_MAX // 4
 
 
-def find_cut(machine: StateMachine, content: FrameContent, start: int) -> int:
+def find_cut(vhost: VhostReads, content: FrameContent, start: int) -> int:
     """Return the end of the part that begins with the row `start`. It has at least one row."""
-    command = content.command
-    budget, key_number = EntryBudget(machine, is_marked=bool(command.marks)), None
+    command, destinations = content.command, vhost.destinations(content.command)
+    budget, key_number = EntryBudget(vhost, is_marked=bool(command.marks)), None
     for at in range(start, len(content.rows)):
         row = content.rows[at]
         joins_run = row.key_number == key_number and not command.marks
         key_number = row.key_number
-        if not budget.spend(command.destination(key_number), min(1, row.count / ROW_MESSAGES) if joins_run else 1):
+        if not budget.spend(destinations.of(key_number), min(1, row.count / ROW_MESSAGES) if joins_run else 1):
             return max(at, start + 1)
     return len(content.rows)
 

@@ -3,19 +3,20 @@
 The rules are in `admin`. The methods here are simple mutations that cannot fail.
 """
 
-from collections.abc import Iterable, Iterator
-from typing import Final
+from collections.abc import Iterable, Iterator, Mapping
+from typing import ClassVar, Final
 
 from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.accounts import roles
 from sybline.state_machine.accounts.roles import Grants, Role
-from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import PasswordHash, Permission
+from sybline.state_machine.actions import CLUSTER_ACTIONS, Action
+from sybline.state_machine.commands import Caller, PasswordHash, Permission
 from sybline.state_machine.dedup.operations import Operations
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.versions import Stored
+from sybline.state_machine.versions import Stored, trimmed
 
 _USERS_PER_PAGE: Final = 64
 _ROLES_PER_PAGE: Final = 8  # Role documents may be long.
@@ -28,6 +29,10 @@ class UserRow(Stored, frozen=True):
     password: PasswordHash
     epoch: int
     roles: list[str]
+    other_roles: tuple[tuple[int, tuple[str, ...]], ...] = ()  # By virtual host, sorted.
+    tags: tuple[str, ...] = ()
+    created: int = 0
+    fields_since: ClassVar = {"other_roles": 4, "tags": 4, "created": 4}
 
 
 class RoleRow(Stored, frozen=True):
@@ -36,6 +41,8 @@ class RoleRow(Stored, frozen=True):
     name: str
     raw: str
     permissions: tuple[Permission, ...]
+    expressions: tuple[str, ...] = ()
+    fields_since: ClassVar = {"expressions": 4}
 
 
 class AccountsPages(Stored, frozen=True):
@@ -50,15 +57,32 @@ class AccountsPages(Stored, frozen=True):
 class User:
     """One user, which can log in."""
 
-    __slots__ = ("epoch", "grants", "name", "password", "roles")
+    __slots__ = ("created", "epoch", "grants", "name", "other_roles", "password", "roles", "tags")
 
     def __init__(self, name: str, password: PasswordHash, epoch: int) -> None:
         self.name = name
         self.password = password
         # The log index that set the password. It differs for any two passwords of one user name.
         self.epoch = epoch
-        self.roles: dict[str, Role] = {}
-        self.grants: Grants | None = None  # Computed lazily from the roles.
+        self.created = 0  # The log index that created it, if that was in state version 4 or later.
+        self.tags: tuple[str, ...] = ()
+        self.roles: dict[str, Role] = {}  # Those in the default virtual host.
+        self.other_roles: dict[int, dict[str, Role]] = {}  # By virtual host. None of these is empty.
+        self.grants: dict[int, Grants] = {}  # By virtual host, computed lazily from the roles.
+
+    def roles_in(self, vhost: int) -> Mapping[str, Role]:
+        """Return the roles that are assigned in a virtual host."""
+        return self.other_roles.get(vhost, {}) if vhost else self.roles
+
+    def effective_roles(self, vhost: int) -> list[Role]:
+        """Return the roles that decide about queues in a virtual host. ROOT and DENY apply in all of them (V-3)."""
+        everywhere = (self.roles[name] for name in (roles.ROOT, roles.DENY) if vhost and name in self.roles)
+        return [*self.roles_in(vhost).values(), *everywhere]
+
+    @property
+    def assignments(self) -> tuple[dict[str, Role], ...]:
+        """Return its roles in each virtual host."""
+        return self.roles, *self.other_roles.values()
 
 
 _user_decoder = msgpack.Decoder(list[UserRow])
@@ -66,23 +90,29 @@ _role_decoder = msgpack.Decoder(list[RoleRow])
 
 
 def _encode_users(rows: dict[str, User]) -> bytes:
-    users = rows.values()
-    return msgpack.encode([UserRow(user.name, user.password, user.epoch, list(user.roles)) for user in users])
+    return msgpack.encode([trimmed(_to_row(user)) for user in rows.values()])
+
+
+def _to_row(user: User) -> UserRow:
+    others = tuple((vhost, tuple(user.other_roles[vhost])) for vhost in sorted(user.other_roles))
+    return UserRow(user.name, user.password, user.epoch, list(user.roles), others, user.tags, user.created)
 
 
 def _encode_roles(rows: dict[str, Role]) -> bytes:
-    return msgpack.encode([RoleRow(role.name, role.raw, role.permissions) for role in rows.values()])
+    return msgpack.encode([trimmed(RoleRow(r.name, r.raw, r.permissions, r.expressions)) for r in rows.values()])
 
 
 def _decode_roles(page: bytes) -> Iterator[tuple[str, Role]]:
     for stored in _role_decoder.decode(page):
-        yield stored.name, Role(stored.name, stored.raw, stored.permissions)
+        role = Role(stored.name, stored.raw, stored.permissions)
+        role.expressions = stored.expressions
+        yield stored.name, role
 
 
 class Accounts:
     """All users and roles."""
 
-    __slots__ = ("_created", "_roles", "_users", "is_bootstrapped", "operations")
+    __slots__ = ("_created", "_roles", "_scopes", "_users", "is_bootstrapped", "operations")
 
     def __init__(self) -> None:
         # The initial administrator was created, even if it was deleted since (U-1).
@@ -91,6 +121,7 @@ class Accounts:
         self._roles = roles.built_in_roles()  # the built-in roles, and those in `_created`
         self._created: Table[str, Role] = Table(_ROLES_PER_PAGE, _encode_roles)
         self.operations = Operations()
+        self._scopes: dict[str, str] = {}  # The results of `scope_of`, by principal.
 
     # --- queries ---
     def __len__(self) -> int:
@@ -115,13 +146,28 @@ class Accounts:
         """Return how many roles are not built in."""
         return len(self._created)
 
-    def roles_of(self, user: str) -> Iterable[str]:
-        """Return the names of a user's roles; an unknown user has none."""
+    def roles_of(self, user: str, vhost: int) -> Iterable[str]:
+        """Return the names of a user's roles in a virtual host; an unknown user has none."""
         found = self._users.get(user)
-        return () if found is None else found.roles.keys()
+        return () if found is None else [role.name for role in found.effective_roles(vhost)]
+
+    def scope_of(self, caller: Caller) -> str:
+        """Return the name under which the idempotency keys and producers of a caller are stored.
+
+        It differs between virtual hosts, and between a deleted user and a new one of its name. So a deletion need not
+        search these tables, whose rows expire by themselves (U-3).
+        """
+        scope = self._scopes.get(caller.principal)
+        if scope is None:
+            if (user := self._users.get(caller.user)) is None:
+                return caller.principal
+            if len(self._scopes) >= limits.SESSIONS_MAX:
+                self._scopes.clear()
+            scope = self._scopes[caller.principal] = caller.principal + (f":{user.created}" if user.created else "")
+        return scope
 
     def has_role(self, user: str, role: str) -> bool:
-        """Return whether the user exists and has the role."""
+        """Return whether the user exists and has the role in the default virtual host."""
         found = self._users.get(user)
         return found is not None and role in found.roles
 
@@ -132,23 +178,30 @@ class Accounts:
         return not any(self._is_able_root(other) for other in self if other is not user)
 
     def _is_able_root(self, user: User) -> bool:
-        return roles.ROOT in user.roles and Action.UNASSIGN_ROLE in self.grants_of(user.name)
+        return roles.ROOT in user.roles and Action.UNASSIGN_ROLE in self.grants_of(user.name, DEFAULT_VHOST)
 
     def would_lock_out(self, role: Role) -> bool:
         """Return whether this new role document, which denies UnassignRole, would deny it to every ROOT user (U-2)."""
         return not any(self._is_able_root(user) for user in self if role.name not in user.roles)
 
-    def grants_of(self, user: str) -> Grants:
+    def grants_of(self, user: str, vhost: int) -> Grants:
         """Return the effective permissions of an existing user. They are cached until the user's roles change."""
         found = self._users[user]
-        if found.grants is None:
-            found.grants = roles.grants_of(found.roles.values())
-        return found.grants
+        grants = found.grants.get(vhost)
+        if grants is None:
+            grants = roles.grants_of(found.effective_roles(vhost))
+            if vhost:
+                grants = {action: each for action, each in grants.items() if action not in CLUSTER_ACTIONS}
+                of_cluster = self.grants_of(user, DEFAULT_VHOST).items()
+                grants |= {action: each for action, each in of_cluster if action in CLUSTER_ACTIONS}
+            found.grants[vhost] = grants
+        return grants
 
     # --- mutations ---
-    def add_user(self, name: str, password: PasswordHash, epoch: int) -> User:
-        """Create a user whose name is free."""
+    def add_user(self, name: str, password: PasswordHash, epoch: int, version: int) -> User:
+        """Create a user whose name is free, in the log entry `epoch` of a state of this version."""
         user = User(name, password, epoch)
+        user.created = epoch if version >= 4 else 0
         self._users.put(name, user)
         return user
 
@@ -163,11 +216,26 @@ class Accounts:
         self._users.changes(user.name)
         user.password = password
 
+    def set_tags(self, user: User, tags: tuple[str, ...]) -> None:
+        """Replace the tags of a user."""
+        self._users.changes(user.name).tags = tags
+
+    def leave_vhost(self, vhost: int) -> None:
+        """Remove all assignments in a virtual host that is deleted."""
+        for user in self:
+            user.grants.pop(vhost, None)
+            if vhost in user.other_roles:
+                self._users.changes(user.name)
+                for role in user.other_roles.pop(vhost).values():
+                    role.user_count -= 1
+
     def remove_user(self, user: User) -> None:
         """Remove a user whose sessions have all ended."""
-        for role in user.roles.values():
-            role.user_count -= 1
+        for assigned in user.assignments:
+            for role in assigned.values():
+                role.user_count -= 1
         self._users.remove(user.name)
+        self._scopes.clear()
 
     def add_role(self, role: Role) -> None:
         """Add a role whose name is free."""
@@ -180,28 +248,31 @@ class Accounts:
         self._roles[role.name] = role
         self._created.put(role.name, role)
         for user in self:
-            if role.name in user.roles:
-                user.roles[role.name] = role
-                user.grants = None
+            for assigned in user.assignments:
+                if role.name in assigned:
+                    assigned[role.name] = role
+                    user.grants.clear()
 
     def remove_role(self, role: Role) -> None:
         """Remove a role that no user has."""
         del self._roles[role.name]
         self._created.remove(role.name)
 
-    def assign(self, user: User, role: Role) -> None:
-        """Give a user a role that it does not have."""
+    def assign(self, user: User, role: Role, vhost: int = DEFAULT_VHOST) -> None:
+        """Give a user a role that it does not have in a virtual host."""
         self._users.changes(user.name)
-        user.roles[role.name] = role
+        (user.other_roles.setdefault(vhost, {}) if vhost else user.roles)[role.name] = role
         role.user_count += 1
-        user.grants = None
+        user.grants.clear()
 
-    def unassign(self, user: User, role: Role) -> None:
-        """Take away a role that the user has."""
+    def unassign(self, user: User, role: Role, vhost: int = DEFAULT_VHOST) -> None:
+        """Take away a role that the user has in a virtual host."""
         self._users.changes(user.name)
-        del user.roles[role.name]
+        del (user.other_roles[vhost] if vhost else user.roles)[role.name]
+        if vhost and not user.other_roles[vhost]:
+            del user.other_roles[vhost]
         role.user_count -= 1
-        user.grants = None
+        user.grants.clear()
 
     # --- checkpoints ---
     def dump(self) -> tuple[bool, bytes, bytes, bytes]:
@@ -210,9 +281,12 @@ class Accounts:
 
     def _load_user(self, stored: UserRow) -> User:
         user = User(stored.name, stored.password, stored.epoch)
-        for name in stored.roles:
-            role = user.roles[name] = self._roles[name]
-            role.user_count += 1
+        user.tags, user.created = stored.tags, stored.created
+        user.roles = {name: self._roles[name] for name in stored.roles}
+        user.other_roles = {vhost: {name: self._roles[name] for name in names} for vhost, names in stored.other_roles}
+        for assigned in user.assignments:
+            for role in assigned.values():
+                role.user_count += 1
         return user
 
     def capture(self, capture: Capture) -> AccountsPages:
@@ -245,8 +319,8 @@ class Accounts:
         user_counts = dict.fromkeys(self._roles, 0)
         for name, user in self._users.items():
             assert user.name == name
-            assert len(user.roles) <= limits.ROLES_PER_USER_MAX
-            for role in user.roles.values():
+            assert max(map(len, user.assignments)) <= limits.ROLES_PER_USER_MAX
+            for role in (role for assigned in user.assignments for role in assigned.values()):
                 assert self._roles[role.name] is role, "no assignment outlives its role"
                 user_counts[role.name] += 1
         assert {name: role.user_count for name, role in self._roles.items()} == user_counts

@@ -21,10 +21,12 @@ from sybline.state_machine.commands import (
     RenewPasswordHash,
     ReplaceRole,
     SetPassword,
+    SetUserTags,
     UnassignRole,
 )
 from sybline.state_machine.dedup.operations import Operation
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.names import principal_of
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 
@@ -43,7 +45,7 @@ def decide_bootstrap_admin(state: State, meta: Meta, command: BootstrapAdmin) ->
     assert root is not None
 
     def change() -> AnyReply:
-        accounts.assign(accounts.add_user(command.username, command.password, meta.index), root)
+        accounts.assign(accounts.add_user(command.username, command.password, meta.index, state.version), root)
         accounts.is_bootstrapped = True
         return Done()
 
@@ -67,7 +69,7 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         return Rejected(Reason.LIMIT, "users", (limits.USERS_MAX,))
 
     def change() -> AnyReply:
-        state.accounts.add_user(command.username, command.password, meta.index)
+        state.accounts.add_user(command.username, command.password, meta.index, state.version)
         if state.version >= 2:  # An earlier user of this name may still have external sessions.
             state.outside.cut(command.username, state.now_ms)
         _remember(state, command.caller, operation)
@@ -99,8 +101,9 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         state.outside.forget_user(user.name)
         state.accounts.remove_user(user)
         state.ownership.release_user(user.name)
-        state.idempotency.forget_user(user.name)
-        state.producers.forget_user(user.name)
+        if state.version < 4:  # Later, a new user of this name gets another scope.
+            state.idempotency.forget_user(user.name)
+            state.producers.forget_user(user.name)
         unlist(state, user.name)
         _remember(state, command.caller, operation)
         return Done()
@@ -168,8 +171,26 @@ def decide_renew_password_hash(state: State, _meta: Meta, command: RenewPassword
     return change
 
 
+def decide_set_user_tags(state: State, _meta: Meta, command: SetUserTags) -> Decision:
+    """Decide the tags of a user. One of them lets it list everything, so this is like assigning a role."""
+    rejected = authorise(state, command.caller, Action.ASSIGN_ROLE, ())
+    if rejected is not None:
+        return rejected
+    user = state.accounts.user(command.username)
+    if user is None:
+        return Rejected(Reason.USER_NOT_FOUND, command.username)
+    if user.tags == command.tags:
+        return _ALREADY
+
+    def change() -> AnyReply:
+        state.accounts.set_tags(user, command.tags)
+        return Done()
+
+    return change
+
+
 # --- roles ---
-def decide_create_role(state: State, meta: Meta, command: CreateRole) -> Decision:
+def decide_create_role(state: State, meta: Meta, command: CreateRole | ReplaceRole) -> Decision:
     """Decide CreateRole. For an existing role, the same document is OK and a different one is rejected."""
     rejected = authorise(state, command.caller, Action.CREATE_ROLE, ())
     if rejected is not None:
@@ -181,14 +202,20 @@ def decide_create_role(state: State, meta: Meta, command: CreateRole) -> Decisio
         return Rejected(Reason.ROLE_EXISTS, command.name)
     if state.accounts.created_roles() >= limits.ROLES_MAX:
         return Rejected(Reason.LIMIT, "roles", (limits.ROLES_MAX,))
-    roles.check_permissions(command.permissions, state.version)
-    role = Role(command.name, command.raw, command.permissions)
+    role = _build_role(state, command)
 
     def change() -> AnyReply:
         state.accounts.add_role(role)
         return Done()
 
     return change
+
+
+def _build_role(state: State, command: CreateRole | ReplaceRole) -> Role:
+    roles.check_permissions(command.permissions, state.version)
+    role = Role(command.name, command.raw, command.permissions)
+    role.expressions = command.expressions if isinstance(command, ReplaceRole) else ()
+    return role
 
 
 def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decision:
@@ -201,19 +228,16 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
         return rejected
     existing = state.accounts.role(command.name)
     if existing is None:
-        return decide_create_role(
-            state, meta, CreateRole(command.caller, command.name, command.raw, command.permissions)
-        )
+        return decide_create_role(state, meta, command)
     if existing.is_built_in:
         return Rejected(Reason.ROLE_BUILT_IN, command.name)
-    if existing.permissions == command.permissions:
+    if existing.permissions == command.permissions and command.expressions in ((), existing.expressions):
         return _ALREADY
     if existing.user_count:
         rejected = authorise(state, command.caller, Action.ASSIGN_ROLE, ())
         if rejected is not None:
             return rejected
-    roles.check_permissions(command.permissions, state.version)
-    role = Role(command.name, command.raw, command.permissions)
+    role = _build_role(state, command)
     if role.denies(Action.UNASSIGN_ROLE) and state.accounts.would_lock_out(role):
         return Rejected(Reason.LAST_ROOT)
 
@@ -261,20 +285,22 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
     role = accounts.role(command.role)
     if role is None:
         return Rejected(Reason.ROLE_NOT_FOUND, command.role)
-    is_new = role.name not in user.roles
-    ends_hold = role.name == roles.DENY and state.ownership.is_held(user.name)  # Its owner must not enable it (M-6).
+    vhost = command.caller.vhost
+    is_new = role.name not in user.roles_in(vhost)
+    # The owner of a user that an administrator has disabled must not enable it (M-6).
+    ends_hold = role.name == roles.DENY and not vhost and state.ownership.is_held(user.name)
     if not (is_new or ends_hold):
         return _ALREADY
-    if role.denies(Action.UNASSIGN_ROLE) and accounts.is_last_root(user):
+    if not vhost and role.denies(Action.UNASSIGN_ROLE) and accounts.is_last_root(user):
         return Rejected(Reason.LAST_ROOT)
-    if is_new and len(user.roles) >= limits.ROLES_PER_USER_MAX:
+    if is_new and len(user.roles_in(vhost)) >= limits.ROLES_PER_USER_MAX:
         return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
 
     def change() -> AnyReply:
         if ends_hold:
             state.ownership.end_hold(user.name)
         if is_new:
-            accounts.assign(user, role)
+            accounts.assign(user, role, vhost)
         return Done()
 
     return change
@@ -285,10 +311,10 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
     rejected = _authorise_assignment(state, command, Action.UNASSIGN_ROLE)
     if rejected is not None:
         return rejected
-    accounts = state.accounts
-    operation = (Action.UNASSIGN_ROLE.value, command.username, command.role)
+    accounts, vhost = state.accounts, command.caller.vhost
+    operation = (Action.UNASSIGN_ROLE.value, principal_of(command.username, vhost), command.role)
     user, role = accounts.user(command.username), accounts.role(command.role)
-    is_assigned = accounts.has_role(command.username, command.role)
+    is_assigned = user is not None and command.role in user.roles_in(vhost)
     if not is_assigned and _is_duplicate(state, command.caller, operation):
         return _ALREADY
     if user is None:
@@ -297,11 +323,11 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
         return Rejected(Reason.ROLE_NOT_FOUND, command.role)
     if not is_assigned:
         return Rejected(Reason.ROLE_NOT_ASSIGNED, command.role, (command.username,))
-    if command.role == roles.ROOT and accounts.is_last_root(user):
+    if not vhost and command.role == roles.ROOT and accounts.is_last_root(user):
         return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
-        accounts.unassign(user, role)
+        accounts.unassign(user, role, vhost)
         _remember(state, command.caller, operation)
         return Done()
 

@@ -5,24 +5,30 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 
 from sybline.state_machine import access
+from sybline.state_machine.accounts.accounts import User
 from sybline.state_machine.accounts.sessions import Session
-from sybline.state_machine.actions import KEY_ACTIONS, Action
-from sybline.state_machine.commands import ConnectionInfo, Permission
+from sybline.state_machine.actions import CLUSTER_ACTIONS, KEY_ACTIONS, Action
+from sybline.state_machine.commands import Caller, ConnectionInfo, Permission
+from sybline.state_machine.names import DEFAULT_VHOST, principal_of
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
 
 
 class ListedUser(Struct, frozen=True):
     name: str
     roles: tuple[str, ...]  # sorted
     sessions: int
+    tags: tuple[str, ...] = ()
+    vhosts: tuple[int, ...] = ()  # Those in which it has roles.
 
 
 class ListedRole(Struct, frozen=True):
     name: str
     is_built_in: bool
     permissions: tuple[Permission, ...]
-    users: int  # The number of users that have the role.
+    users: int  # The number of users that have the role, in each virtual host.
+    expressions: tuple[str, ...] = ()
 
 
 class Held(Struct, frozen=True):
@@ -31,6 +37,7 @@ class Held(Struct, frozen=True):
     queue: str
     messages: int
     since_ms: int  # The log time at which the first of them, in queue order, was leased.
+    vhost: int = 0
 
 
 class ListedConnection(Struct, frozen=True):
@@ -39,6 +46,7 @@ class ListedConnection(Struct, frozen=True):
     session: bytes
     info: ConnectionInfo
     user: str
+    vhost: int = 0
 
 
 class ListedSession(Struct, frozen=True):
@@ -58,10 +66,11 @@ class Denial(Struct, frozen=True):
     queue: str = ""  # The queue whose access list denies it, or "" if the user's roles do.
 
 
-def users(state: State) -> Iterator[ListedUser]:
-    """Yield all users in the order of their creation."""
-    for user in state.accounts:
-        yield ListedUser(user.name, tuple(sorted(user.roles)), state.sessions.count_of(user.name))
+def show_user(state: State, user: User, vhost: int) -> ListedUser:
+    """Return a user with its roles in a virtual host."""
+    vhosts = (*((DEFAULT_VHOST,) if user.roles else ()), *sorted(user.other_roles))
+    roles = tuple(sorted(user.roles_in(vhost)))
+    return ListedUser(user.name, roles, state.sessions.count_of(user.name), user.tags, vhosts)
 
 
 def roles(state: State) -> Iterator[ListedRole]:
@@ -69,7 +78,7 @@ def roles(state: State) -> Iterator[ListedRole]:
     for name in state.accounts.role_names():
         role = state.accounts.role(name)
         assert role is not None
-        yield ListedRole(role.name, role.is_built_in, role.permissions, role.user_count)
+        yield ListedRole(role.name, role.is_built_in, role.permissions, role.user_count, role.expressions)
 
 
 def sessions(state: State, user: str) -> Iterator[ListedSession]:
@@ -96,7 +105,7 @@ def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
         session = state.sessions.get(session.parent)
     if session is None or session.connection is None:
         return None
-    return ListedConnection(session.consumer, session.connection, session.user)
+    return ListedConnection(session.consumer, session.connection, session.user, session.vhost)
 
 
 def _held(queue: Queue, consumer: bytes) -> Held | None:
@@ -106,34 +115,39 @@ def _held(queue: Queue, consumer: bytes) -> Held | None:
         return None
     first = queue.leased.at(min(holding.deadlines))
     assert first is not None
-    return Held(queue.name, holding.messages, first.since_ms)
+    return Held(queue.name, holding.messages, first.since_ms, queue.vhost)
 
 
-def joined_permissions(state: State, user: str) -> tuple[Permission, ...]:
+def joined_permissions(state: State, user: str, vhost: int) -> tuple[Permission, ...]:
     """Return the merged permissions of an existing user's roles, one per action."""
     found = state.accounts.user(user)
     assert found is not None
     allowed: dict[str, dict[str, None]] = {}
     denied: dict[str, dict[str, None]] = {}
-    for _, role in sorted(found.roles.items()):
-        for each in role.permissions:
-            allowed.setdefault(each.action, {}).update(dict.fromkeys(each.allow))
-            denied.setdefault(each.action, {}).update(dict.fromkeys(each.deny))
+    own = [(role, each) for role in found.effective_roles(vhost) for each in role.permissions]
+    if vhost:
+        own = [(role, each) for role, each in own if each.action not in CLUSTER_ACTIONS]
+        own += [
+            (role, each) for role in found.roles.values() for each in role.permissions if each.action in CLUSTER_ACTIONS
+        ]
+    for _, each in sorted(own, key=lambda pair: pair[0].name):
+        allowed.setdefault(each.action, {}).update(dict.fromkeys(each.allow))
+        denied.setdefault(each.action, {}).update(dict.fromkeys(each.deny))
     return tuple(Permission(action, tuple(allow), tuple(denied[action])) for action, allow in allowed.items())
 
 
-def explain(state: State, user: str, action: Action, entity: str) -> Denial | None:
+def explain(state: State, vhost: Vhost, user: str, action: Action, entity: str) -> Denial | None:
     """Return why an existing user is denied the action on a queue or routing key, or None if it is allowed."""
-    if not access.permits(state, user, action, entity):
+    if not access.permits(state, Caller(principal_of(user, vhost.number), b""), action, entity):
         return Denial()
     if action is Action.GET_MESSAGES:
-        queue = state.queues.get(entity)
+        queue = vhost.queues.get(entity)
         if queue is not None and not access.may_consume(state, queue, user):
             return Denial(queue.name)
     elif action in KEY_ACTIONS:
         exchange, separator, key = entity.partition("/")
-        routed = state.exchanges.route(exchange, key) if separator else None
-        for queue in (*(state.routing.keys.get(entity) or ()), *(routed or ())):
+        routed = vhost.exchanges.route(exchange, key) if separator else None
+        for queue in (*(vhost.routing.keys.get(entity) or ()), *(routed or ())):
             if not access.may_produce(state, queue, user):
                 return Denial(queue.name)
     return None

@@ -12,7 +12,7 @@ from itertools import chain
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.access import authenticate, authorise
+from sybline.state_machine.access import authenticate, authorise, may_connect
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
@@ -26,12 +26,15 @@ from sybline.state_machine.commands import (
     RenewSession,
 )
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.queues import deletion, leasing, subscriptions
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply, SessionOpened
 from sybline.state_machine.state import State
 
 _SESSIONS_BEFORE_V3: Final = 10_000  # SESSIONS_PER_USER_MAX in state versions 1 and 2.
+VHOST_CONNECTIONS: Final = "connections of the virtual host"  # The name of a limit.
+_ENDED_AT_ONCE_MAX: Final = 1_000
 _EVICTED_SHARE: Final = 100  # One session in this many is evicted at once, so that few logins pay for the scan.
 
 
@@ -41,6 +44,8 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     if user is None or user.epoch != command.credential_epoch:
         return Rejected(Reason.INVALID_LOGIN)
     _check_fresh(state, command)
+    if command.connection is not None and (rejected := _check_vhost(state, command)) is not None:
+        return rejected
     resumed = _resumable(state, command)
     evicted = _make_room(state, command.username) if resumed is None else []
     if isinstance(evicted, Rejected):
@@ -51,7 +56,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
         end(state, evicted)
         expires_ms = now_ms + command.token_ms
         if resumed is None:
-            session = sessions.open(command.username, command.consumer, command.connection)
+            session = sessions.open(command.username, command.consumer, command.connection, vhost=command.vhost)
             if command.connection is not None:
                 subscriptions.renew_process(state, command.consumer[-PROCESS_BYTES:])
         else:
@@ -66,6 +71,16 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     return change
 
 
+def _check_vhost(state: State, command: OpenSession) -> Rejected | None:
+    """Return a rejection unless the user may connect to the virtual host, and that has room (V-3, V-4)."""
+    if not may_connect(state, command.username, command.vhost):
+        return Rejected(Reason.VHOST_NOT_FOUND)
+    most = state.vhosts[command.vhost].settings.max_connections
+    if most is not None and state.sessions.connection_counts[command.vhost] >= most:
+        return Rejected(Reason.LIMIT, VHOST_CONNECTIONS, (most,))
+    return None
+
+
 def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
     """Decide GetMessages. The first lease of a stream or of an external session creates its session row."""
     caller = command.caller
@@ -77,7 +92,7 @@ def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
 def _decide_first_checkout(state: State, command: Checkout) -> Decision:
     """Decide the Checkout of a stream that has no session yet, on the authority of its client's login."""
     caller, sessions = command.caller, state.sessions
-    login = Caller(caller.user, command.login)
+    login = Caller(caller.principal, command.login)
     decided = leasing.decide_checkout(state, command, login)
     if isinstance(decided, Reply):
         return decided
@@ -181,8 +196,8 @@ def _leases_anything(state: State, consumer: bytes) -> bool:
 
 
 def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Decision:
-    """Decide LogOut: the session ends with all its tokens (S-5, S-7)."""
-    rejected = authenticate(state, command.caller)
+    """Decide LogOut: the session ends with all its tokens (S-5, S-7). Its virtual host may be gone."""
+    rejected = authenticate(state, command.caller.in_vhost(DEFAULT_VHOST))
     if rejected is not None:
         return rejected
     consumer = command.caller.consumer
@@ -266,7 +281,12 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
     With `counted`, each lease counts as a failed attempt, except those left to ticks.
     """
     left = limits.MOVES_PER_COMMAND_MAX
-    for session in ended:
+    for number, session in enumerate(ended):
+        if number >= _ENDED_AT_ONCE_MAX and state.version >= 4:  # Ticks remove the others, which nobody can use.
+            for each in (*state.sessions.children_of(session.consumer), session):
+                if each.tokens and state.sessions.get(each.consumer) is not None:
+                    state.sessions.revoke(each)
+            continue
         for each in (*state.sessions.children_of(session.consumer), session):
             if state.sessions.get(each.consumer) is not None:  # It may have gone with its connection already.
                 state.sessions.revoke(each)

@@ -47,7 +47,7 @@ def _make_administrator(state: State, name: str, password: PasswordHash, epoch: 
     if user is not None:
         accounts.set_password(user, password, epoch)
     elif len(accounts) < limits.USERS_MAX:
-        user = accounts.add_user(name, password, epoch)
+        user = accounts.add_user(name, password, epoch, state.version)
         login.end_all(state, name)  # Redis may still have sessions of a deleted user with this name.
     if user is not None and roles.ROOT not in user.roles and len(user.roles) < limits.ROLES_PER_USER_MAX:
         accounts.assign(user, root)

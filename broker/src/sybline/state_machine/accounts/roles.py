@@ -42,14 +42,15 @@ class Entities:
 class Role:
     """A named set of permissions and how many users have it."""
 
-    __slots__ = ("is_built_in", "name", "permissions", "raw", "rules", "user_count")
+    __slots__ = ("expressions", "is_built_in", "name", "permissions", "raw", "rules", "user_count")
 
     def __init__(self, name: str, raw: str, permissions: tuple[Permission, ...], *, is_built_in: bool = False) -> None:
         self.name = name
         self.raw = raw  # the document as it was given
         self.permissions = permissions
         self.is_built_in = is_built_in
-        self.user_count = 0
+        self.expressions: tuple[str, ...] = ()  # See `ReplaceRole`.
+        self.user_count = 0  # Its assignments in all virtual hosts.
         # Each rule is (action, allowed, denied).
         self.rules = tuple((each.action, Entities(each.allow), Entities(each.deny)) for each in permissions)
 

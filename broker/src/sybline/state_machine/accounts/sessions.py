@@ -5,6 +5,7 @@ nothing through timing.
 """
 
 from array import array
+from collections import Counter
 from collections.abc import Collection, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import islice
@@ -37,16 +38,20 @@ class SessionsPage(Stored, frozen=True):
     uses: bytes = b""  # When each session was last used. It is empty if unknown.
     connections: tuple[tuple[bytes, ConnectionInfo], ...] = ()  # By consumer.
     parents: tuple[tuple[bytes, bytes], ...] = ()  # By consumer.
-    fields_since: ClassVar = {"uses": 2, "connections": 3, "parents": 3}
+    vhosts: tuple[tuple[bytes, int], ...] = ()  # By consumer, for the connections outside the default one.
+    fields_since: ClassVar = {"uses": 2, "connections": 3, "parents": 3, "vhosts": 4}
 
 
 class Session:
     """One login and all logins that resumed it."""
 
-    __slots__ = ("connection", "consumer", "due_ms", "live_until_ms", "parent", "tokens", "used_ms", "user")
+    __slots__ = ("connection", "consumer", "due_ms", "live_until_ms", "parent", "tokens", "used_ms", "user", "vhost")
 
-    def __init__(self, user: str, consumer: bytes, connection: ConnectionInfo | None, parent: bytes) -> None:
+    def __init__(
+        self, user: str, consumer: bytes, connection: ConnectionInfo | None, parent: bytes, vhost: int
+    ) -> None:
         self.user = user
+        self.vhost = vhost  # That of its connection. Any other session acts wherever its calls say.
         self.parent = parent  # For a consumer of a connection, the session of that connection.
         self.connection = connection  # If it is set, the session lasts as long as its member process renews it (S-13).
         self.consumer = consumer
@@ -68,7 +73,16 @@ class Session:
 class Sessions:
     """All sessions, by consumer, by token and by user."""
 
-    __slots__ = ("_by_consumer", "_by_token", "_by_user", "_children", "_connected", "_dues", "_rows")
+    __slots__ = (
+        "_by_consumer",
+        "_by_token",
+        "_by_user",
+        "_children",
+        "_connected",
+        "_dues",
+        "_rows",
+        "connection_counts",
+    )
 
     def __init__(self) -> None:
         self._rows: Table[bytes, Session] = Table(_SESSIONS_PER_PAGE, _encode)
@@ -78,6 +92,7 @@ class Sessions:
         self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
         self._children: dict[bytes, dict[bytes, Session]] = {}  # The sessions of their consumers, by connection.
         self._dues: list[tuple[int, bytes]] = []  # heap of (due_ms, consumer), and stale entries
+        self.connection_counts = Counter[int]()  # By virtual host.
 
     # --- queries ---
     def __len__(self) -> int:
@@ -117,10 +132,10 @@ class Sessions:
 
     # --- mutations ---
     def open(
-        self, user: str, consumer: bytes, connection: ConnectionInfo | None = None, parent: bytes = b""
+        self, user: str, consumer: bytes, connection: ConnectionInfo | None = None, parent: bytes = b"", vhost: int = 0
     ) -> Session:
         """Add a session for a consumer id that is not in use. Call `accept` next, because it needs a token."""
-        session = Session(user, consumer, connection, parent)
+        session = Session(user, consumer, connection, parent, vhost)
         self._rows.put(consumer, session)
         self._index(session)
         return session
@@ -130,6 +145,7 @@ class Sessions:
         self._by_user.setdefault(session.user, {})[session.consumer] = session
         if session.connection is not None:
             self._connected.setdefault(session.consumer[-PROCESS_BYTES:], {})[session.consumer] = session
+            self.connection_counts[session.vhost] += 1
         if session.parent:
             self._children.setdefault(session.parent, {})[session.consumer] = session
 
@@ -178,6 +194,9 @@ class Sessions:
         _unindex(self._by_user, session.user, session)
         if session.connection is not None:
             _unindex(self._connected, session.consumer[-PROCESS_BYTES:], session)
+            self.connection_counts[session.vhost] -= 1
+            if not self.connection_counts[session.vhost]:
+                del self.connection_counts[session.vhost]
         if session.parent:
             _unindex(self._children, session.parent, session)
 
@@ -270,7 +289,8 @@ def _encode(rows: dict[bytes, Session]) -> bytes:
     uses = array(KEYS, (session.used_ms for session in rows.values()))
     connections = tuple((key, session.connection) for key, session in rows.items() if session.connection is not None)
     parents = tuple((key, session.parent) for key, session in rows.items() if session.parent)
-    page = SessionsPage([], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections, parents)
+    vhosts = tuple((key, session.vhost) for key, session in rows.items() if session.vhost)
+    page = SessionsPage([], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections, parents, vhosts)
     for session in rows.values():
         page.consumers.append(session.consumer)
         page.users.append(session.user)
@@ -286,9 +306,11 @@ def _decode(page: bytes) -> Iterator[tuple[bytes, Session]]:
     tokens = zip(stored.token_hashes, stored.token_ends, strict=True)
     uses = column_from(KEYS, stored.uses) if stored.uses else [0] * len(stored.consumers)
     rows = zip(stored.consumers, stored.users, stored.dues, stored.token_counts, uses, strict=True)
-    connections, parents = dict(stored.connections), dict(stored.parents)
+    connections, parents, vhosts = dict(stored.connections), dict(stored.parents), dict(stored.vhosts)
     for consumer, user, due_ms, token_count, used_ms in rows:
-        session = Session(user, consumer, connections.get(consumer), parents.get(consumer, b""))
+        session = Session(
+            user, consumer, connections.get(consumer), parents.get(consumer, b""), vhosts.get(consumer, 0)
+        )
         session.used_ms = used_ms
         session.due_ms = due_ms
         session.tokens.update(islice(tokens, token_count))

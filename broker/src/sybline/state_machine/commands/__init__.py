@@ -17,7 +17,15 @@ from sybline.state_machine.commands.exchanges import *
 from sybline.state_machine.commands.messages import *
 from sybline.state_machine.commands.queues import *
 from sybline.state_machine.commands.sessions import *
+from sybline.state_machine.commands.vhosts import *
 
 AnyCommand: TypeAlias = (
-    MessageCommand | QueueCommand | ExchangeCommand | AccountCommand | SessionCommand | BatchCommand | ClusterCommand
+    MessageCommand
+    | QueueCommand
+    | ExchangeCommand
+    | AccountCommand
+    | SessionCommand
+    | BatchCommand
+    | ClusterCommand
+    | VhostCommand
 )

@@ -84,8 +84,9 @@ class ReplaceRole(Command, frozen=True, tag=42):
     raw: str
     permissions: tuple["Permission", ...]
     has_names: bool = False
+    expressions: tuple[str, ...] = ()  # RabbitMQ's, if `permissions` are their translation. No rule reads them.
     since = 2
-    fields_since = {"has_names": 3}
+    fields_since = {"has_names": 3, "expressions": 4}
 
     def new_names(self) -> tuple[str, ...]:
         return _named_entities(self.permissions)
@@ -109,6 +110,8 @@ class DeleteRole(Command, frozen=True, tag=37):
 
 
 class AssignRole(Command, frozen=True, tag=38):
+    """Give a user a role in the caller's virtual host."""
+
     caller: Caller
     username: str
     role: str
@@ -118,6 +121,13 @@ class UnassignRole(Command, frozen=True, tag=39):
     caller: Caller
     username: str
     role: str
+
+
+class SetUserTags(Command, frozen=True, tag=45):
+    caller: Caller
+    username: str
+    tags: tuple[str, ...]
+    since = 4
 
 
 class ApplyUser(Command, frozen=True, tag=43):
@@ -161,6 +171,7 @@ AccountCommand: TypeAlias = (
     | DeleteRole
     | AssignRole
     | UnassignRole
+    | SetUserTags
     | ApplyUser
     | ReleaseUser
 )

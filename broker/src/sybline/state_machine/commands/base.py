@@ -1,13 +1,30 @@
 """The base of all commands, and the values that several of them carry."""
 
+from sybline.state_machine.names import DEFAULT_VHOST, QueueKey, principal_of, queue_key
 from sybline.state_machine.versions import Stored
 
 
 class Caller(Stored, frozen=True):
-    """The user and the session that a command comes from. Apply checks both again (A-3)."""
+    """The user, the virtual host and the session that a command comes from. Apply checks them again (A-3)."""
 
-    user: str
+    principal: str  # See `names.principal_of`. A further field would change the encoding of every command.
     consumer: bytes  # 16 bytes: the session's consumer identity, never sent to clients
+
+    @property
+    def user(self) -> str:
+        return self.principal.partition("/")[0] if "/" in self.principal else self.principal
+
+    @property
+    def vhost(self) -> int:
+        return int(self.principal.partition("/")[2]) if "/" in self.principal else DEFAULT_VHOST
+
+    def in_vhost(self, vhost: int) -> "Caller":
+        """Return the same user and session in another virtual host."""
+        return Caller(principal_of(self.user, vhost), self.consumer)
+
+    def key(self, queue: str) -> QueueKey:
+        """Return the key of the queue that this caller means by a name."""
+        return queue_key(self.vhost, queue)
 
 
 class PasswordHash(Stored, frozen=True):

@@ -6,6 +6,7 @@ from sybline.state_machine.commands.base import Command
 from sybline.state_machine.commands.messages import (
     Ack,
     AnnounceConsumers,
+    AnnouncePriority,
     Checkout,
     Discard,
     Enqueue,
@@ -29,7 +30,16 @@ class EnqueueBatch(Command, frozen=True, tag=9):
 
 
 ConsumerCommand: TypeAlias = (
-    Checkout | Renew | Ack | Nack | Discard | CloseSession | AnnounceConsumers | Subscribe | Unsubscribe
+    Checkout
+    | Renew
+    | Ack
+    | Nack
+    | Discard
+    | CloseSession
+    | AnnounceConsumers
+    | AnnouncePriority
+    | Subscribe
+    | Unsubscribe
 )
 
 

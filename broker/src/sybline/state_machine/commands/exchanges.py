@@ -2,7 +2,7 @@
 
 from typing import ClassVar, TypeAlias
 
-from sybline.exchange_kinds import ExchangeKind
+from sybline.exchange_kinds import FIRST_KINDS, ExchangeKind
 from sybline.state_machine.commands.base import Caller, Command
 
 
@@ -19,6 +19,9 @@ class DeclareExchange(Command, frozen=True, tag=80):
 
     def new_names(self) -> tuple[str, ...]:
         return self.name, self.alternate
+
+    def values_since(self) -> int:
+        return 3 if self.kind in FIRST_KINDS else 4
 
 
 class ConfigureExchange(Command, frozen=True, tag=81):
@@ -45,7 +48,7 @@ class AddBinding(Command, frozen=True, tag=83):
     routing_key: str
     destination: str
     to_exchange: bool = False
-    arguments: bytes = b""  # The digest of its AMQP arguments, if it has any.
+    arguments: bytes = b""  # See `binding_arguments.py`.
     since = 3
     fields_since: ClassVar = {"arguments": 4}
 

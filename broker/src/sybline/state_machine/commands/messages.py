@@ -6,6 +6,7 @@ from typing import ClassVar, Final, TypeAlias
 
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.headers import NO_HEADERS, HeaderColumns
+from sybline.state_machine.names import QueueKey
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import NUMBERS, column_from
@@ -126,9 +127,16 @@ class AnnounceConsumers(Command, frozen=True, tag=12):
     """Tell the other members that consumers of this process wait for a queue (T-8). No decision depends on it."""
 
     process: bytes
-    queue: str
+    queue: QueueKey
     consumers: int
     since = 3
+
+
+class AnnouncePriority(AnnounceConsumers, frozen=True, tag=97):
+    """The same, if the highest priority of those that wait is not 0 (T-11)."""
+
+    priority: int
+    since = 4
 
 
 class Subscribe(Command, frozen=True, tag=13):
@@ -145,7 +153,7 @@ class Subscribe(Command, frozen=True, tag=13):
 class Unsubscribe(Command, frozen=True, tag=14):
     """End a consumer's subscription, at once or after `linger_ms` unless another consumer takes it over."""
 
-    queue: str
+    queue: QueueKey
     consumer: bytes
     linger_ms: int
     since = 3
@@ -203,6 +211,7 @@ MessageCommand: TypeAlias = (
     | Renew
     | RenewAll
     | AnnounceConsumers
+    | AnnouncePriority
     | Subscribe
     | Unsubscribe
     | RenewSubscriptions

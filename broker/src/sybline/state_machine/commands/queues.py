@@ -133,10 +133,10 @@ class DeleteOwnedQueue(Command, frozen=True, tag=25):
 
 
 class RouteDeadLetters(Command, frozen=True, tag=26):
-    """Supply the routing keys of parked messages, which the leader has read from their log entries (D-8)."""
+    """Supply the routing keys and headers of parked messages, which the leader has read from the log (D-8)."""
 
     queue: int  # Its number.
-    routing_keys: tuple[tuple[int, str], ...]  # By order key.
+    routing_keys: tuple[tuple[int, str, bytes], ...]  # By order key, with the header set.
     since = 4
 
 

@@ -25,7 +25,8 @@ class OpenSession(Command, frozen=True, tag=48):
     token_ms: int
     resume_token_hash: bytes = b""  # of an older token of the same user
     connection: ConnectionInfo | None = None  # If it is set, `consumer` ends with the id of the member process.
-    fields_since: ClassVar = {"connection": 3}
+    vhost: int = 0  # That of the connection.
+    fields_since: ClassVar = {"connection": 3, "vhost": 4}
 
 
 class CloseSession(Command, frozen=True, tag=49):

@@ -1,6 +1,6 @@
 """Idempotency keys (P-8, D-7): a retried publish stores nothing, and a retried redrive moves no extra messages.
 
-A key belongs to a user. The keys of a deleted user are dropped, so a new user of that name has none.
+A key belongs to a user in a virtual host; see `Accounts.scope_of`.
 """
 
 from typing import Final
@@ -62,7 +62,7 @@ class IdempotencyKeys(ExpiringTable[str, KeyRecord]):
         self.rows.put(name, KeyRecord(digest, answer, now_ms + limits.IDEMPOTENCY_WINDOW_MS))
 
     def forget_user(self, user: str) -> None:
-        """Drop the keys of a user that is deleted (U-3)."""
+        """Drop the keys of a user that is deleted, before state version 4 (U-3)."""
         prefix = user + _SEPARATOR
         for name in [name for name in self.rows if name.startswith(prefix)]:
             self.rows.remove(name)

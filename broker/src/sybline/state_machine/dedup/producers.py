@@ -67,12 +67,14 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
             rejected = [*rejected[1 - limits.FRAMES_IN_HAND_MAX :], (sequence, reply)]
         self._put(name, ProducerRow(sequence, now_ms, rejected))
 
-    def remember_part(self, part: EnqueuePart, keys: tuple[KeyRejected, ...], index: int, now_ms: int) -> PartEnqueued:
+    def remember_part(
+        self, user: str, part: EnqueuePart, keys: tuple[KeyRejected, ...], index: int, now_ms: int
+    ) -> PartEnqueued:
         """Record a part of a frame that is applied now, with its rejections, and return its reply (T-10).
 
         The parts of a frame share one reply, so a resent frame gets the same rejections however it is cut.
         """
-        name = _name(part.caller.user, part.producer)
+        name = _name(user, part.producer)
         row = self.rows.get(name)
         replies = [] if row is None else row.refused
         rejected: tuple[PartRejected, ...] = ()
@@ -103,7 +105,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         return True
 
     def forget_user(self, user: str) -> None:
-        """Drop the producers of a user that is deleted (U-3)."""
+        """Drop the producers of a user that is deleted, before state version 4 (U-3)."""
         prefix = _name(user, b"")
         for name in [name for name in self.rows if name.startswith(prefix)]:
             self.rows.remove(name)

@@ -220,7 +220,7 @@ def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> 
     rejected = authorise(state, command.caller, action, (command.queue,))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     _check_ranges(command.ranges)

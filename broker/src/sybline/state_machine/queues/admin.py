@@ -20,7 +20,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS, QueuePolicy
-from sybline.state_machine.queues import dead_letters, deletion, peeking, removal, subscriptions
+from sybline.state_machine.queues import dead_letters, deletion, options, peeking, removal, subscriptions
 from sybline.state_machine.queues.queue import Queue, QueueConfig
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
@@ -36,16 +36,19 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     if rejected is not None:
         return rejected
     config = QueueConfig(command.size, command.retry_limit, command.dead_letter, command.max_bytes)
-    existing = state.queues.get(command.name)
+    vhost = state.vhost_of(command.caller)
+    existing = vhost.queues.get(command.name)
     if existing is not None:
         return _decide_redeclaration(state, existing, config, command)
-    letters = state.queues.get(command.name + limits.DEAD_LETTER_SUFFIX)
+    letters = vhost.queues.get(command.name + limits.DEAD_LETTER_SUFFIX)
     if command.dead_letter and letters is not None and letters.dead_letter_of != command.name:
         return Rejected(Reason.DEAD_LETTER_NAME_TAKEN, letters.name)
     added = 1 + (command.dead_letter and letters is None)
     if len(state.queues) + added > limits.QUEUES_MAX:
         return Rejected(Reason.LIMIT, "queues", (limits.QUEUES_MAX,))
-    rejected = _check_binding_limits(state, command.routing_key)
+    if (most := vhost.settings.max_queues) is not None and len(vhost.queues) + added > most:
+        return Rejected(Reason.LIMIT, "queues of the virtual host", (most,))
+    rejected = _check_binding_limits(state, command)
     if rejected is not None:
         return rejected
     return lambda: _create(state, command, config)
@@ -67,9 +70,10 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
 
 
 def _compare_policy(existing: Queue, policy: QueuePolicy | None) -> Rejected | None:
-    if policy is None or policy in (existing.policy, existing.declared_policy):
+    _, own = existing.own_options
+    if policy is None or policy in (own, existing.declared_policy):
         return None
-    pairs = ((field, getattr(existing.policy, field), getattr(policy, field)) for field in policy.__struct_fields__)
+    pairs = ((field, getattr(own, field), getattr(policy, field)) for field in policy.__struct_fields__)
     field, old, new = next(each for each in pairs if each[1] != each[2])
     return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _shown(old), _shown(new)))
 
@@ -80,7 +84,7 @@ def _compare(existing: Queue, config: QueueConfig, routing_key: str) -> Rejected
     Programs declare their queues at every start, so a declaration that matched before an administrator changed the
     limits still matches (Q-9). This compares encodings; `service.declarations` resolves those that mean the same.
     """
-    has = existing.config if existing.declared != config else config
+    has = existing.own_options[0] if existing.declared != config else config
     fields = (
         ("size", has.size, config.size),
         ("retryLimit", has.retry_limit, config.retry_limit),
@@ -101,21 +105,25 @@ def _shown(value: int | str) -> str | int:
 
 
 def _create(state: State, command: DeclareQueue, config: QueueConfig) -> AnyReply:
-    queue = state.add_queue(command.name, config, dead_letter_of="", policy=command.policy or DEFAULT_POLICY)
+    vhost = state.vhost_of(command.caller)
+    queue = state.add_queue(
+        vhost.number, command.name, config, dead_letter_of="", policy=command.policy or DEFAULT_POLICY
+    )
     queue.declaration = command.declaration
     subscriptions.track(state, queue, command.caller)
     if command.dead_letter:
         letters_config = QueueConfig(config.size, _NO_RETRY_LIMIT, dead_letter=False, max_bytes=config.max_bytes)
         name = command.name + limits.DEAD_LETTER_SUFFIX
-        letters = state.queues.get(name)
+        letters = vhost.queues.get(name)
         if letters is None:
-            letters = state.add_queue(name, letters_config, dead_letter_of=command.name)
+            letters = state.add_queue(vhost.number, name, letters_config, dead_letter_of=command.name)
         letters.changes()
         letters.config = letters_config  # an adopted queue may contain more than its new size (D-6)
         letters.owner = queue
         state.waits.wake(letters.number)
         queue.dead_letters = letters
-    state.routing.bind(command.routing_key, queue)
+    vhost.routing.bind(command.routing_key, queue)
+    options.follow_policies(state, queue, is_new=True)
     return Done()
 
 
@@ -124,44 +132,26 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     rejected = authorise_options(state, command.caller, command.queue, command.policy)
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
-    current = queue.config.size, queue.config.retry_limit, queue.config.max_bytes, queue.policy
-    if command.expected not in (None, current):
+    own_config, own_policy = queue.own_options
+    if command.expected not in (None, (own_config.size, own_config.retry_limit, own_config.max_bytes, own_policy)):
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)
     retry_limit = _NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
-    config = QueueConfig(command.size, retry_limit, queue.config.dead_letter, command.max_bytes)
-    policy = command.policy or queue.policy
+    config = QueueConfig(command.size, retry_limit, own_config.dead_letter, command.max_bytes)
+    policy = command.policy or own_policy
     for field in FIXED_FIELDS:
-        if getattr(policy, field) != getattr(queue.policy, field):
+        if getattr(policy, field) != getattr(own_policy, field):
             return Rejected(Reason.OPTION_FIXED, queue.name, (field,))
-    if (config, policy) == (queue.config, queue.policy):
+    if (config, policy) == queue.own_options:
         return Done(changed=False)
 
     def change() -> AnyReply:
-        queue.changes()
-        # Consumers that are open already need some time to subscribe.
-        grace_ms = 0 if queue.tracks_consumers else limits.SUBSCRIPTION_MS
-        if config != queue.config:
-            queue.declared, queue.config = queue.declared or queue.config, config
-        if policy != queue.policy or not config.size:
-            if policy != queue.policy:
-                _change_policy(state, queue, policy)
-            subscriptions.track(state, queue, command.caller, grace_ms=grace_ms)
-            dead_letters.watch(state, queue)
-        state.waits.wake(queue.number)
-        dead_letters.room_made(state, queue)
+        options.set_own(state, queue, config, policy, command.caller)
         return Done()
 
     return change
-
-
-def _change_policy(state: State, queue: Queue, policy: QueuePolicy) -> None:
-    if state.version >= 4 and policy.keeps_routing_keys and not queue.policy.keeps_routing_keys:
-        queue.keys_kept_from = state.first_free_key
-    queue.declared_policy = queue.declared_policy or queue.policy
-    queue.set_policy(policy)
 
 
 def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decision:
@@ -169,7 +159,7 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
     rejected = authorise(state, command.caller, Action.DELETE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Done(changed=False)
     if queue.owner is not None:
@@ -189,7 +179,7 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     rejected = authorise(state, command.caller, Action.PURGE_QUEUE, (command.queue,))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if command.positions:
@@ -236,11 +226,14 @@ def _purge_first_parked(state: State, queue: Queue, positions: Iterable[Position
 
 
 # --- bindings ---
-def _check_binding_limits(state: State, key: str) -> Rejected | None:
+def _check_binding_limits(state: State, command: DeclareQueue | Bind) -> Rejected | None:
     """Return the rejection if another binding for this key would exceed a limit, or else None."""
-    if state.routing.bindings + len(state.exchanges.bindings) >= limits.BINDINGS_MAX:
+    if (
+        sum([each.routing.bindings + len(each.exchanges.bindings) for each in state.vhosts.values()])
+        >= limits.BINDINGS_MAX
+    ):
         return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
-    if len(state.routing.keys.get(key) or ()) >= limits.QUEUES_PER_KEY_MAX:
+    if len(state.vhost_of(command.caller).routing.keys.get(command.routing_key) or ()) >= limits.QUEUES_PER_KEY_MAX:
         return Rejected(Reason.LIMIT, "queues of a routing key", (limits.QUEUES_PER_KEY_MAX,))
     return None
 
@@ -250,17 +243,17 @@ def decide_bind(state: State, meta: Meta, command: Bind) -> Decision:
     rejected = authorise(state, command.caller, Action.ADD_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
     if command.routing_key in queue.keys:
         return Done(changed=False)
-    rejected = _check_binding_limits(state, command.routing_key)
+    rejected = _check_binding_limits(state, command)
     if rejected is not None:
         return rejected
 
     def change() -> AnyReply:
-        state.routing.bind(command.routing_key, queue)
+        state.vhosts[queue.vhost].routing.bind(command.routing_key, queue)
         return Done()
 
     return change
@@ -271,7 +264,7 @@ def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
     rejected = authorise(state, command.caller, Action.DELETE_ROUTING_KEY, (command.queue, command.routing_key))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.BIND_QUEUE_NOT_FOUND, command.queue)
     if command.routing_key not in queue.keys:
@@ -280,7 +273,7 @@ def decide_unbind(state: State, meta: Meta, command: Unbind) -> Decision:
         return Rejected(Reason.LAST_BINDING, queue.name)
 
     def change() -> AnyReply:
-        state.routing.unbind(command.routing_key, queue)
+        state.vhosts[queue.vhost].routing.unbind(command.routing_key, queue)
         return Done()
 
     return change
@@ -292,7 +285,7 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
     rejected = authorise(state, command.caller, Action.MANAGE_QUEUE_ACCESS, ())
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if max(len(command.producers), len(command.consumers)) > limits.ACCESS_LIST_ENTRIES_MAX:

@@ -97,9 +97,7 @@ def watch(state: State, queue: Queue) -> None:
 def _planning_cost(state: State, queue: Queue) -> int:
     """Return as how many moves it counts to find that a dead letter cannot move, because its route may be large."""
     key = queue.parked.first().span.key
-    steps = state.exchanges.route_steps(
-        queue.policy.dead_letter_exchange, dead_letter_routes.routing_key(state, queue, key) or ""
-    )
+    steps = dead_letter_routes.route_steps(state, queue, key)
     return (steps + len(dead_letter_routes.targets(state, queue, key) or ())) // _PLANNED_PER_MOVE
 
 
@@ -188,7 +186,7 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
     plan = _plan(state, queue, key, size_bytes, facts)
     if plan.waits_for or any(each.next_key(state.first_free_key) is None for each in plan.takers):
         return False
-    exchange, routing_key = facts.route or ("", "")
+    steps, (_, routing_key) = dead_letter_routes.route_steps(state, queue, key), facts.route or ("", "")
     position, marks = queue.moves.body_position(key), queue.marks_of(key)._replace(routing_key=routing_key)
     if is_parked:
         queue.take_parked(1)
@@ -197,7 +195,6 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
         removal.remove(state, queue, message, reason, plan.takers[0].name)
     else:
         removal.remove(state, queue, message, removal.CYCLE if plan.has_route else removal.UNROUTABLE)
-    steps = state.exchanges.route_steps(exchange, routing_key)
     state.moved_dead_letters += max(1, len(plan.takers) + len(plan.skippers), steps // _STEPS_PER_MOVE)
     for target in plan.takers:
         if state.version < 4 and target.policy.overflow == "skip" and not target.has_room(size_bytes):

@@ -44,8 +44,9 @@ def delete_with_empty_dead_letters(state: State, queue: Queue, reason: str = rem
 
 def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> None:
     """Remove a queue with its bindings, consumers and messages."""
-    state.routing.unbind_all(queue)
-    state.exchanges.unbind_queue(queue)
+    vhost = state.vhosts[queue.vhost]
+    vhost.routing.unbind_all(queue)
+    vhost.exchanges.unbind_queue(queue)
     for consumer in list(queue.holdings):
         state.drop_holding(queue, consumer)
     for consumer in () if queue.subscribers is None else queue.subscribers.by_consumer:

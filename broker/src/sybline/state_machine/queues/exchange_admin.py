@@ -11,7 +11,7 @@ from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import topics
+from sybline.state_machine.queues import matching, topics
 from sybline.state_machine.queues.exchanges import UNKNOWN_ARGUMENTS, Binding, Exchange, ExchangeTraits
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
@@ -38,7 +38,7 @@ def _authorise_exchange(state: State, command: DeclareExchange | ConfigureExchan
     rejected = authorise(state, command.caller, Action.CREATE_QUEUE, (command.name,))
     if rejected is not None or not command.alternate:
         return rejected
-    return authorise_target(state, command.caller.user, command.alternate)
+    return authorise_target(state, command.caller, command.alternate)
 
 
 def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange) -> Decision:
@@ -46,17 +46,23 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
     rejected = _authorise_exchange(state, command)
     if rejected is not None:
         return rejected
-    existing = state.exchanges.find(command.name)
+    exchanges = state.vhost_of(command.caller).exchanges
+    existing = exchanges.find(command.name)
     if existing is not None and existing.kind != command.kind:
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("kind", existing.kind, command.kind))
     if existing is not None and command.is_internal and not existing.traits.is_internal:
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("internal", "false", "true"))
-    if existing is None or command.name not in state.exchanges.named:
-        if len(state.exchanges.named) >= (most := _count_max(state, limits.EXCHANGES_MAX)):
+    traits = ExchangeTraits(command.auto_delete, command.is_internal, command.declaration)
+    exchange = Exchange(command.name, command.kind, command.alternate, traits)
+    if existing is not None and existing.hashed != exchange.hashed:
+        shown = ("".join(each.hashed.values()) or "the routing key" for each in (existing, exchange))
+        return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("hashed value", *shown))
+    if existing is None or command.name not in exchanges.named:
+        if sum([len(each.exchanges.named) for each in state.vhosts.values()]) >= (
+            most := _count_max(state, limits.EXCHANGES_MAX)
+        ):
             return Rejected(Reason.LIMIT, "exchanges", (most,))
-        traits = ExchangeTraits(command.auto_delete, command.is_internal, command.declaration)
-        exchange = Exchange(command.name, command.kind, command.alternate, traits)
-        return _done_after(partial(state.exchanges.add, exchange))
+        return _done_after(partial(exchanges.add, exchange))
     if command.alternate not in ("", existing.alternate):
         return Rejected(Reason.EXCHANGE_EXISTS, command.name, ("alternate", existing.alternate, command.alternate))
     return _ALREADY
@@ -67,12 +73,13 @@ def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExcha
     rejected = _authorise_exchange(state, command)
     if rejected is not None:
         return rejected
-    exchange = state.exchanges.named.get(command.name)
+    exchanges = state.vhost_of(command.caller).exchanges
+    exchange = exchanges.named.get(command.name)
     if exchange is None:
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.name)
     if exchange.alternate == command.alternate:
         return _ALREADY
-    return _done_after(partial(state.exchanges.set_alternate, command.name, command.alternate))
+    return _done_after(partial(exchanges.set_alternate, command.name, command.alternate))
 
 
 def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -> Decision:
@@ -80,9 +87,10 @@ def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -
     rejected = authorise(state, command.caller, Action.DELETE_QUEUE, (command.name,))
     if rejected is not None:
         return rejected
-    if command.name not in state.exchanges.named:
+    exchanges = state.vhost_of(command.caller).exchanges
+    if command.name not in exchanges.named:
         return _ALREADY
-    return _done_after(partial(state.exchanges.remove, command.name))
+    return _done_after(partial(exchanges.remove, command.name))
 
 
 # --- bindings ---
@@ -91,11 +99,12 @@ def _find_binding(state: State, command: AddBinding | RemoveBinding, action: Act
     rejected = authorise_binding(state, command, action)
     if rejected is not None:
         return rejected
-    if state.exchanges.find(command.exchange) is None:
+    vhost = state.vhost_of(command.caller)
+    if vhost.exchanges.find(command.exchange) is None:
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.exchange)
-    if command.to_exchange and state.exchanges.find(command.destination) is None:
+    if command.to_exchange and vhost.exchanges.find(command.destination) is None:
         return Rejected(Reason.EXCHANGE_NOT_FOUND, command.destination)
-    if not command.to_exchange and command.destination not in state.queues:
+    if not command.to_exchange and command.destination not in vhost.queues:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.destination)
     return Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
 
@@ -105,22 +114,31 @@ def decide_add_binding(state: State, _meta: Meta, command: AddBinding) -> Decisi
     binding = _find_binding(state, command, Action.ADD_ROUTING_KEY)
     if isinstance(binding, Rejected):
         return binding
-    if state.exchanges.has_variant(binding, command.arguments):
+    exchanges = state.vhost_of(command.caller).exchanges
+    if exchanges.has_variant(binding, command.arguments):
         return _ALREADY
-    if (known := state.exchanges.bindings.get(binding)) is not None:
+    exchange = exchanges.find(binding.exchange)
+    assert exchange is not None
+    if why := _explain_invalid(exchange, command):
+        return Rejected(Reason.INVALID_BINDING, exchange.name, (why,))
+    if (known := exchanges.bindings.get(binding)) is not None:
         if len(known) >= limits.BINDING_VARIANTS_MAX:
             return Rejected(Reason.LIMIT, "bindings that differ only in arguments", (limits.BINDING_VARIANTS_MAX,))
         variants = (*known, command.arguments)
-        return _check_total(state) or _done_after(partial(state.exchanges.set_variants, binding, variants))
-    exchange = state.exchanges.find(binding.exchange)
-    assert exchange is not None
+        return _check_total(state) or _done_after(partial(exchanges.set_variants, binding, variants))
     rejected = _check_limits(state, exchange, binding.routing_key)
     variants = (command.arguments,) if state.version >= 4 else UNKNOWN_ARGUMENTS
-    return rejected or _done_after(partial(state.exchanges.bind, binding, variants))
+    return rejected or _done_after(partial(exchanges.bind, binding, variants))
+
+
+def _explain_invalid(exchange: Exchange, command: AddBinding) -> str:
+    if exchange.kind == "consistent_hash":
+        return matching.explain_invalid_weight(command.routing_key)
+    return matching.explain_invalid_rule(command.arguments) if exchange.kind == "headers" else ""
 
 
 def _check_total(state: State) -> Rejected | None:
-    if state.routing.bindings + state.exchanges.variants >= limits.BINDINGS_MAX:
+    if sum([each.routing.bindings + each.exchanges.variants for each in state.vhosts.values()]) >= limits.BINDINGS_MAX:
         return Rejected(Reason.LIMIT, "bindings", (limits.BINDINGS_MAX,))
     return None
 
@@ -132,12 +150,15 @@ def _check_limits(state: State, exchange: Exchange, routing_key: str) -> Rejecte
             return Rejected(Reason.INVALID_PATTERN, routing_key, exceeded)
         if not others and len(exchange.patterns) >= limits.TOPIC_PATTERNS_MAX:
             return Rejected(Reason.LIMIT, "wildcard patterns of an exchange", (limits.TOPIC_PATTERNS_MAX,))
-        if not others and state.exchanges.patterns >= limits.ALL_TOPIC_PATTERNS_MAX:
+        if (
+            not others
+            and sum([each.exchanges.patterns for each in state.vhosts.values()]) >= limits.ALL_TOPIC_PATTERNS_MAX
+        ):
             return Rejected(Reason.LIMIT, "wildcard patterns", (limits.ALL_TOPIC_PATTERNS_MAX,))
     if (rejected := _check_total(state)) is not None:
         return rejected
     if len(others) >= (most := _count_max(state, limits.BINDINGS_PER_KEY_MAX)):
-        what = "bindings of a fanout exchange" if exchange.kind == "fanout" else "bindings of a routing key"
+        what = "bindings of a routing key" if exchange.matches_keys else f"bindings of a {exchange.kind} exchange"
         return Rejected(Reason.LIMIT, what, (most,))
     return None
 
@@ -147,7 +168,8 @@ def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> 
     binding = _find_binding(state, command, Action.DELETE_ROUTING_KEY)
     if isinstance(binding, Rejected):
         return binding
-    known = state.exchanges.bindings.get(binding)
+    exchanges = state.vhost_of(command.caller).exchanges
+    known = exchanges.bindings.get(binding)
     if known is None:
         return _ALREADY
     if command.arguments is not None:
@@ -155,5 +177,5 @@ def decide_remove_binding(state: State, _meta: Meta, command: RemoveBinding) -> 
         if removed not in known:
             return _ALREADY
         if left := tuple(each for each in known if each != removed):
-            return _done_after(partial(state.exchanges.set_variants, binding, left))
-    return _done_after(partial(state.exchanges.unbind, binding))
+            return _done_after(partial(exchanges.set_variants, binding, left))
+    return _done_after(partial(exchanges.unbind, binding))

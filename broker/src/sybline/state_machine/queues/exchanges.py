@@ -11,17 +11,22 @@ from typing import Final, NamedTuple, TypeAlias
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.exchange_kinds import PREDECLARED, ExchangeKind
+from sybline.amqp_codec.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
+from sybline.amqp_codec.declarations import read_declaration
+from sybline.amqp_codec.policy_keys import ALTERNATE, EXCHANGE
+from sybline.exchange_kinds import FIRST_PREDECLARED, PREDECLARED, ExchangeKind
+from sybline.state_machine.header_values import read_values
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues import topics
+from sybline.state_machine.queues.matching import HeaderRule, choose_by_hash
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.route_cache import RouteCaches
+from sybline.state_machine.vhosts.policies import Policies
 
 _ROWS_PER_PAGE: Final = 256
-# The route cache is cleared when it holds this many queue references. A route itself counts as _ROUTE_COST of them.
-_CACHE_COST_MAX: Final = 500_000
-_ROUTE_COST: Final = 50
 _EXCHANGE_STEPS: Final = 4  # What visiting an exchange costs, besides its patterns and bindings.
 _BINDINGS_PER_STEP: Final = 4
+_POLICY_STEPS_MAX: Final = limits.ROUTE_STEPS_MAX // 4  # So that patterns alone make no route too complex.
 
 
 class Binding(NamedTuple):
@@ -33,7 +38,7 @@ class Binding(NamedTuple):
     to_exchange: bool
 
 
-# The digests of the different arguments that one binding was made with. It lasts until each of them is unbound (R-10).
+# The different arguments that one binding was made with. It lasts until each of them is unbound (R-10).
 # None stands for those of a binding from before state version 4, which are unknown.
 Variants: TypeAlias = tuple[bytes | None, ...]
 UNKNOWN_ARGUMENTS: Final[Variants] = (None,)
@@ -58,15 +63,17 @@ class ExchangeTraits(NamedTuple):
 class _Route(NamedTuple):
     queues: tuple[Queue, ...]
     steps: int
+    reads_headers: bool = False
 
 
 _NO_TRAITS: Final = ExchangeTraits()
+_NOWHERE: Final = _Route((), 0)
 
 
 class Exchange:
     """An exchange with the index of its bindings, which is computed."""
 
-    __slots__ = ("alternate", "bindings", "keys", "kind", "name", "patterns", "sorted", "traits")
+    __slots__ = ("alternate", "bindings", "hashed", "keys", "kind", "name", "patterns", "sorted", "traits")
 
     def __init__(self, name: str, kind: ExchangeKind, alternate: str, traits: ExchangeTraits = _NO_TRAITS) -> None:
         self.name = name
@@ -74,25 +81,60 @@ class Exchange:
         self.kind = kind
         self.alternate = alternate  # It may name an exchange that does not exist.
         self.bindings = 0
-        self.keys: dict[str, dict[Binding, None]] = {}  # by `index_key`
+        self.hashed = hashed_value(kind, read_declaration(traits.declaration)) if kind == "consistent_hash" else {}
+        # By `index_key`. Only a headers exchange has rules, one for each of the arguments of a binding.
+        self.keys: dict[str, dict[Binding, tuple[HeaderRule, ...]]] = {}
         self.patterns = topics.TopicTrie()  # the keys that have wildcards
         self.sorted: tuple[Binding, ...] | None = None  # It is kept for the next page of a listing.
 
+    @property
+    def matches_keys(self) -> bool:
+        """Return whether a binding gets only the messages with certain routing keys."""
+        return self.kind in ("direct", "topic")
+
+    @property
+    def reads_headers(self) -> bool:
+        """Return whether its choice of bindings depends on the headers or properties of a message."""
+        return self.kind == "headers" or bool(self.hashed)
+
     def index_key(self, routing_key: str) -> str:
-        """Return the key under which a binding is found. A fanout exchange ignores routing keys."""
-        return "" if self.kind == "fanout" else routing_key
+        """Return the key under which a binding is found."""
+        return routing_key if self.matches_keys else ""
 
     def is_pattern(self, routing_key: str) -> bool:
         """Return whether the key of a binding is a wildcard pattern here."""
         return self.kind == "topic" and topics.has_wildcards(routing_key)
 
-    def match(self, routing_key: str) -> tuple[list[Binding], int]:
-        """Return the bindings that match the key of a message, and the steps to follow them. One may occur twice."""
+    def match(self, routing_key: str, headers: bytes = b"") -> tuple[list[Binding], int]:
+        """Return the bindings that match a message, and the steps to follow them. One may occur twice."""
+        if self.kind == "headers":
+            return self._match_headers(headers)
+        if self.kind == "consistent_hash":
+            return self._match_hash(routing_key, headers)
         found = list(self.keys.get(self.index_key(routing_key), ()))
         patterns, steps = self.patterns.match(routing_key) if len(self.patterns) else ((), 0)
         for pattern in patterns:
             found += self.keys[pattern]
         return found, _EXCHANGE_STEPS + steps + len(found) // _BINDINGS_PER_STEP
+
+    def _match_headers(self, headers: bytes) -> tuple[list[Binding], int]:
+        values, found, steps = read_values(headers).headers, [], _EXCHANGE_STEPS
+        for binding, rules in self.keys.get("", {}).items():
+            steps += sum([1 + len(rule.wanted) for rule in rules])
+            if steps > limits.ROUTE_STEPS_MAX:
+                break
+            if any(rule.matches(values) for rule in rules):
+                found.append(binding)
+        return found, steps
+
+    def _match_hash(self, routing_key: str, headers: bytes) -> tuple[list[Binding], int]:
+        if HASH_HEADER in self.hashed:
+            routing_key = str(read_values(headers).headers.get(self.hashed[HASH_HEADER], ""))
+        elif self.hashed:
+            routing_key = read_values(headers).properties.get(self.hashed[HASH_PROPERTY], "")
+        candidates = ((f"{b.to_exchange:d}{b.destination}", int(b.routing_key), b) for b in self.keys.get("", ()))
+        found, steps = choose_by_hash(routing_key, candidates)
+        return found, _EXCHANGE_STEPS + steps
 
     def own_bindings(self) -> tuple[Binding, ...]:
         """Return the bindings whose source it is, sorted."""
@@ -125,69 +167,106 @@ def _decode_bindings(page: bytes) -> Iterator[tuple[Binding, Variants]]:
 class Exchanges:
     """All named exchanges and their bindings."""
 
-    __slots__ = ("_cache", "_cache_cost", "_incoming", "_queues", "bindings", "named", "patterns", "variants")
+    __slots__ = (
+        "_cache",
+        "_caches",
+        "_incoming",
+        "_policies",
+        "_predeclared",
+        "_queues",
+        "bindings",
+        "header_readers",
+        "named",
+        "patterns",
+        "variants",
+    )
 
-    def __init__(self, queues: Mapping[str, Queue]) -> None:
-        """`queues` is the state's table of queues, which this only reads."""
-        self._queues = queues
+    def __init__(self, queues: Mapping[str, Queue], policies: Policies, caches: RouteCaches, version: int) -> None:
+        """`queues` and `policies` are those of the virtual host, which this only reads."""
+        self._queues, self._policies, self._caches = queues, policies, caches
+        self.set_version(version)
+        self.header_readers = 0  # The number of exchanges that read headers.
         self.named: Table[str, Exchange] = Table(_ROWS_PER_PAGE, _encode_exchanges)
         self.bindings: Table[Binding, Variants] = Table(_ROWS_PER_PAGE, _encode_bindings)
         self.variants = 0  # Of all bindings.
         self._incoming: dict[tuple[str, bool], dict[Binding, None]] = {}  # by destination
         self.patterns = 0  # The sum of the distinct wildcard patterns of each exchange.
-        self._cache: dict[tuple[str, str], _Route] = {}
-        self._cache_cost = 0
+        self._cache: dict[tuple[str, str, bytes], _Route] = {}
+
+    def set_version(self, version: int) -> None:
+        """Predeclare the exchanges of a state version."""
+        self._predeclared = PREDECLARED if version >= 4 else FIRST_PREDECLARED
 
     # --- queries ---
     def find(self, name: str) -> Exchange | None:
         """Return an exchange. A predeclared one that is not stored yet has no bindings (R-9)."""
-        return self.named.get(name) or (Exchange(name, PREDECLARED[name], "") if name in PREDECLARED else None)
+        kind = self._predeclared.get(name)
+        return self.named.get(name) or (None if kind is None else Exchange(name, kind, ""))
 
-    def route(self, exchange: str, routing_key: str) -> tuple[Queue, ...] | None:
+    def route(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[Queue, ...] | None:
         """Return the queues that a message enters, each once and by number, or None if the exchange is unknown.
 
         A route of more than ROUTE_STEPS_MAX steps has no queues.
         """
-        route = self._cache.get((exchange, routing_key))
-        if route is not None:
-            return route.queues
-        if exchange in self.named:
-            return self._cache_route(exchange, routing_key).queues
-        return () if exchange in PREDECLARED else None
+        route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
+        return None if route is None else route.queues
 
-    def route_steps(self, exchange: str, routing_key: str) -> int:
+    def route_steps(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
         """Return the work of finding a route. A cached route counts the same, because members' caches differ."""
-        if exchange not in self.named:
-            return 0
-        return (self._cache.get((exchange, routing_key)) or self._cache_route(exchange, routing_key)).steps
+        route = self._cache.get((exchange, routing_key, headers)) or self._cache_route(exchange, routing_key, headers)
+        return 0 if route is None else route.steps
 
-    def _cache_route(self, exchange: str, routing_key: str) -> _Route:
-        if self._cache_cost >= _CACHE_COST_MAX:
-            self._clear_cache()
-        route = self._cache[exchange, routing_key] = self._find_route(exchange, routing_key)
-        self._cache_cost += _ROUTE_COST + len(route.queues)
+    def reads_headers(self, exchange: str, routing_key: str) -> bool:
+        """Return whether a route depends on the headers of its message."""
+        if not self.header_readers:
+            return False
+        route = self._cache.get((exchange, routing_key, b"")) or self._cache_route(exchange, routing_key, b"")
+        return route is not None and route.reads_headers
+
+    def _cache_route(self, exchange: str, routing_key: str, headers: bytes) -> _Route | None:
+        if exchange not in self.named and not (self._policies.weight and exchange in self._predeclared):
+            return _NOWHERE if exchange in self._predeclared else None
+        route = self._find_route(exchange, routing_key, headers)
+        self._caches.make_room(self._cache, len(route.queues), len(headers))
+        self._cache[exchange, routing_key, headers] = route
         return route
 
-    def _find_route(self, first: str, routing_key: str) -> _Route:
+    def _find_route(self, first: str, routing_key: str, headers: bytes) -> _Route:
         names: set[str] = set()
         visited = {first}
         waiting = [first]
-        steps = 0
+        steps, reads_headers = 0, False
         while waiting:
-            exchange = self.named[waiting.pop()]
-            bindings, own_steps = exchange.match(routing_key)
+            exchange = self.find(waiting.pop())
+            assert exchange is not None
+            bindings, own_steps = exchange.match(routing_key, headers)
             steps += own_steps
+            reads_headers |= exchange.reads_headers
+            if not (bindings or exchange.alternate):
+                steps += min(self._policies.match_steps(exchange.name, EXCHANGE), _POLICY_STEPS_MAX)
             if steps > limits.ROUTE_STEPS_MAX:
-                return _Route((), limits.ROUTE_STEPS_MAX + 1)  # The exact number depends on the order of the search.
+                # The exact number depends on the order of the search, and so do the exchanges that it has met.
+                return _Route((), limits.ROUTE_STEPS_MAX + 1, self.header_readers > 0)
             names.update(binding.destination for binding in bindings if not binding.to_exchange)
             following = [binding.destination for binding in bindings if binding.to_exchange]
-            if not bindings and exchange.alternate in self.named:
-                following = [exchange.alternate]
+            if not bindings and (alternate := self.alternate_of(exchange)) in self.named:
+                following = [alternate]
             for name in following:
                 if name not in visited:
                     visited.add(name)
                     waiting.append(name)
-        return _Route(tuple(sorted((self._queues[name] for name in names), key=attrgetter("number"))), steps)
+        queues = tuple(sorted((self._queues[name] for name in names), key=attrgetter("number")))
+        return _Route(queues, steps, reads_headers)
+
+    def alternate_of(self, exchange: Exchange) -> str:
+        """Return the alternate that an exchange was declared with, or else that of its policy (V-6)."""
+        if exchange.alternate or not self._policies.weight:
+            return exchange.alternate
+        return str(self._policies.match(exchange.name, EXCHANGE).definition().get(ALTERNATE, ""))
+
+    def count_bindings_to(self, queue: str) -> int:
+        """Return the number of bindings of a queue to named exchanges."""
+        return len(self._incoming.get((queue, False), ()))
 
     def bindings_to(self, destination: str, *, to_exchange: bool) -> list[Binding]:
         """Return the bindings of a queue or an exchange to named exchanges, sorted."""
@@ -202,12 +281,13 @@ class Exchanges:
     def add(self, exchange: Exchange) -> None:
         """Store an exchange whose name is free."""
         self.named.put(exchange.name, exchange)
-        self._clear_cache()  # It may be the alternate of another exchange.
+        self.header_readers += exchange.reads_headers
+        self.clear_cache()  # It may be the alternate of another exchange.
 
     def set_alternate(self, name: str, alternate: str) -> None:
         """Change the alternate of an exchange."""
         self.named.changes(name).alternate = alternate
-        self._clear_cache()
+        self.clear_cache()
 
     def remove(self, name: str) -> None:
         """Remove an exchange with the bindings from it and to it, and the auto-delete exchanges that this empties."""
@@ -220,7 +300,8 @@ class Exchanges:
                 if self._unindex(binding):
                     doomed.append(binding.exchange)
             self.named.remove(exchange.name)
-        self._clear_cache()
+            self.header_readers -= exchange.reads_headers
+        self.clear_cache()
 
     def bind(self, binding: Binding, variants: Variants = UNKNOWN_ARGUMENTS) -> None:
         """Add a binding that does not exist, between ends that do or are predeclared."""
@@ -229,12 +310,15 @@ class Exchanges:
                 self.add(Exchange(name, PREDECLARED[name], ""))
         self.bindings.put(binding, variants)
         self._index(binding)
-        self._clear_cache()
+        self.clear_cache()
 
     def set_variants(self, binding: Binding, variants: Variants) -> None:
-        """Change the arguments of a binding that exists. They do not affect routing."""
+        """Change the arguments of a binding that exists."""
         self.variants += len(variants) - len(self.bindings[binding])
         self.bindings.put(binding, variants)
+        if (exchange := self.named[binding.exchange]).kind == "headers":
+            exchange.keys[""][binding] = tuple(map(HeaderRule.of, variants))
+            self.clear_cache()
 
     def _index(self, binding: Binding) -> None:
         exchange = self.named[binding.exchange]
@@ -242,7 +326,8 @@ class Exchanges:
         if key not in exchange.keys and exchange.is_pattern(key):
             exchange.patterns.add(key)
             self.patterns += 1
-        exchange.keys.setdefault(key, {})[binding] = None
+        rules = tuple(map(HeaderRule.of, self.bindings[binding])) if exchange.kind == "headers" else ()
+        exchange.keys.setdefault(key, {})[binding] = rules
         exchange.bindings += 1
         self.variants += len(self.bindings[binding])
         exchange.sorted = None
@@ -271,7 +356,7 @@ class Exchanges:
         del self._incoming[destination][binding]
         if not self._incoming[destination]:
             del self._incoming[destination]
-        self._clear_cache()
+        self.clear_cache()
         return exchange.traits.auto_delete and not exchange.bindings
 
     def unbind_queue(self, queue: Queue) -> None:
@@ -279,9 +364,9 @@ class Exchanges:
         for binding in self.bindings_to(queue.name, to_exchange=False):
             self.unbind(binding)
 
-    def _clear_cache(self) -> None:
+    def clear_cache(self) -> None:
+        """Forget all routes, after a change of what they depend on."""
         self._cache.clear()
-        self._cache_cost = 0
 
     # --- checkpoints ---
     def dump(self) -> bytes:
@@ -300,6 +385,7 @@ class Exchanges:
             named, bindings = _pages_decoder.decode(pages)
             self.named.load(named, reader, _decode_exchanges)
             self.bindings.load(bindings, reader, _decode_bindings)
+            self.header_readers = sum([each.reads_headers for each in self.named.values()])
             for binding in self.bindings:
                 self._index(binding)
 
@@ -318,5 +404,6 @@ class Exchanges:
         assert self.patterns == sum(len(exchange.patterns) for exchange in self.named.values())
         assert len(self.bindings) == sum(map(len, self._incoming.values()))
         assert self.variants == sum(map(len, self.bindings.values()))
-        for (name, routing_key), route in self._cache.items():
-            assert route == self._find_route(name, routing_key), "no cached route is stale"
+        assert self.header_readers == sum(exchange.reads_headers for exchange in self.named.values())
+        for destination, route in self._cache.items():
+            assert route == self._find_route(*destination), "no cached route is stale"

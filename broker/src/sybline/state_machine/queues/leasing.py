@@ -104,7 +104,7 @@ def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> D
     rejected = authorise(state, authenticated, Action.GET_MESSAGES, (command.queue,))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not may_consume(state, queue, caller.user):
@@ -201,7 +201,7 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
     rejected = authenticate(state, command.caller)
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     holding = None if queue is None else queue.holdings.get(command.caller.consumer)
     if queue is None or holding is None or not holding.deadlines:
         return Done(changed=False)
@@ -215,11 +215,8 @@ def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
 
 def decide_renew_all(state: State, meta: Meta, command: RenewAll) -> Decision:
     """Decide the renewal of the leases of many consumers. Those whose session has ended or expired are skipped."""
-    renewed = [
-        (session, queue, holding)
-        for session, queue, holding in holdings_of_process(state, command.process)
-        if command.first <= session.consumer <= command.last and session.live_until_ms > state.now_ms
-    ]
+    held = holdings_of_process(state, command.process, (command.first, command.last))
+    renewed = [(session, queue, holding) for session, queue, holding in held if session.live_until_ms > state.now_ms]
     if not renewed:
         return Done(changed=False)
 
@@ -245,17 +242,23 @@ def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsume
     def change() -> AnyReply:
         since_ms = state.now_ms - limits.ANNOUNCEMENT_MS
         queue.announced = {process: each for process, each in queue.announced.items() if each[1] > since_ms}
-        queue.announced[command.process] = (command.consumers, state.now_ms)
+        queue.announced[command.process] = (command.consumers, state.now_ms, getattr(command, "priority", 0))
         return Done()
 
     return change
 
 
-def holdings_of_process(state: State, process: bytes) -> Iterator[tuple[Session, Queue, Holding]]:
-    """Yield what the consumers of one member process lease, in no particular order."""
-    for consumer, queues in state.holders.items():
+def holdings_of_process(
+    state: State, process: bytes, between: tuple[bytes, bytes] | None = None
+) -> Iterator[tuple[Session, Queue, Holding]]:
+    """Yield what the consumers of one member process lease, in no particular order. `between` limits their ids."""
+    consumers: Iterable[bytes] = state.holders
+    if between is not None:  # Comparing SESSIONS_MAX ids takes a few milliseconds.
+        first, last = between
+        consumers = [consumer for consumer in consumers if first <= consumer <= last]
+    for consumer in consumers:
         if consumer.endswith(process) and (session := state.sessions.get(consumer)) is not None:
-            for queue in queues.values():
+            for queue in state.holders[consumer].values():
                 holding = queue.holdings[consumer]
                 if holding.deadlines:
                     yield session, queue, holding

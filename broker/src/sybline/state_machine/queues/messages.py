@@ -43,6 +43,15 @@ class Level(NamedTuple):
 _UNUSED_LEVEL: Final = Level(Runs(Paged()), RangeSet(Paged()))
 
 
+class ByteCount:
+    """The body bytes of several queues together."""
+
+    __slots__ = ("bytes",)
+
+    def __init__(self) -> None:
+        self.bytes = 0
+
+
 class QueueMessages(Paged):
     """The lists of a queue. `Queue` adds its settings and counters."""
 
@@ -67,6 +76,7 @@ class QueueMessages(Paged):
         "priorities",
         "range_sets",
         "returned",
+        "shared",
     )
 
     def __init__(self, max_priority: int, *, orders_groups: bool) -> None:
@@ -85,6 +95,7 @@ class QueueMessages(Paged):
         self.moves = MoveRecords(self)
         self.holdings: dict[bytes, Holding] = {}
         self.bytes = 0  # of the bodies of all messages
+        self.shared = ByteCount()  # That of its virtual host, once it is in the state. It includes `bytes`.
         self.excludes_leased = False
         # The messages and bytes that do not count toward the limits (Q-2). They are derived, and not checkpointed.
         self.excluded = self.excluded_bytes = 0
@@ -216,8 +227,13 @@ class QueueMessages(Paged):
         """Account for messages that were added to a list with keys above all others."""
         if own_sizes is not None:
             self.own_sizes.add(key, own_sizes)
-        self.bytes += self.body_bytes(key, messages, size_bytes)
+        self.add_bytes(self.body_bytes(key, messages, size_bytes))
         self.last_key = key + messages - 1
+
+    def add_bytes(self, change: int) -> None:
+        """Account for bodies that enter, or that leave if the number is negative."""
+        self.bytes += change
+        self.shared.bytes += change
 
     def append_ready(self, span: MessageRange, marks: MessageMarks) -> None:
         """Append messages to their level, or behind the earlier messages of their group."""
@@ -331,7 +347,7 @@ class QueueMessages(Paged):
     def leave(self, key: int, messages: int, size_bytes: int) -> None:
         """Remove messages that were taken out of their state. Rules call `removal.remove`, which counts them."""
         self.changes()
-        self.bytes -= self.body_bytes(key, messages, size_bytes)
+        self.add_bytes(-self.body_bytes(key, messages, size_bytes))
         if size_bytes >= OWN_SIZES:
             self.own_sizes.leave(key, messages)
         self.moves.forget(key, messages)
@@ -367,7 +383,7 @@ class QueueMessages(Paged):
             self.marked.keep_only(self.leased)
             self.rebuild_groups()
         self.own_sizes.keep_only(self.with_own_sizes())
-        self.bytes = sum(self.body_bytes(span.key, span.count, span.size_bytes) for span in self.leased)
+        self.add_bytes(sum(self.body_bytes(span.key, span.count, span.size_bytes) for span in self.leased) - self.bytes)
         self.moves.keep_only((span.key, span.count) for span in self.leased)
         return before - self.total
 

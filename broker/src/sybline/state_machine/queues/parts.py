@@ -11,6 +11,7 @@ from sybline import limits
 from sybline.state_machine.commands import NO_MARKS, Enqueue, EnqueueFrame, EnqueueRun, Marks
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.queues import overflow, storing
+from sybline.state_machine.queues.destinations import Destinations
 from sybline.state_machine.queues.groups import group_number
 from sybline.state_machine.queues.marks import MessageMarks
 from sybline.state_machine.queues.overflow import Load
@@ -120,14 +121,15 @@ def count_messages(command: Enqueue) -> int:
 
 # --- storing ---
 def store_parts(
-    state: State, meta: Meta, command: Enqueue, parts: Sequence[Part], first: Mapping[int, int]
+    state: State, meta: Meta, destinations: Destinations, parts: Sequence[Part], first: Mapping[int, int]
 ) -> list[KeyRejected]:
     """Append the messages to the queues of their routes, and return which queues skipped some.
 
     `first` limits the number of messages for some key numbers.
     """
     position = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number
-    if parts and parts[0].due_ms and not first and _schedule_all(state, command, parts, position):
+    vhost = state.vhost_of(destinations.command.caller)
+    if parts and parts[0].due_ms and not first and _schedule_all(state, destinations, parts, position):
         return []
     stored: dict[int, int] = {}  # By key number.
     skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.
@@ -137,8 +139,8 @@ def store_parts(
         if number in first:
             messages = min(messages, first[number] - before)
         stored[number] = before + messages
-        exchange, key = command.destination(number)
-        for queue in (state.route(exchange, key) or ()) if messages else ():
+        exchange, key, headers = destinations.of(number)
+        for queue in (vhost.route(exchange, key, headers) or ()) if messages else ():
             taken = messages
             if queue.policy.overflow == "skip":
                 taken = 0 if (number, queue) in skips else min(messages, _room(queue, run.size_bytes, own_sizes))
@@ -158,9 +160,10 @@ def store_parts(
     return [KeyRejected(number, Rejected(Reason.SKIPPED, queue.name), took) for (number, queue), took in skips.items()]
 
 
-def _schedule_all(state: State, command: Enqueue, parts: Sequence[Part], position: int) -> bool:
+def _schedule_all(state: State, destinations: Destinations, parts: Sequence[Part], position: int) -> bool:
     """The fast path for delays without other marks, in queues without a policy. If it declines, it changes nothing."""
-    routes = [state.route(*command.destination(number)) or () for number in range(len(command.routing_keys))]
+    vhost = state.vhost_of(destinations.command.caller)
+    routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
     rows: defaultdict[Queue, list[tuple[int, int, int, int]]] = defaultdict(list)
     for run, own_sizes, marks, due_ms in parts:
         if not due_ms or own_sizes is not None or marks.ttl_ms or marks.priority or marks.group:

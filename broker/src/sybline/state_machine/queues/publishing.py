@@ -11,13 +11,16 @@ from sybline import limits
 from sybline.state_machine.access import authenticate, authorise, authorise_publish, forbidden, may_produce
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
+from sybline.state_machine.header_values import read_copies
 from sybline.state_machine.meta import Decision, Effect, Meta
 from sybline.state_machine.queues import overflow
+from sybline.state_machine.queues.destinations import Destinations, find_destinations
 from sybline.state_machine.queues.overflow import NO_LOAD, Load
 from sybline.state_machine.queues.parts import Part, check_runs, frame_parts, load_of, store_parts
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
 
 _KEYS_NAMED_MAX = 10
 SIZES_PER_RUN: Final = 16  # This many sizes cost a queue about as much as one run.
@@ -44,14 +47,15 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
         earlier = reply_to_duplicate(state, command)
         if earlier is not None:
             return earlier
-    keys = state.routing.keys
+    vhost = state.vhost_of(caller)
+    keys = vhost.routing.keys
     if any(key not in keys for key in command.routing_keys):
         unknown = [key for key in command.routing_keys if key not in keys]
         return Rejected(Reason.KEY_NOT_FOUND, unknown[0], tuple(unknown[:_KEYS_NAMED_MAX]))
-    rejected = check_run_count(_count_runs(state, command))
+    rejected = check_run_count(_count_runs(vhost, command))
     if rejected is not None:
         return rejected
-    loads = _loads(state, command)
+    loads = _loads(vhost, command)
     for queue in loads:
         if not may_produce(state, queue, caller.user):
             return forbidden(action, queue.name)
@@ -59,7 +63,8 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
         rejected = _no_room(state, queue, load)
         if rejected is not None:
             return _count_rejection(state, queue, load, rejected)
-    return lambda: _store(state, meta, command)
+    rejected = _check_quota(vhost, sum([load.body_bytes for load in loads.values()]))
+    return rejected or (lambda: _store(state, meta, command))
 
 
 def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Decision:
@@ -68,7 +73,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     if rejected is not None:
         return rejected
     parts = frame_parts(state, command)
-    user, producer = command.caller.user, command.producer
+    user, producer = state.accounts.scope_of(command.caller), command.producer
     if producer:
         last = state.producers.last_sequence(user, producer)
         if last and command.sequence <= last:
@@ -78,10 +83,12 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     has_key = bool(command.idempotency_key and command.marks)  # Marks keep it from members that would ignore it (P-8).
     if has_key and (earlier := reply_to_duplicate(state, command)) is not None:
         return earlier
-    rejections = _reject_keys(state, command, parts)
+    destinations = find_destinations(state.vhost_of(command.caller), command)
+    rejections = _reject_keys(state, destinations, parts)
 
     def change() -> AnyReply:
-        skips = store_parts(state, meta, command, parts, {number: each.stored for number, each in rejections.items()})
+        first = {number: each.stored for number, each in rejections.items()}
+        skips = store_parts(state, meta, destinations, parts, first)
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
             _count_full_queues(state, command, rejections)
@@ -90,7 +97,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
         if isinstance(command, EnqueuePart):
             keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
-            return state.producers.remember_part(command, keys, meta.index, state.now_ms)
+            return state.producers.remember_part(user, command, keys, meta.index, state.now_ms)
         if producer:
             state.producers.remember(user, producer, command.sequence, reply, state.now_ms)
         return reply
@@ -98,7 +105,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     return change
 
 
-def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[Part]) -> dict[int, KeyRejected]:
+def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]) -> dict[int, KeyRejected]:
     """Return the rejections of a frame, by routing key number.
 
     The first messages of a key are stored if they fit. Otherwise a queue with room for only some would reject a frame
@@ -109,24 +116,34 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[Part]) -> 
         by_key[part.run.key_number].append(part)
     rejections: dict[int, KeyRejected] = {}
     loads: dict[Queue, Load] = {}
-    stored_runs = steps = 0
+    caller = destinations.command.caller
+    vhost = state.vhost_of(caller)
+    stored_runs = steps = added_bytes = 0
+    has_delays = any(part.due_ms for part in parts)
     for number, of_key in by_key.items():
-        exchange, key = command.destination(number)
-        if exchange:
+        exchange, key, headers = destination = destinations.of(number)
+        if exchange or headers:
             if steps > limits.FRAME_ROUTE_STEPS_MAX:
                 over_budget = Rejected(Reason.ROUTING_BUDGET_EXCEEDED, values=(limits.FRAME_ROUTE_STEPS_MAX,))
                 rejections[number] = KeyRejected(number, over_budget)
                 continue
-            steps += state.exchanges.route_steps(exchange, key)
-        rejected = check_key(state, command.caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange)
-        queues = state.route(exchange, key) or ()
+            steps += vhost.route_steps(*destination)
+        if number in destinations.mixed:
+            rejections[number] = KeyRejected(number, Rejected(Reason.ROUTES_CHANGED, exchange))
+            continue
+        rejected = check_key(state, caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange, headers)
+        queues = vhost.route(*destination) or ()
         runs = sum([1 if own is None else 1 + run.count // SIZES_PER_RUN for run, own, _, _ in of_key])
         stored_runs += runs * len(queues)
         rejected = rejected or check_run_count(stored_runs)
+        if rejected is None and vhost.settings.max_bytes is not None:
+            own_bytes = load_of(of_key).body_bytes * len(queues)
+            rejected = _check_quota(vhost, added_bytes + own_bytes)
+            added_bytes += 0 if rejected else own_bytes
         if rejected is not None:
             rejections[number] = KeyRejected(number, rejected)
             continue
-        if command.marks and (rejection := _cut_at_long_delay(state, of_key)) is not None:
+        if has_delays and (rejection := _cut_at_long_delay(state, of_key)) is not None:
             rejections[number] = rejection
         load = load_of(of_key)
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
@@ -136,6 +153,16 @@ def _reject_keys(state: State, command: EnqueueFrame, parts: Sequence[Part]) -> 
                 rejections[number] = rejection
         loads.update(added)
     return rejections
+
+
+def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
+    """Return a rejection unless the queues of a virtual host may together hold this many more bytes (V-4)."""
+    most, used = vhost.settings.max_bytes, vhost.stored.bytes
+    return (
+        None
+        if most is None or used + body_bytes <= most
+        else Rejected(Reason.VHOST_FULL, values=(most, used, body_bytes))
+    )
 
 
 def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
@@ -190,22 +217,25 @@ def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[
     for number, key in rejections.items():
         rejected = key.refused
         if rejected.reason in WITHOUT_ROOM:
-            queue = state.queues[rejected.subject]
+            queue = state.vhost_of(command.caller).queues[rejected.subject]
             queue.count_rejected(rejected.reason.value, messages[number] - key.stored, state.now_ms)
 
 
-def check_key(state: State, caller: Caller, key: str, action: Action, exchange: str = "") -> Rejected | None:
+def check_key(
+    state: State, caller: Caller, key: str, action: Action, exchange: str = "", headers: bytes = b""
+) -> Rejected | None:
     """Return a rejection unless the key has a route and the caller may publish to it and to all its queues."""
-    rejected = authorise_publish(state, caller, action, exchange, key)
-    if rejected is not None:
-        return rejected
-    queues = state.route(exchange, key)
+    for each in (key, *read_copies(headers)) if headers else (key,):
+        if (rejected := authorise_publish(state, caller, action, exchange, each)) is not None:
+            return rejected
+    vhost = state.vhost_of(caller)
+    queues = vhost.route(exchange, key, headers)
     if queues is None:
         return (
             Rejected(Reason.EXCHANGE_NOT_FOUND, exchange) if exchange else Rejected(Reason.KEY_NOT_FOUND, key, (key,))
         )
     if not queues:
-        if state.exchanges.route_steps(exchange, key) > limits.ROUTE_STEPS_MAX:
+        if vhost.route_steps(exchange, key, headers) > limits.ROUTE_STEPS_MAX:
             return Rejected(Reason.ROUTE_TOO_COMPLEX, exchange, (key, limits.ROUTE_STEPS_MAX))
         return Rejected(Reason.UNROUTABLE, exchange, (key,))
     for queue in queues:
@@ -232,17 +262,18 @@ def run_cost(queues: Iterable[Queue], *, is_marked: bool) -> int:
 
 def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
     """Return the reply to a publish whose idempotency key is a duplicate or unusable, or None if the key is new."""
-    found = state.idempotency.find(command.caller.user, command.idempotency_key, command.digest, state.now_ms)
+    scope = state.accounts.scope_of(command.caller)
+    found = state.idempotency.find(scope, command.idempotency_key, command.digest, state.now_ms)
     return Enqueued(found, duplicate=True) if isinstance(found, int) else found
 
 
-def _count_runs(state: State, command: Enqueue) -> int:
+def _count_runs(vhost: Vhost, command: Enqueue) -> int:
     """Return how many runs all queues would store, which is the cost of this uninterruptible command."""
-    queues = [len(state.routing.keys[key]) for key in command.routing_keys]
+    queues = [len(vhost.routing.keys[key]) for key in command.routing_keys]
     return sum(queues[run.key_number] for run in command.runs)
 
 
-def _loads(state: State, command: Enqueue) -> dict[Queue, Load]:
+def _loads(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
     """Return the messages that each queue would get, in the order in which the batch meets the queues."""
     by_key: dict[int, list[Part]] = defaultdict(list)
     for run in command.runs:
@@ -250,7 +281,7 @@ def _loads(state: State, command: Enqueue) -> dict[Queue, Load]:
     loads: dict[Queue, Load] = {}
     for number, parts in by_key.items():
         load = load_of(parts)
-        for queue in state.routing.keys[command.routing_keys[number]]:
+        for queue in vhost.routing.keys[command.routing_keys[number]]:
             loads[queue] = loads.get(queue, NO_LOAD) + load
     return loads
 
@@ -277,7 +308,8 @@ def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected)
 
 
 def _store(state: State, meta: Meta, command: Enqueue) -> AnyReply:
-    store_parts(state, meta, command, list(map(Part, command.runs)), {})
+    store_parts(state, meta, Destinations(command, {}), list(map(Part, command.runs)), {})
     if command.idempotency_key:
-        state.idempotency.store(command.caller.user, command.idempotency_key, command.digest, meta.index, state.now_ms)
+        scope = state.accounts.scope_of(command.caller)
+        state.idempotency.store(scope, command.idempotency_key, command.digest, meta.index, state.now_ms)
     return Enqueued(meta.index)

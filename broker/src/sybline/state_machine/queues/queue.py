@@ -9,6 +9,8 @@ from typing import ClassVar, TypeAlias
 from msgspec import Raw, Struct, msgpack, structs, to_builtins
 
 from sybline import limits
+from sybline.state_machine.commands import Policy
+from sybline.state_machine.names import DEFAULT_VHOST, queue_key
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
@@ -18,6 +20,7 @@ from sybline.state_machine.queues.parking import ParkingPages
 from sybline.state_machine.queues.runs import RunsPages
 from sybline.state_machine.queues.subscribers import Subscribers, SubscribersPage
 from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.util.binary import column_from
 
 _PageNumbers: TypeAlias = bytes  # a column
@@ -68,6 +71,15 @@ class Surplus(Stored, frozen=True):
     body_bytes: int
 
 
+class Governed(Stored, frozen=True):
+    """The own options of a queue that a policy matches, and the policies from which its effective ones are derived."""
+
+    config: QueueConfig
+    policy: QueuePolicy
+    matched_policy: Policy | None
+    matched_operator_policy: Policy | None
+
+
 class QueuePage(Stored, frozen=True):
     """A queue without its messages, which it references by columns of page numbers."""
 
@@ -97,12 +109,14 @@ class QueuePage(Stored, frozen=True):
     subscribers: SubscribersPage | None = None
     declaration: bytes = b""
     keys_kept_from: int = 0
-    found_keys: tuple[tuple[int, str], ...] = ()
+    found_keys: tuple[tuple[int, tuple[str, bytes]], ...] = ()
     surplus: Surplus | None = None
+    vhost: int = DEFAULT_VHOST
+    governed: Governed | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
-        **dict.fromkeys(("keys_kept_from", "found_keys", "surplus"), 4),
+        **dict.fromkeys(("keys_kept_from", "found_keys", "surplus", "vhost", "governed"), 4),
     }
 
 
@@ -126,7 +140,9 @@ class Queue(QueueMessages):
         "declared",
         "declared_policy",
         "found_keys",
+        "governed",
         "is_plain",
+        "key",
         "keys",
         "keys_kept_from",
         "last_rejected_ms",
@@ -137,15 +153,25 @@ class Queue(QueueMessages):
         "producers",
         "subscribers",
         "surplus",
+        "vhost",
     )
 
     def __init__(
-        self, number: int, name: str, config: QueueConfig, dead_letter_of: str, policy: QueuePolicy = DEFAULT_POLICY
+        self,
+        number: int,
+        name: str,
+        config: QueueConfig,
+        dead_letter_of: str,
+        policy: QueuePolicy = DEFAULT_POLICY,
+        vhost: int = DEFAULT_VHOST,
     ) -> None:
         super().__init__(policy.max_priority, orders_groups=not dead_letter_of)
         self.number = number  # A queue that is recreated with this name gets a new number (Q-6).
         self.name = name
-        self.config = config
+        self.vhost = vhost
+        self.key = queue_key(vhost, name)
+        self.config = config  # Like `policy`, it has the effective options.
+        self.governed: Governed | None = None
         self.declared: QueueConfig | None = None  # the first settings, if they were changed since
         self.declaration = b""  # See `DeclareQueue`.
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
@@ -158,12 +184,12 @@ class Queue(QueueMessages):
         self.declared_policy: QueuePolicy | None = None  # The first policy, if it was changed since.
         self.subscribers: Subscribers | None = None  # They exist once its policy has tracked consumers.
         self.keys_kept_from = 0  # Messages at earlier positions came while it kept no routing keys (D-8).
-        self.found_keys: dict[int, str] = {}  # Those of the next such dead letters, from the log, by order key.
+        self.found_keys: dict[int, tuple[str, bytes]] = {}  # See `RouteDeadLetters`.
         self.surplus: Surplus | None = None
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
-        # The consumers and the time of each member process's last `AnnounceConsumers`. It is not checkpointed either.
-        self.announced: dict[bytes, tuple[int, int]] = {}
+        # The consumers, time and priority of each process's last `AnnounceConsumers`. It is not checkpointed either.
+        self.announced: dict[bytes, tuple[int, int, int]] = {}
         self._counters = QueueCounters()
         self._pages = array(PAGE_NUMBERS)  # The pages that its own page references.
 
@@ -184,6 +210,18 @@ class Queue(QueueMessages):
         self.policy = policy
         self.is_plain = policy == DEFAULT_POLICY  # Unmarked messages need no rule but the limits.
         self.exclude_leased(excludes=policy.limits_exclude_unacked)
+
+    @property
+    def own_options(self) -> tuple[QueueConfig, QueuePolicy]:
+        """Return the options that the queue has without policies."""
+        own = self.governed or self
+        return own.config, own.policy
+
+    @property
+    def matched(self) -> PolicyMatch:
+        """Return the policies that its effective options follow."""
+        governed = self.governed
+        return PolicyMatch(governed.matched_policy, governed.matched_operator_policy) if governed else NO_MATCH
 
     @property
     def has_dead_letter_target(self) -> bool:
@@ -277,6 +315,8 @@ class Queue(QueueMessages):
             keys_kept_from=self.keys_kept_from,
             found_keys=tuple(self.found_keys.items()),
             surplus=self.surplus,
+            vhost=self.vhost,
+            governed=self.governed,
         )
         self._pages = capture.pages()[below:]
         return _encoder.encode(trimmed(page))
@@ -301,15 +341,16 @@ class Queue(QueueMessages):
             *(() if self.marked is None else self.marked.dump()),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
             *filter(None, (self.declaration, self.keys_kept_from, list(self.found_keys.items()), self.surplus)),
+            *filter(None, (self.vhost, self.governed)),
         )
 
     @classmethod
     def decode(cls, page: bytes, reader: PageReader) -> tuple["Queue", str]:
         """Return the queue of a page, and the name of its owner if it is a dead-letter queue."""
         saved = _page_decoder.decode(page)
-        queue = cls(saved.number, saved.name, saved.config, saved.dead_letter_of, saved.policy)
+        queue = cls(saved.number, saved.name, saved.config, saved.dead_letter_of, saved.policy, saved.vhost)
         queue.declared, queue.declared_policy = saved.declared, saved.declared_policy
-        queue.declaration, queue.surplus = saved.declaration, saved.surplus
+        queue.declaration, queue.surplus, queue.governed = saved.declaration, saved.surplus, saved.governed
         queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
         queue.subscribers = None if saved.subscribers is None else Subscribers.from_page(saved.subscribers)
         queue.producers = None if saved.producers is None else frozenset(saved.producers)

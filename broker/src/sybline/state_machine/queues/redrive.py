@@ -25,20 +25,21 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     before = moved_before(state, command)
     if isinstance(before, Rejected):
         return before
-    source = state.queues.get(command.queue)
+    named = state.vhost_of(command.caller).queues
+    source = named.get(command.queue)
     if source is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not (source.dead_letter_of or (command.positions and is_behind_exchange(state, source))):
         is_retry = before.count and state.version >= 4  # The first attempt has moved the last dead letter.
         return before if is_retry else Rejected(Reason.NOT_DEAD_LETTER, source.name)
-    if command.target and command.target not in state.queues:
+    if command.target and command.target not in named:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
     amount = min(command.amount - before.count, limits.MOVES_PER_COMMAND_MAX)
     if amount <= 0 or not source.ready or command.target == source.name:
         return before
     if not command.positions:
         first = _target_name(source, _first_ready(source).key, command.target)
-        if first not in state.queues:
+        if first not in named:
             return Rejected(Reason.QUEUE_NOT_FOUND, first)
 
     def change() -> AnyReply:
@@ -49,7 +50,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
         room_made(state, source)
         total = before.count + moved
         if command.idempotency_key and moved:
-            user, key = command.caller.user, command.idempotency_key
+            user, key = state.accounts.scope_of(command.caller), command.idempotency_key
             state.idempotency.store(user, key, _digest(command), total, state.now_ms)
         return Moved(total)
 
@@ -68,7 +69,8 @@ def moved_before(state: State, command: Redrive) -> Moved | Rejected:
     """Return what earlier commands with the idempotency key of this one have moved."""
     if not command.idempotency_key:
         return Moved(0)
-    found = state.idempotency.find(command.caller.user, command.idempotency_key, _digest(command), state.now_ms)
+    scope = state.accounts.scope_of(command.caller)
+    found = state.idempotency.find(scope, command.idempotency_key, _digest(command), state.now_ms)
     return found if isinstance(found, Rejected) else Moved(found or 0)
 
 
@@ -85,7 +87,7 @@ def _redrive_some(state: State, source: Queue, command: Redrive, amount: int) ->
             break
         if not source.dead_letter_of and ((record := source.moves.get(span.key)) is None or record.facts is None):
             continue  # It is not a dead letter.
-        target = state.queues.get(_target_name(source, span.key, command.target))
+        target = state.vhosts[source.vhost].queues.get(_target_name(source, span.key, command.target))
         if target is None or target is source:
             continue
         moved += _transfer(state, source, target, span)
@@ -124,7 +126,7 @@ def _redrive(state: State, source: Queue, target: str, amount: int) -> int:
     while moved < amount and source.ready:
         first = _first_ready(source)
         name, asked = _next_move(source, first, target, amount - moved)
-        queue = state.queues.get(name)
+        queue = state.vhosts[source.vhost].queues.get(name)
         if queue is None:
             break
         first.count = asked

@@ -36,7 +36,7 @@ def remove(
         counters.redriven += messages
     elif messages:
         count(counters.dead_lettered if moved_to else counters.removed, reason, messages)
-        state.losses.add(Loss(queue.name, reason, moved_to), messages)
+        state.losses.add(Loss(queue.name, reason, moved_to, queue.vhost), messages)
     if state.waits.lists:
         state.waits.wake(queue.number)
 

@@ -66,7 +66,7 @@ def schedule_unmarked(state: State, queue: Queue, rows: Sequence[tuple[int, int,
     keys, counts, dues_ms, sizes = zip(*rows, strict=True)
     queue.mark_tables().schedule.extend(keys, counts, dues_ms, sizes, (_entered_s(state),) * len(rows))
     state.timers.schedules.arm(queue, min(dues_ms))
-    queue.bytes += sum(map(mul, counts, sizes))
+    queue.add_bytes(sum(map(mul, counts, sizes)))
     queue.last_key = keys[-1] + counts[-1] - 1
 
 

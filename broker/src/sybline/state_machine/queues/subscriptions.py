@@ -29,7 +29,7 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
     rejected = authorise(state, caller, Action.GET_MESSAGES, (command.queue,))
     if rejected is not None:
         return rejected
-    queue = state.queues.get(command.queue)
+    queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if not may_consume(state, queue, caller.user):
@@ -61,7 +61,7 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
 def decide_unsubscribe(state: State, meta: Meta, command: Unsubscribe) -> Decision:
     """Decide the end of a subscription. One that another consumer has taken over is left alone."""
     queue = state.subscribed.get(command.consumer)
-    if queue is None or queue.name != command.queue:
+    if queue is None or queue.key != command.queue:
         return Done(changed=False)
     subscribers = _subscribers(queue)
     subscription = subscribers.by_consumer[command.consumer]

@@ -1,13 +1,15 @@
 """Explains the route of a message that is not published: its exchanges, its queues, and their dead-letter routes."""
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.state_machine.header_values import read_copies
 from sybline.state_machine.queues.dead_letter_routes import named_target
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
 
 Via: TypeAlias = Literal["publish", "binding", "alternate", "dead_letters"]
 # Why a route ends at a hop, or what a queue would do with the message.
@@ -27,10 +29,11 @@ class Hop(NamedTuple):
     remark: Remark = ""
 
 
-def trace(state: State, exchange: str, routing_key: str) -> tuple[list[Hop], bool]:
+def trace(vhost: Vhost, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[list[Hop], bool]:
     """Return the hops, depth first, and whether they are all."""
-    tracer, hops = _Tracer(state), list[Hop]()
-    for hop in tracer.publish(Hop(0, "publish", routing_key, exchange)):
+    tracer, hops = _Tracer(vhost, headers), list[Hop]()
+    keys = dict.fromkeys((routing_key, *read_copies(headers)))
+    for hop in chain.from_iterable(tracer.publish(Hop(0, "publish", key, exchange)) for key in keys):
         if len(hops) == _HOPS_MAX or tracer.steps > _STEPS_MAX:
             return hops, False
         hops.append(hop)
@@ -38,24 +41,25 @@ def trace(state: State, exchange: str, routing_key: str) -> tuple[list[Hop], boo
 
 
 class _Tracer:
-    def __init__(self, state: State) -> None:
-        self._state = state
+    def __init__(self, vhost: Vhost, headers: bytes) -> None:
+        self._vhost = vhost
+        self._headers = headers
         self._followed: set[tuple[str, str]] = set()  # The queues whose dead letters were traced, with their keys.
         self.steps = 0
 
     def publish(self, hop: Hop, source: Queue | None = None) -> Iterator[Hop]:
         """Yield the route of a message, or of a dead letter of `source`."""
-        state = self._state
+        vhost = self._vhost
         if hop.name in ("", BY_QUEUE_NAME):
-            queues = state.route(hop.name, hop.key) or ()
+            queues = vhost.route(hop.name, hop.key) or ()
             if source is not None and not hop.name:
-                named = named_target(state, hop.key, is_amqp=bool(source.declaration))
+                named = named_target(vhost, hop.key, is_amqp=bool(source.declaration))
                 queues = queues if named is None else (*queues, named)
             yield hop._replace(remark="" if queues else "no_match")
             for queue in queues:
                 yield from self._queue(Hop(hop.depth + 1, "binding", hop.key, queue.name), hop.key)
             return
-        steps = state.exchanges.route_steps(hop.name, hop.key)
+        steps = vhost.exchanges.route_steps(hop.name, hop.key, self._headers)
         self.steps += steps
         if steps > limits.ROUTE_STEPS_MAX:
             yield hop._replace(remark="too_complex")
@@ -63,12 +67,12 @@ class _Tracer:
             yield from self._exchange(hop, hop.key, set())
 
     def _exchange(self, hop: Hop, routing_key: str, visited: set[str]) -> Iterator[Hop]:
-        exchange = self._state.exchanges.find(hop.name)
+        exchange = self._vhost.exchanges.find(hop.name)
         if exchange is None or hop.name in visited:
             yield hop._replace(remark="missing" if exchange is None else "repeated")
             return
         visited.add(hop.name)
-        bindings = sorted(set(exchange.match(routing_key)[0]))
+        bindings = sorted(set(exchange.match(routing_key, self._headers)[0]))
         yield hop._replace(remark="" if bindings else "no_match")
         for binding in bindings:
             child = Hop(hop.depth + 1, "binding", binding.routing_key, binding.destination)
@@ -76,13 +80,11 @@ class _Tracer:
                 yield from self._exchange(child, routing_key, visited)
             else:
                 yield from self._queue(child, routing_key)
-        if not bindings and exchange.alternate:
-            yield from self._exchange(
-                Hop(hop.depth + 1, "alternate", routing_key, exchange.alternate), routing_key, visited
-            )
+        if not bindings and (alternate := self._vhost.exchanges.alternate_of(exchange)):
+            yield from self._exchange(Hop(hop.depth + 1, "alternate", routing_key, alternate), routing_key, visited)
 
     def _queue(self, hop: Hop, routing_key: str) -> Iterator[Hop]:
-        queue, hop = self._state.queues[hop.name], hop._replace(is_queue=True)
+        queue, hop = self._vhost.queues[hop.name], hop._replace(is_queue=True)
         if (hop.name, routing_key) in self._followed:
             yield hop._replace(remark="repeated")
             return

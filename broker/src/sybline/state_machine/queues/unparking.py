@@ -77,7 +77,7 @@ def decide_route_dead_letters(state: State, meta: Meta, command: RouteDeadLetter
 
     def change() -> AnyReply:
         queue.changes()
-        queue.found_keys = dict(command.routing_keys)
+        queue.found_keys = {key: (routing_key, headers) for key, routing_key, headers in command.routing_keys}
         state.waits.put(queue.number, (TICK,))  # Other queues that lack keys come first now.
         return Done()
 

@@ -3,8 +3,7 @@
 import re
 
 import pytest
-
-from sybline.management.name_filter import compile_search
+from sybline.util.name_patterns import compile_pattern
 
 NAMES = ("orders", "Orders.retry", "mail-12", "mail-1234", "a b", "{x}", "Über", "")
 
@@ -19,7 +18,7 @@ NAMES = ("orders", "Orders.retry", "mail-12", "mail-1234", "a b", "{x}", "Über"
 def test_names_match_as_in_other_engines(expression: str) -> None:
     expected = [name for name in NAMES if re.search(expression, name, re.IGNORECASE | re.ASCII)]
     assert expected
-    assert list(filter(compile_search(expression), NAMES)) == expected
+    assert list(filter(compile_pattern(expression, ignores_case=True).matches, NAMES)) == expected
 
 
 @pytest.mark.parametrize(
@@ -35,4 +34,4 @@ def test_names_match_as_in_other_engines(expression: str) -> None:
 )
 def test_an_expression_that_could_stall_a_member_is_rejected(expression: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
-        compile_search(expression)
+        compile_pattern(expression)

@@ -1,0 +1,29 @@
+"""The arguments of a binding as the state stores them: canonical JSON, so that equal arguments have equal bytes."""
+
+import hashlib
+import json
+from collections.abc import Mapping
+from typing import Any, Final
+
+from sybline import limits
+from sybline.amqp_codec.fields import to_json
+
+MATCH: Final = "x-match"
+MATCH_MODES: Final = ("all", "any", "all-with-x", "any-with-x")
+DIGEST: Final = "x-sybline-digest"  # It stands for arguments that are too large to store.
+
+
+def write_arguments(arguments: Mapping[str, Any]) -> bytes:
+    """Return the stored form, which is empty for no arguments."""
+    if not arguments:
+        return b""
+    encoded = json.dumps(to_json(dict(arguments)), sort_keys=True, separators=(",", ":")).encode()
+    if len(encoded) <= limits.BINDING_ARGUMENTS_BYTES_MAX:
+        return encoded
+    return write_arguments({DIGEST: hashlib.sha256(encoded).hexdigest()})
+
+
+def read_arguments(stored: bytes | None) -> dict[str, Any]:
+    """Reverse `write_arguments`. None stands for the unknown arguments of a binding from before state version 4."""
+    arguments: dict[str, Any] = json.loads(stored) if stored else {}
+    return arguments

@@ -1,0 +1,112 @@
+"""The methods of sybline.v1.Vhosts: virtual hosts, policies, and the claims of controllers."""
+
+from typing import Final
+
+from sybline.api.admin.owned import read_owner
+from sybline.api.admin.paging import paginate_names
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.gate import Gate
+from sybline.service.validation import check_known_fields, check_notes, invalid
+from sybline.service.vhosts import VhostOperations
+from sybline.service.visibility import sees_policies
+from sybline.state_machine.commands import Owner, Policy, SetClaim, VhostSettings
+from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.v1 import vhosts_pb2 as pb
+
+_LIMITS: Final = ("max_connections", "max_queues", "max_bytes")
+
+
+class VhostAdministration:
+    """The handlers."""
+
+    def __init__(self, parts: ApiContext, gate: Gate) -> None:
+        self._machine = parts.machine
+        self._gate = gate
+        self._operations = VhostOperations(parts, gate)
+
+    async def list_vhosts(self, call: Call, _: pb.ListVhostsRequest) -> bytes:
+        """Return the virtual hosts that the caller may name."""
+        await self._gate.catch_up(call)
+        visible = self._operations.list_visible(call).items()
+        return pb.ListVhostsResponse(vhosts=(self._show(call, *each) for each in visible)).SerializeToString()
+
+    def _show(self, call: Call, name: str, number: int) -> pb.Vhost:
+        """Every user may name the default virtual host, but sees its settings and figures only with a permission."""
+        vhost = self._machine().vhost(number)
+        if not sees_policies(vhost, call.caller.user):
+            return pb.Vhost(name=name, is_default=number == DEFAULT_VHOST)
+        settings, usage = vhost.settings, vhost.usage()
+        return pb.Vhost(
+            name=name,
+            is_default=number == DEFAULT_VHOST,
+            description=settings.description,
+            tags=settings.tags,
+            default_queue_type=settings.default_queue_type,
+            limits={each: getattr(settings, each) for each in _LIMITS},
+            connections=usage.connections,
+            queues=usage.queues,
+            bytes=usage.body_bytes,
+        )
+
+    async def put_vhost(self, call: Call, request: pb.PutVhostRequest) -> bytes:
+        """Create a virtual host, or replace its settings."""
+        check_known_fields(request, "request")
+        check_known_fields(request.limits, "limits")
+        limits = {each.name: value for each, value in request.limits.ListFields()}
+        settings = VhostSettings(request.description, tuple(request.tags), request.default_queue_type, **limits)
+        await self._operations.put_vhost(call, request.name, settings)
+        return b""
+
+    async def delete_vhost(self, call: Call, request: pb.DeleteVhostRequest) -> bytes:
+        """Delete a virtual host."""
+        await self._operations.delete_vhost(call, request.name)
+        return b""
+
+    async def list_policies(self, call: Call, _: pb.ListPoliciesRequest) -> bytes:
+        """Return the policies and the operator policies."""
+        shown = map(_show_policy, await self._operations.list_policies(call))
+        return pb.ListPoliciesResponse(policies=shown).SerializeToString()
+
+    async def put_policy(self, call: Call, request: pb.PutPolicyRequest) -> bytes:
+        """Create or replace a policy."""
+        given = request.policy
+        check_known_fields(given, "policy")
+        apply_to = given.apply_to.replace("-", "_") or "all"
+        policy = Policy(given.name, given.pattern, given.definition, apply_to, given.priority, given.operator)
+        await self._operations.put_policy(call, policy)
+        return b""
+
+    async def delete_policy(self, call: Call, request: pb.DeletePolicyRequest) -> bytes:
+        """Delete a policy."""
+        await self._operations.delete_policy(call, request.name, is_operator=request.operator)
+        return b""
+
+    async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
+        """Return a page of the claims."""
+        await self._gate.admit_all_queues(call)
+        claims = (await self._gate.read_vhost(call)).claims()
+        page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
+        shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
+        return pb.ListClaimsResponse(claims=shown, next_page_token=following).SerializeToString()
+
+    async def set_claim(self, call: Call, request: pb.SetClaimRequest) -> bytes:
+        """Compare and set the owner of a name (M-7)."""
+        if not request.name:
+            raise invalid("name", "the name of a claim cannot be empty")
+        check_notes((request.name,), what="name", field="name")
+        owner = read_owner(request.owner) if request.owner.name else Owner("", "")
+        await self._gate.admit_all_queues(call)
+        await self._gate.execute(call, SetClaim(call.caller, request.name, owner, request.expected_owner))
+        return b""
+
+
+def _show_policy(policy: Policy) -> pb.Policy:
+    return pb.Policy(
+        name=policy.name,
+        pattern=policy.pattern,
+        apply_to=policy.apply_to,
+        priority=policy.priority,
+        definition=policy.definition,
+        operator=policy.is_operator,
+    )

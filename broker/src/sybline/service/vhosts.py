@@ -1,0 +1,96 @@
+"""Virtual hosts and policies for all adapters: their names, their validation, and their changes (V-1 to V-7)."""
+
+import asyncio
+from typing import Final
+
+from sybline import limits
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import forbidden, rejection_error
+from sybline.service.errors import Word
+from sybline.service.gate import Gate
+from sybline.service.validation import check_notes, check_policy_name, check_vhost_name, invalid
+from sybline.service.visibility import sees_policies
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import DeletePolicy, DeleteVhost, Policy, PutPolicy, PutVhost, VhostSettings
+from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.vhosts.policies import compile_policy
+
+QUEUE_TYPES: Final = ("classic", "quorum")
+_POLL_S: Final = 0.02
+
+
+class VhostOperations:
+    """What the gRPC API and the management API both do."""
+
+    def __init__(self, parts: ApiContext, gate: Gate) -> None:
+        self._parts = parts
+        self._machine = parts.machine
+        self._gate = gate
+
+    def list_visible(self, call: Call) -> dict[str, int]:
+        """Return the number of each virtual host that the caller may name, sorted by name. Catch up first."""
+        machine, user = self._machine(), call.caller.user
+        if not machine.has_session(call.caller):
+            raise rejection_error(Rejected(Reason.UNAUTHENTICATED))
+        named = sorted((name, number) for number, name in self._parts.vhost_names().items())
+        return {name: number for name, number in named if machine.vhost(number).may_call(user)}
+
+    async def put_vhost(self, call: Call, name: str, settings: VhostSettings) -> None:
+        """Create a virtual host, or replace its settings."""
+        check_vhost_name(name, field="name")
+        check_notes((settings.description, *settings.tags), what="description with the tags", field="description")
+        if settings.default_queue_type not in ("", *QUEUE_TYPES):
+            text = "default_queue_type must be classic or quorum, not {}"
+            raise invalid("default_queue_type", text, settings.default_queue_type)
+        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        await self._gate.execute(call, PutVhost(call.caller, self._stored_name(name), settings))
+
+    async def delete_vhost(self, call: Call, name: str) -> None:
+        """Delete a virtual host with everything in it, if it exists."""
+        check_vhost_name(name, field="name")
+        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        await self._gate.execute(call, DeleteVhost(call.caller.in_vhost(DEFAULT_VHOST), self._stored_name(name)))
+
+    def _stored_name(self, name: str) -> str:
+        return "" if self._parts.find_vhost(name) == DEFAULT_VHOST else name
+
+    async def list_policies(self, call: Call) -> list[Policy]:
+        """Return the policies of the caller's virtual host."""
+        vhost = await self._gate.read_vhost(call)
+        if not sees_policies(vhost, call.caller.user):
+            raise forbidden(Action.PEEK_QUEUE, "")
+        return vhost.policies()
+
+    async def put_policy(self, call: Call, policy: Policy) -> None:
+        """Create or replace a policy in the caller's virtual host."""
+        check_policy_name(policy.name)
+        for field, value in (("pattern", policy.pattern), ("definition", policy.definition)):
+            if (size := len(value.encode())) > limits.POLICY_BYTES_MAX:
+                raise invalid(field, f"{field} of {{}} bytes exceeds the limit of {{}}", size, limits.POLICY_BYTES_MAX)
+        await self._admit_policy(call, is_operator=policy.is_operator)
+        try:
+            compile_policy(policy)
+        except ValueError as error:
+            raise invalid("policy", "policy {}: {}", policy.name, Word(" ".join(str(error).split()))) from error
+        await self._gate.execute(call, PutPolicy(call.caller, policy))
+        await self._wait_for_queues(call)
+
+    async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> None:
+        """Delete a policy of the caller's virtual host, if it exists."""
+        check_policy_name(name)
+        await self._admit_policy(call, is_operator=is_operator)
+        await self._gate.execute(call, DeletePolicy(call.caller, name, is_operator))
+        await self._wait_for_queues(call)
+
+    async def _admit_policy(self, call: Call, *, is_operator: bool) -> None:
+        await (self._gate.admit(call, Action.MANAGE_CLUSTER) if is_operator else self._gate.admit_all_queues(call))
+
+    async def _wait_for_queues(self, call: Call) -> None:
+        """Wait while ticks apply the change. It is committed, so the call succeeds even if they take too long."""
+        until_s = self._parts.clock.monotonic_s() + call.wait_s()
+        while self._machine().vhost(call.caller.vhost).has_stale_queues:
+            if self._parts.clock.monotonic_s() >= until_s:
+                return
+            await asyncio.sleep(_POLL_S)

@@ -1,0 +1,69 @@
+"""Commands that manage virtual hosts and their policies (V-1 to V-7). Their tags are 112 to 127."""
+
+from typing import TypeAlias
+
+from sybline.state_machine.commands.base import Caller, Command, Owner
+from sybline.state_machine.versions import Stored
+
+
+class VhostSettings(Stored, frozen=True):
+    """What an administrator sets for a virtual host. A limit of None means no limit."""
+
+    description: str = ""
+    tags: tuple[str, ...] = ()
+    default_queue_type: str = ""
+    max_connections: int | None = None
+    max_queues: int | None = None
+    max_bytes: int | None = None
+
+
+class PutVhost(Command, frozen=True, tag=112):
+    """Create a virtual host, or replace its settings."""
+
+    caller: Caller
+    name: str  # It is empty for the default one, whose name is a setting of the members.
+    settings: VhostSettings
+    since = 4
+
+
+class DeleteVhost(Command, frozen=True, tag=113):
+    caller: Caller
+    name: str
+    since = 4
+
+
+class Policy(Stored, frozen=True):
+    """Options for the queues and exchanges whose names match a pattern, with RabbitMQ's keys."""
+
+    name: str
+    pattern: str
+    definition: str  # A JSON object.
+    apply_to: str = "all"
+    priority: int = 0
+    is_operator: bool = False
+
+
+class PutPolicy(Command, frozen=True, tag=114):
+    caller: Caller
+    policy: Policy
+    since = 4
+
+
+class DeletePolicy(Command, frozen=True, tag=115):
+    caller: Caller
+    name: str
+    is_operator: bool = False
+    since = 4
+
+
+class SetClaim(Command, frozen=True, tag=116):
+    """Set the controller that owns a name in a virtual host, or remove it by one without a name (M-7)."""
+
+    caller: Caller
+    name: str
+    owner: Owner
+    expected_owner: str
+    since = 4
+
+
+VhostCommand: TypeAlias = PutVhost | DeleteVhost | PutPolicy | DeletePolicy | SetClaim

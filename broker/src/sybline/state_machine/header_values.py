@@ -1,0 +1,99 @@
+"""Reads the values in a stored header set, for the routes that depend on them (R-11 to R-13).
+
+A set is an encoded protobuf `Headers`, or AMQP properties behind a byte with which no protobuf message begins.
+"""
+
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from sybline.amqp_codec.fields import decode_table, to_json
+from sybline.amqp_codec.properties import split_properties
+
+AMQP_MARK: Final = b"\0"
+COPIES_MARK: Final = b"\1"  # The headers CC or BCC have further routing keys.
+COPIES_SINCE: Final = 4  # The state version that knows this mark.
+COPY_HEADERS: Final = ("CC", "BCC")
+_HASHED_PROPERTIES: Final = ("message-id", "correlation-id", "timestamp")
+_BYTES_PER_STEP: Final = 16
+_FIXED_SIZES: Final = {1: 8, 5: 4}  # By protobuf's wire type.
+_DELIMITED: Final = 2
+
+
+class HeaderValues(NamedTuple):
+    """The values as JSON has them, like those in the arguments of a binding."""
+
+    headers: Mapping[str, Any]
+    properties: Mapping[str, str]  # Those that a consistent-hash exchange can hash, by their names there.
+
+
+def is_amqp_set(stored: bytes) -> bool:
+    """Return whether a set holds AMQP properties, from its second byte on."""
+    return stored[:1] in (AMQP_MARK, COPIES_MARK)
+
+
+def has_copies(stored: bytes) -> bool:
+    """Return whether a set has further routing keys."""
+    return stored[:1] == COPIES_MARK
+
+
+def without_copies(stored: bytes) -> bytes:
+    """Return a set whose further routing keys are ordinary headers."""
+    return AMQP_MARK + stored[1:] if has_copies(stored) else stored
+
+
+def read_copies(stored: bytes) -> list[str]:
+    """Return the routing keys in CC and BCC."""
+    return list_copies(read_values(stored).headers) if has_copies(stored) else []
+
+
+def list_copies(headers: Mapping[str, Any]) -> list[str]:
+    """Return the routing keys in CC and BCC of decoded headers. As in RabbitMQ, other elements are ignored."""
+    arrays = (headers.get(name) for name in COPY_HEADERS)
+    return [key for array in arrays if isinstance(array, list) for key in array if isinstance(key, str)]
+
+
+def reading_steps(stored: bytes) -> int:
+    """Return the work of reading a set, in the steps of a route."""
+    return len(stored) // _BYTES_PER_STEP
+
+
+@lru_cache(maxsize=16)  # A route may pass several exchanges.
+def read_values(stored: bytes) -> HeaderValues:
+    """Return the values in a valid set."""
+    if not is_amqp_set(stored):
+        entries = (dict(_read_fields(entry)) for number, entry in _read_fields(stored) if number in (1, 2))
+        headers = {to_json(entry.get(1, b"")): to_json(entry.get(2, b"")) for entry in entries}
+        named = {name: headers[name] for name in _HASHED_PROPERTIES if name in headers}
+    else:
+        properties = split_properties(stored[1:])
+        headers = to_json(decode_table(properties.get("headers", b"")))
+        named = {name: to_json(properties[name]) for name in _HASHED_PROPERTIES if name in properties}
+        if "timestamp" in properties:
+            named["timestamp"] = str(int.from_bytes(properties["timestamp"]))
+    return HeaderValues(headers, {name.replace("-", "_"): value for name, value in named.items()})
+
+
+def _read_fields(message: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the length-delimited fields of a protobuf message. The state machine must not depend on the library."""
+    at = 0
+    while at < len(message):
+        tag, at = _read_varint(message, at)
+        if tag & 7 == _DELIMITED:
+            size, at = _read_varint(message, at)
+            yield tag >> 3, message[at : at + size]
+            at += size
+        elif tag & 7:
+            at += _FIXED_SIZES.get(tag & 7, 0)
+        else:
+            _, at = _read_varint(message, at)
+
+
+def _read_varint(message: bytes, at: int) -> tuple[int, int]:
+    value = shift = 0
+    while at < len(message):
+        byte, at = message[at], at + 1
+        value, shift = value | (byte & 0x7F) << shift, shift + 7
+        if not byte & 0x80:
+            break
+    return value, at

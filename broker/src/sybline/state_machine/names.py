@@ -1,0 +1,26 @@
+"""How a user or a queue is identified across virtual hosts (V-1).
+
+Commands, replies and the tables of a virtual host have plain names. Only what spans virtual hosts uses these. In the
+default virtual host both equal the plain name, so everything that earlier releases wrote belongs to it.
+"""
+
+from typing import Final, NewType
+
+DEFAULT_VHOST: Final = 0
+QueueKey = NewType("QueueKey", str)  # Identifies a queue in the cluster. It is never shown.
+_MARK: Final = "\0"  # No queue has this in its name.
+
+
+def queue_key(vhost: int, name: str) -> QueueKey:
+    """Return the key of a queue. Whatever a client sends as a name, the key is none of another virtual host."""
+    return QueueKey(f"{_MARK}{vhost}{_MARK}{name}" if vhost or name[:1] == _MARK else name)
+
+
+def name_of(key: QueueKey) -> str:
+    """Return the name of a queue in its virtual host."""
+    return key.split(_MARK, 2)[2] if key[:1] == _MARK else key
+
+
+def principal_of(user: str, vhost: int) -> str:
+    """Return the identity of a user that acts in a virtual host. No user has a slash in its name."""
+    return f"{user}/{vhost}" if vhost else user

@@ -1,0 +1,52 @@
+"""Where the messages of each routing key of a publish go, with the headers on which that depends (R-11 to R-13)."""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from sybline import limits
+from sybline.state_machine.commands import Enqueue, EnqueueFrame
+from sybline.state_machine.header_values import has_copies
+from sybline.state_machine.headers import HeaderRows
+from sybline.state_machine.vhosts.vhost import Vhost
+
+
+class Destinations(NamedTuple):
+    """The destinations of a well-formed publish."""
+
+    command: Enqueue
+    headers: dict[int, bytes]  # By key number, where the route depends on them.
+    mixed: Collection[int] = ()  # The key numbers whose messages differ in such headers, and so have no single route.
+
+    def of(self, number: int) -> tuple[str, str, bytes]:
+        """Return the arguments of `Vhost.route` for a key number."""
+        return *self.command.destination(number), self.headers.get(number, b"")
+
+
+def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
+    """Return False if no route of messages with these header sets depends on them. This is cheap."""
+    return bool(sets) and (vhost.exchanges.header_readers > 0 or any(map(has_copies, sets)))
+
+
+def find_destinations(vhost: Vhost, command: Enqueue) -> Destinations:
+    """Return the destinations. A member gives each header set a key number of its own where its state calls for it."""
+    if not isinstance(command, EnqueueFrame) or not may_route_by_headers(vhost, command.headers.sets):
+        return Destinations(command, {})
+    rows, first, steps = HeaderRows(command.headers), 0, 0
+    reads: dict[tuple[str, str], bool] = {}
+    headers: dict[int, bytes] = {}
+    mixed: set[int] = set()
+    for run in command.runs:
+        destination = command.destination(run.key_number)
+        if destination not in reads:
+            if steps > limits.FRAME_ROUTE_STEPS_MAX:  # Such keys are rejected, with the advice to retry (R-7).
+                mixed.add(run.key_number)
+                first += run.count
+                continue
+            steps += vhost.route_steps(*destination)
+            reads[destination] = vhost.exchanges.reads_headers(*destination)
+        for _, stored in rows.of(first, run.count):
+            needed = stored if reads[destination] or has_copies(stored) else b""
+            if headers.setdefault(run.key_number, needed) != needed:
+                mixed.add(run.key_number)
+        first += run.count
+    return Destinations(command, headers, mixed)

@@ -1,0 +1,139 @@
+"""The read-only queries of users, roles and sessions, beside those in `read`."""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct, structs
+
+from sybline.state_machine import access, topology_access
+from sybline.state_machine.accounts import listing
+from sybline.state_machine.accounts.accounts import User
+from sybline.state_machine.accounts.listing import ListedRole, ListedSession
+from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller, Owner, PasswordHash
+from sybline.state_machine.replies import Rejected
+from sybline.state_machine.state import State
+
+
+class Credential(Struct, frozen=True):
+    """The stored hash of a user's password, and when it was set."""
+
+    username: str
+    password: PasswordHash
+    epoch: int  # An OpenSession or ChangePassword with another epoch is rejected.
+    # Only for a user with an owner; see `OwnedUser`.
+    revision: int = 0
+    version: str = ""
+    previous: PasswordHash | None = None
+    previous_until_ms: int = 0
+
+    def at(self, now_ms: int) -> "Credential":
+        """Return the credential without its previous password, if that has expired at this log time."""
+        if self.previous is None or now_ms < self.previous_until_ms:
+            return self
+        return structs.replace(self, previous=None, previous_until_ms=0)
+
+
+class AccountReads:
+    """The queries. `StateMachine` provides the state."""
+
+    _state: State
+
+    @property
+    def is_bootstrapped(self) -> bool:
+        """Return whether the initial administrator was ever created (U-1)."""
+        return self._state.accounts.is_bootstrapped
+
+    def credential(self, username: str) -> Credential | None:
+        """Return a user's credential, or None if the user is unknown."""
+        user = self._state.accounts.user(username)
+        return None if user is None else _credential(self._state, user)
+
+    def credentials(self) -> Iterator[Credential]:
+        """Yield the credentials of all users in the order of their creation."""
+        return (_credential(self._state, user) for user in self._state.accounts)
+
+    def user_owner(self, username: str) -> Owner | None:
+        """Return the controller that manages a user, or None."""
+        owned = self._state.ownership.users.get(username)
+        return None if owned is None else owned.owner
+
+    def caller_of(self, token_hash: bytes, user: str | None) -> Caller | None:
+        """Return the user and session of a valid token (S-2), or None.
+
+        `user` is the name that came with the token, or None if the token came alone.
+        """
+        session = self._state.sessions.of_token(token_hash)
+        if session is None or session.tokens[token_hash] <= self._state.now_ms:
+            return None
+        if user is not None and user != session.user:
+            return None
+        return Caller(session.user, session.consumer)
+
+    def next_begin_ms(self) -> int:
+        """Return the start time for an external session. Call this before the password is checked."""
+        return self._state.outside.next_begin_ms(self._state.now_ms)
+
+    def password_caller(self, credential: Credential) -> Caller | None:
+        """Return the caller for requests with a password and no token, or None if all its ids are revoked."""
+        consumer = self._state.outside.password_consumer(credential.username, credential.epoch)
+        return None if consumer is None else Caller(credential.username, consumer)
+
+    def has_session(self, caller: Caller) -> bool:
+        """Return whether the caller's session has not ended, and its virtual host exists, as far as the log knows."""
+        return access.authenticate(self._state, caller) is None
+
+    def authenticate(self, caller: Caller) -> Rejected | None:
+        """Like `has_session`, but return the reason if it has ended."""
+        return access.authenticate(self._state, caller)
+
+    def authorise_all_queues(self, caller: Caller) -> Rejected | None:
+        """Return a rejection unless the caller may create and delete all queues of its virtual host."""
+        return topology_access.authorise_all_queues(self._state, caller)
+
+    def is_root(self, user: str) -> bool:
+        """Return whether a user exists, and has the role ROOT in the default virtual host and so in all."""
+        return self._state.accounts.has_role(user, ROOT)
+
+    def authorise(self, caller: Caller, action: Action, entities: Sequence[str]) -> Rejected | None:
+        """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
+        return access.authorise(self._state, caller, action, entities)
+
+    def has_created(self, caller: Caller, username: str) -> bool:
+        """Return whether the caller's session created this user within the retry window (G-4)."""
+        operation = (Action.CREATE_USER.value, username)
+        operations = self._state.accounts.operations
+        return operations.did(caller.consumer, operation, self._state.now_ms)
+
+    def roles(self) -> Iterator[ListedRole]:
+        """Yield all roles, the built-in ones first."""
+        return listing.roles(self._state)
+
+    def sessions(self, user: str = "") -> Iterator[ListedSession]:
+        """Yield the sessions that have not ended, of one user or of all."""
+        return listing.sessions(self._state, user)
+
+    def token_until_ms(self, token_hash: bytes) -> int:
+        """Return the log time at which a valid token expires."""
+        session = self._state.sessions.of_token(token_hash)
+        return 0 if session is None else session.tokens[token_hash]
+
+    def session_count(self) -> int:
+        """Return the number of sessions, those within their resume window included."""
+        return len(self._state.sessions)
+
+    def user_names(self) -> tuple[str, ...]:
+        """Return all user names, sorted."""
+        return tuple(sorted(user.name for user in self._state.accounts))
+
+    def role_names(self) -> tuple[str, ...]:
+        """Return the names of all roles, the built-in ones included, sorted."""
+        return tuple(sorted(self._state.accounts.role_names()))
+
+
+def _credential(state: State, user: User) -> Credential:
+    owned = state.ownership.users.get(user.name)
+    if owned is None or owned.epoch != user.epoch:
+        return Credential(user.name, user.password, user.epoch)
+    rotation = owned.revision, owned.password_version, owned.previous, owned.previous_until_ms
+    return Credential(user.name, user.password, user.epoch, *rotation)

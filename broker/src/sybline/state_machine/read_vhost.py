@@ -1,0 +1,253 @@
+"""The read-only queries of the names in one virtual host, and of who may use them."""
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from itertools import islice
+
+from msgspec import Struct
+
+from sybline.amqp_codec.policy_keys import EXCHANGE
+from sybline.exchange_kinds import ExchangeKind
+from sybline.state_machine import access, topology_access
+from sybline.state_machine.accounts import listing
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import AddBinding, Caller, Enqueue, Owner, Permission, Policy, VhostSettings
+from sybline.state_machine.names import QueueKey, principal_of, queue_key
+from sybline.state_machine.queues import publishing, tracing
+from sybline.state_machine.queues.destinations import Destinations, find_destinations
+from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
+from sybline.state_machine.queues.route_cache import RouteCaches
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.policies import PolicyMatch
+from sybline.state_machine.vhosts.vhost import Vhost
+
+
+class ListedExchange(Struct, frozen=True):
+    name: str
+    kind: ExchangeKind
+    alternate: str
+    bindings: int  # The number of bindings whose source it is.
+    auto_delete: bool = False
+    is_internal: bool = False
+    hashed: Mapping[str, str] = {}  # See `arguments.hashed_value`.
+
+
+class DeclaredExchange(Struct, frozen=True):
+    kind: ExchangeKind
+    alternate: str
+    bindings: int
+    traits: ExchangeTraits
+
+
+class VhostUsage(Struct, frozen=True):
+    connections: int
+    queues: int
+    body_bytes: int
+
+
+class VhostReads:
+    """The queries. Like the state machine itself, do not keep this across an await."""
+
+    __slots__ = ("_state", "_vhost", "number")
+
+    def __init__(self, state: State, number: int) -> None:
+        self._state, self.number = state, number
+        found = state.vhosts.get(number)
+        self._vhost = Vhost(number, "", RouteCaches(), state.version) if found is None or found.is_deleted else found
+
+    # --- the virtual host ---
+    @property
+    def name(self) -> str:
+        """Return its stored name, which is empty for the default one."""
+        return self._vhost.name
+
+    @property
+    def settings(self) -> VhostSettings:
+        return self._vhost.settings
+
+    def usage(self) -> VhostUsage:
+        """Return what counts toward the limits."""
+        connections = self._state.sessions.connection_counts[self.number]
+        return VhostUsage(connections, len(self._vhost.queues), self._vhost.stored.bytes)
+
+    def claims(self) -> dict[str, Owner]:
+        """Return the owner of each name that a controller has claimed."""
+        return dict(self._vhost.claims.items())
+
+    # --- policies ---
+    def policies(self) -> list[Policy]:
+        """Return the policies by name, and then the operator policies."""
+        rows = self._vhost.policies.rows
+        return [rows[key].stored for key in sorted(rows)]
+
+    def policy(self, name: str, *, is_operator: bool) -> Policy | None:
+        """Return one policy, or None if it is unknown."""
+        found = self._vhost.policies.rows.get((is_operator, name))
+        return None if found is None else found.stored
+
+    def exchange_policy(self, exchange: str) -> PolicyMatch:
+        """Return the policies that match an exchange."""
+        return self._vhost.policies.match(exchange, EXCHANGE)
+
+    @property
+    def has_stale_queues(self) -> bool:
+        """Return whether some queues may not follow the current policies yet."""
+        return bool(self._vhost.stale_queues)
+
+    # --- users ---
+    def _caller(self, user: str) -> Caller:
+        return Caller(principal_of(user, self.number), b"")
+
+    def may_call(self, user: str) -> bool:
+        """Return whether an existing user may name this virtual host in a call."""
+        return access.may_call(self._state, user, self.number)
+
+    def may_connect(self, user: str) -> bool:
+        """Return whether an existing user may open a connection to this virtual host."""
+        return access.may_connect(self._state, user, self.number)
+
+    def is_monitor(self, user: str) -> bool:
+        """Return whether a user may list everything because of its tags."""
+        return access.is_monitor(self._state, user)
+
+    def permits(self, user: str, action: Action, entity: str = "") -> bool:
+        """Return whether an existing user's roles allow the action on `entity`, or on any entity if that is ""."""
+        return access.permits(self._state, self._caller(user), action, entity)
+
+    def explain(self, user: str, action: Action, entity: str) -> listing.Denial | None:
+        """Return why an existing user is denied the action, or None if it is allowed."""
+        return listing.explain(self._state, self._vhost, user, action, entity)
+
+    def may_declare_reply_queue(self, user: str, name: str) -> bool:
+        """Return whether an existing user may declare this name as a reply queue, whatever its roles allow (F-12)."""
+        return access.may_declare_reply_queue(self._state, self._caller(user), name)
+
+    def may_bind_to(self, user: str, exchange: str) -> bool:
+        """Return whether a role of an existing user allows bindings to some routing key of an exchange."""
+        return topology_access.may_bind_to(self._state, self._caller(user), exchange)
+
+    def user(self, name: str) -> listing.ListedUser | None:
+        """Return a user with its roles here, or None if it is unknown."""
+        found = self._state.accounts.user(name)
+        return None if found is None else listing.show_user(self._state, found, self.number)
+
+    def users(self) -> Iterator[listing.ListedUser]:
+        """Yield all users in the order of their creation, with their roles here."""
+        return (listing.show_user(self._state, user, self.number) for user in self._state.accounts)
+
+    def roles_of(self, user: str) -> tuple[str, ...] | None:
+        """Return the names of the roles that are assigned to a user here, sorted, or None if the user is unknown."""
+        found = self.user(user)
+        return None if found is None else found.roles
+
+    def permissions_of(self, user: str) -> tuple[Permission, ...]:
+        """Return the merged permissions of an existing user's roles, one per action."""
+        return listing.joined_permissions(self._state, user, self.number)
+
+    # --- queues and routes ---
+    def key(self, queue: str) -> QueueKey:
+        """Return the key of a queue, for the queries of `StateMachine`."""
+        return queue_key(self.number, queue)
+
+    def queue_names(self, prefix: str = "") -> list[str]:
+        """Return the names of the queues that begin with the prefix, sorted."""
+        return sorted(name for name in self._vhost.queues if name.startswith(prefix))
+
+    def routing_keys(self) -> tuple[str, ...]:
+        """Return all routing keys, sorted."""
+        return tuple(sorted(self._vhost.routing.keys))
+
+    def queues_of(self, routing_key: str, exchange: str = "", headers: bytes = b"") -> tuple[QueueKey, ...] | None:
+        """Return the queues that a message enters; None for an unknown exchange or key of the default exchange."""
+        queues = self._vhost.route(exchange, routing_key, headers)
+        return None if queues is None else tuple([queue.key for queue in queues])
+
+    def run_cost(self, routing_key: str, exchange: str, headers: bytes = b"", *, is_marked: bool) -> int:
+        """Estimate the work of storing one run with this destination; see `limits.PUBLISH_COST_MAX`."""
+        return publishing.run_cost(self._vhost.route(exchange, routing_key, headers) or (), is_marked=is_marked)
+
+    def route_steps(self, routing_key: str, exchange: str, headers: bytes = b"") -> int:
+        """Return the work of routing a key, which is 0 for the default exchange (R-7)."""
+        return self._vhost.route_steps(exchange, routing_key, headers)
+
+    @property
+    def has_header_routes(self) -> bool:
+        """Return whether any exchange reads headers."""
+        return self._vhost.exchanges.header_readers > 0
+
+    def routing_headers(self, routing_key: str, exchange: str, stored: bytes) -> bytes:
+        """Return the header set of a message if its route depends on it, or else b""."""
+        return self._vhost.routing_headers(exchange, routing_key, stored)
+
+    def destinations(self, command: Enqueue) -> Destinations:
+        """Return the destinations of a well-formed publish."""
+        return find_destinations(self._vhost, command)
+
+    def trace(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[list[tracing.Hop], bool]:
+        """Return the hops that a message would take, depth first, and whether they are all."""
+        return tracing.trace(self._vhost, exchange, routing_key, headers)
+
+    # --- exchanges and bindings ---
+    def exchange(self, name: str) -> ListedExchange | None:
+        """Return an exchange, or None if it is unknown."""
+        found = self._vhost.exchanges.named.get(name)
+        if found is None:
+            return None
+        traits = found.traits
+        return ListedExchange(
+            name, found.kind, found.alternate, found.bindings, traits.auto_delete, traits.is_internal, found.hashed
+        )
+
+    def declared_exchange(self, name: str) -> DeclaredExchange | None:
+        """Return an exchange with all that it was declared with, or None if it is neither stored nor predeclared."""
+        found = self._vhost.exchanges.find(name)
+        return None if found is None else DeclaredExchange(found.kind, found.alternate, found.bindings, found.traits)
+
+    def is_bound(self, command: AddBinding) -> bool:
+        """Return whether a command only repeats a binding to a named exchange.
+
+        Other arguments make no difference for a user who may not bind, and who relies on an administrator's binding.
+        """
+        state = self._state
+        binding = Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
+        if self._vhost.exchanges.has_variant(binding, command.arguments):
+            return True
+        is_denied = topology_access.authorise_binding(state, command, Action.ADD_ROUTING_KEY) is not None
+        return is_denied and binding in self._vhost.exchanges.bindings
+
+    def exchange_names(self, prefix: str = "") -> list[str]:
+        """Return the names of the exchanges that begin with the prefix, sorted."""
+        return sorted(name for name in self._vhost.exchanges.named if name.startswith(prefix))
+
+    def bindings(self, after: Binding, *, exchange: str = "", queue: str = "") -> Iterator[Binding]:
+        """Yield the bindings to named exchanges that sort behind `after`. Consume them before the next await.
+
+        `exchange` selects those with this source, and `queue` those with this destination.
+        """
+        exchanges = self._vhost.exchanges
+        if queue:
+            found = exchanges.bindings_to(queue, to_exchange=False)
+            yield from (each for each in found if each > after and exchange in ("", each.exchange))
+            return
+        for name in self.exchange_names(exchange):
+            if name >= after.exchange and exchange in ("", name):
+                own = exchanges.named[name].own_bindings()
+                yield from islice(own, bisect_right(own, after), None)
+
+    def bindings_from(self, exchange: str) -> tuple[Binding, ...]:
+        """Return the bindings whose source is a named exchange, sorted."""
+        found = self._vhost.exchanges.named.get(exchange)
+        return () if found is None else found.own_bindings()
+
+    def bindings_to(self, destination: str, *, to_exchange: bool) -> list[Binding]:
+        """Return the bindings of a queue or an exchange to named exchanges, sorted."""
+        return self._vhost.exchanges.bindings_to(destination, to_exchange=to_exchange)
+
+    def routing_keys_of(self, queue: str) -> list[str]:
+        """Return the routing keys of a queue, sorted; none if it is unknown."""
+        found = self._vhost.queues.get(queue)
+        return [] if found is None else sorted(found.keys)
+
+    def binding_arguments(self, binding: Binding) -> list[bytes]:
+        """Return each of the arguments that a binding was made with, sorted; see `binding_arguments.py` (R-10)."""
+        return sorted({each or b"" for each in self._vhost.exchanges.bindings.get(binding) or ()})

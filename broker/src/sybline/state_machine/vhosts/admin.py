@@ -1,0 +1,99 @@
+"""The commands that create and delete virtual hosts, and the claims of controllers in them (V-2 to V-4, M-7)."""
+
+from itertools import islice
+from typing import Final
+
+from sybline import limits
+from sybline.state_machine.access import authorise
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import DeleteVhost, PutVhost, SetClaim
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues import deletion
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
+from sybline.state_machine.state import State
+from sybline.state_machine.topology_access import authorise_all_queues
+
+_ALREADY: Final = Done(changed=False)
+_BINDINGS_PER_QUEUE: Final = 20  # Removing this many bindings takes as long as deleting a queue.
+
+
+def decide_put_vhost(state: State, _meta: Meta, command: PutVhost) -> Decision:
+    """Decide a new virtual host, or new settings. A lower limit removes nothing that exists."""
+    rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
+    if rejected is not None:
+        return rejected
+    existing = state.named_vhosts.get(command.name)
+    if existing is not None and existing.settings == command.settings:
+        return _ALREADY
+    if existing is None and len(state.vhosts) >= limits.VHOSTS_MAX:
+        return Rejected(Reason.LIMIT, "virtual hosts", (limits.VHOSTS_MAX,))
+
+    def change() -> AnyReply:
+        vhost = existing or state.add_vhost(state.next_vhost, command.name)
+        vhost.settings = command.settings
+        return Done()
+
+    return change
+
+
+def decide_delete_vhost(state: State, _meta: Meta, command: DeleteVhost) -> Decision:
+    """Decide the deletion of a virtual host. Its name is free at once, and ticks delete its queues."""
+    rejected = authorise(state, command.caller, Action.MANAGE_CLUSTER, ())
+    if rejected is not None:
+        return rejected
+    vhost = state.named_vhosts.get(command.name)
+    if vhost is None:
+        return _ALREADY
+    if not vhost.number:
+        return Rejected(Reason.DEFAULT_VHOST)
+
+    def change() -> AnyReply:
+        vhost.is_deleted, vhost.stale_queues = True, []
+        del state.named_vhosts[vhost.name]
+        state.accounts.leave_vhost(vhost.number)
+        state.busy_vhosts.add(vhost.number)
+        return Done()
+
+    return change
+
+
+def clear_deleted(state: State) -> None:
+    """Delete some queues of a deleted virtual host, and remove it after the last one. This is a part of a tick."""
+    vhost = next((state.vhosts[each] for each in sorted(state.busy_vhosts) if state.vhosts[each].is_deleted), None)
+    if vhost is None:
+        return
+    left = deletion.RETIRED_PER_ENTRY_MAX
+    for queue in list(islice(vhost.queues.values(), left)):
+        if left <= 0:
+            break
+        if queue.number in state.numbers:  # A dead-letter queue may have gone with its source.
+            bindings = len(queue.keys) + vhost.exchanges.count_bindings_to(queue.name)
+            left -= 1 + bindings // _BINDINGS_PER_QUEUE
+            deletion.delete_with_empty_dead_letters(state, queue.owner or queue)
+    if not vhost.queues:
+        del state.vhosts[vhost.number]
+        state.busy_vhosts.remove(vhost.number)
+
+
+def decide_set_claim(state: State, _meta: Meta, command: SetClaim) -> Decision:
+    """Decide a compare-and-set of the owner of a name."""
+    rejected = authorise_all_queues(state, command.caller)
+    if rejected is not None:
+        return rejected
+    claims, wanted = state.vhost_of(command.caller).claims, command.owner
+    owner = claims.get(command.name)
+    if (current := "" if owner is None else owner.name) not in (command.expected_owner, wanted.name):
+        return Rejected(Reason.OTHER_OWNER, command.name, (current,))
+    if owner == (wanted if wanted.name else None):
+        return _ALREADY
+    if owner is None and sum([len(each.claims) for each in state.vhosts.values()]) >= limits.CLAIMS_MAX:
+        return Rejected(Reason.LIMIT, "claims", (limits.CLAIMS_MAX,))
+
+    def change() -> AnyReply:
+        if wanted.name:
+            claims.put(command.name, wanted)
+        else:
+            claims.remove(command.name)
+        return Done()
+
+    return change

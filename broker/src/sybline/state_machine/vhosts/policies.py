@@ -1,0 +1,113 @@
+"""The policies of a virtual host, and which of them match a name (V-5). The rules are in `policy_admin`."""
+
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+from msgspec import msgpack
+
+from sybline.amqp_codec import policy_keys
+from sybline.state_machine.commands import Policy
+from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.util.name_patterns import NamePattern, compile_pattern
+
+_POLICIES_PER_PAGE: Final = 32
+_WEIGHT_PER_STEP: Final = 100  # For one character of a name; a step takes about 1 us.
+_Key = tuple[bool, str]  # Whether it is an operator policy, and its name.
+
+
+class CompiledPolicy(NamedTuple):
+    """A valid policy."""
+
+    stored: Policy
+    pattern: NamePattern
+    definition: policy_keys.Definition
+    kinds: tuple[str, ...]  # What it can match.
+
+
+def compile_policy(policy: Policy) -> CompiledPolicy:
+    """Validate a policy.
+
+    Raises:
+        ValueError: it is invalid. The text names the field and the cause.
+    """
+    if policy.apply_to not in policy_keys.APPLY_TO:
+        raise ValueError(f"apply-to must be one of {', '.join(policy_keys.APPLY_TO)}, not {policy.apply_to!r}")
+    definition = policy_keys.read_definition(policy.definition, is_operator=policy.is_operator)
+    try:
+        pattern = compile_pattern(policy.pattern)
+    except ValueError as error:
+        raise ValueError(f"the pattern is no usable regular expression: {error}") from error
+    return CompiledPolicy(policy, pattern, definition, policy_keys.list_kinds(policy.apply_to, definition))
+
+
+class PolicyMatch(NamedTuple):
+    """The policy and the operator policy of a queue or an exchange."""
+
+    policy: Policy | None = None
+    operator_policy: Policy | None = None
+
+    def definition(self) -> dict[str, Any]:
+        """Return the effective definition."""
+        return policy_keys.combine(*(policy_keys.parse_valid(each.definition) if each else {} for each in self))
+
+
+NO_MATCH: Final = PolicyMatch()
+_decoder = msgpack.Decoder(list[Policy])
+
+
+def _encode(rows: dict[_Key, CompiledPolicy]) -> bytes:
+    return msgpack.encode([each.stored for each in rows.values()])
+
+
+def _decode(page: bytes) -> Iterator[tuple[_Key, CompiledPolicy]]:
+    return (((each.is_operator, each.name), compile_policy(each)) for each in _decoder.decode(page))
+
+
+class Policies:
+    """The table, with an index by kind and priority."""
+
+    __slots__ = ("_ranked", "_weights", "rows", "weight")
+
+    def __init__(self) -> None:
+        self.rows: Table[_Key, CompiledPolicy] = Table(_POLICIES_PER_PAGE, _encode)
+        self._ranked: dict[tuple[str, bool], list[CompiledPolicy]] = {}
+        self._weights: dict[str, int] = {}  # By kind.
+        self.weight = 0  # Of all patterns.
+
+    def match(self, name: str, kind: str) -> PolicyMatch:
+        """Return the policies with the highest priority that match. Of two equal ones, the first by name applies."""
+        if kind not in self._weights:
+            return NO_MATCH
+        levels = (self._ranked.get((kind, is_operator), ()) for is_operator in (False, True))
+        return PolicyMatch(*(next((p.stored for p in level if p.pattern.matches(name)), None) for level in levels))
+
+    def match_steps(self, name: str, kind: str) -> int:
+        """Return the most work that `match` can take, in the steps of a route."""
+        return self._weights.get(kind, 0) * len(name) // _WEIGHT_PER_STEP
+
+    def put(self, policy: CompiledPolicy) -> None:
+        """Add or replace a policy."""
+        self.rows.put((policy.stored.is_operator, policy.stored.name), policy)
+        self._index()
+
+    def remove(self, name: str, *, is_operator: bool) -> None:
+        """Remove a policy that exists."""
+        self.rows.remove((is_operator, name))
+        self._index()
+
+    def _index(self) -> None:
+        self._ranked, self._weights, self.weight = {}, {}, 0
+        for each in sorted(self.rows.values(), key=lambda each: (-each.stored.priority, each.stored.name)):
+            self.weight += each.pattern.weight
+            for kind in each.kinds:
+                self._ranked.setdefault((kind, each.stored.is_operator), []).append(each)
+                self._weights[kind] = self._weights.get(kind, 0) + each.pattern.weight
+
+    def capture(self, capture: Capture) -> bytes:
+        """Include all policies and return the numbers of their pages."""
+        return self.rows.capture(capture)
+
+    def load(self, pages: bytes, reader: PageReader) -> None:
+        """Fill this empty table from pages."""
+        self.rows.load(pages, reader, _decode)
+        self._index()

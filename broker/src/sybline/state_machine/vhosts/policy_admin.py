@@ -1,0 +1,86 @@
+"""The commands that change policies, and the turns in which queues follow them (V-5 to V-7)."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from sybline import limits
+from sybline.state_machine.access import authorise
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller, DeletePolicy, PutPolicy
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues import options
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
+from sybline.state_machine.state import State
+from sybline.state_machine.topology_access import authorise_all_queues
+from sybline.state_machine.vhosts.policies import compile_policy
+from sybline.state_machine.vhosts.vhost import Vhost
+
+_ALREADY: Final = Done(changed=False)
+STEPS_PER_ENTRY_MAX: Final = 30_000  # Each takes at most about 1 us.
+
+
+def authorise_policy(state: State, caller: Caller, *, is_operator: bool) -> Rejected | None:
+    """A policy does only what its author could do to each queue. An operator policy binds that author too."""
+    return authorise(state, caller, Action.MANAGE_CLUSTER, ()) if is_operator else authorise_all_queues(state, caller)
+
+
+def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision:
+    """Decide a new or changed policy, which the API has validated."""
+    policy = command.policy
+    rejected = authorise_policy(state, command.caller, is_operator=policy.is_operator)
+    if rejected is not None:
+        return rejected
+    vhost = state.vhost_of(command.caller)
+    existing = vhost.policies.rows.get((policy.is_operator, policy.name))
+    if existing is not None and existing.stored == policy:
+        return _ALREADY
+    if existing is None and sum([len(each.policies.rows) for each in state.vhosts.values()]) >= limits.POLICIES_MAX:
+        return Rejected(Reason.LIMIT, "policies", (limits.POLICIES_MAX,))
+    compiled = compile_policy(policy)
+    weight = vhost.policies.weight + compiled.pattern.weight - (0 if existing is None else existing.pattern.weight)
+    if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
+        return Rejected(
+            Reason.LIMIT, "characters in the patterns of a virtual host", (limits.POLICY_PATTERNS_WEIGHT_MAX,)
+        )
+    return _change(state, vhost, partial(vhost.policies.put, compiled))
+
+
+def decide_delete_policy(state: State, _meta: Meta, command: DeletePolicy) -> Decision:
+    """Decide the deletion of a policy. Its queues return to their own options, or follow another policy."""
+    rejected = authorise_policy(state, command.caller, is_operator=command.is_operator)
+    if rejected is not None:
+        return rejected
+    vhost = state.vhost_of(command.caller)
+    if (command.is_operator, command.name) not in vhost.policies.rows:
+        return _ALREADY
+    return _change(state, vhost, partial(vhost.policies.remove, command.name, is_operator=command.is_operator))
+
+
+def _change(state: State, vhost: Vhost, mutation: Callable[[], None]) -> Decision:
+    def change() -> AnyReply:
+        mutation()
+        vhost.exchanges.clear_cache()
+        # Those that an earlier change has not reached come first, so that frequent changes starve none.
+        others = {queue.number for queue in vhost.queues.values()}.difference(vhost.stale_queues)
+        waiting = [number for number in vhost.stale_queues if number in state.numbers]
+        vhost.stale_queues = sorted(others, reverse=True) + waiting
+        state.busy_vhosts.add(vhost.number)
+        _match_some(state, vhost, STEPS_PER_ENTRY_MAX)
+        return Done()
+
+    return change
+
+
+def match_stale_queues(state: State) -> None:
+    """Let some queues follow their changed policies, in a virtual host whose turn it is. This is a part of a tick."""
+    if numbers := [each for each in sorted(state.busy_vhosts) if not state.vhosts[each].is_deleted]:
+        _match_some(state, state.vhosts[numbers[state.index % len(numbers)]], STEPS_PER_ENTRY_MAX)
+
+
+def _match_some(state: State, vhost: Vhost, steps: int) -> None:
+    while vhost.stale_queues and steps > 0:
+        queue = state.numbers.get(vhost.stale_queues.pop())
+        steps -= 1 if queue is None else options.follow_policies(state, queue)
+    if not vhost.stale_queues:
+        state.busy_vhosts.remove(vhost.number)

@@ -1,0 +1,135 @@
+"""One virtual host: the tables that hold its names (V-1). A rule reaches a queue by name only through these."""
+
+from typing import Final
+
+from msgspec import msgpack
+
+from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.state_machine import header_values
+from sybline.state_machine.commands import Owner, VhostSettings
+from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.queues.exchanges import Exchanges
+from sybline.state_machine.queues.messages import ByteCount
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.route_cache import RouteCaches
+from sybline.state_machine.queues.routing import Routing
+from sybline.state_machine.versions import Stored
+from sybline.state_machine.vhosts.policies import Policies
+
+_CLAIMS_PER_PAGE: Final = 64
+_claims_decoder = msgpack.Decoder(list[tuple[str, Owner]])
+
+
+def _encode_claims(rows: dict[str, Owner]) -> bytes:
+    return msgpack.encode(list(rows.items()))
+
+
+class VhostPages(Stored, frozen=True):
+    """A virtual host in a checkpoint, without its queues. The root has the bindings of the default one."""
+
+    number: int
+    name: str
+    settings: VhostSettings
+    is_deleted: bool
+    stale_queues: list[int]
+    policies: bytes
+    claims: bytes
+    routing: bytes = b""
+    exchanges: bytes = b""
+
+
+class Vhost:
+    """A virtual host. The rules are in `admin` and `policy_admin`."""
+
+    __slots__ = (
+        "claims",
+        "exchanges",
+        "is_deleted",
+        "name",
+        "number",
+        "policies",
+        "queues",
+        "routing",
+        "settings",
+        "stale_queues",
+        "stored",
+    )
+
+    def __init__(self, number: int, name: str, caches: RouteCaches, version: int) -> None:
+        self.number = number  # It is never reused.
+        self.name = name  # It is empty for the default one.
+        self.settings = VhostSettings()
+        self.is_deleted = False  # No caller reaches it any more, and ticks delete its queues.
+        self.queues: dict[str, Queue] = {}
+        self.stored = ByteCount()  # Of the bodies in its queues.
+        self.routing = Routing()
+        self.policies = Policies()
+        self.stale_queues: list[int] = []  # The numbers of those that ticks have yet to match with the policies.
+        self.exchanges = Exchanges(self.queues, self.policies, caches, version)
+        self.claims: Table[str, Owner] = Table(_CLAIMS_PER_PAGE, _encode_claims)
+
+    # --- routing ---
+    def route(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[Queue, ...] | None:
+        """Return the queues that a message enters, or None if the exchange or a default exchange's key is unknown.
+
+        `headers` is the result of `routing_headers`.
+        """
+        if headers and header_values.has_copies(headers):
+            return self._route_copies(exchange, routing_key, headers)
+        return self._route_key(exchange, routing_key, headers)
+
+    def _route_key(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:
+        if exchange == BY_QUEUE_NAME:
+            queue = self.queues.get(routing_key)
+            return () if queue is None else (queue,)
+        return self.exchanges.route(exchange, routing_key, headers) if exchange else self.routing.keys.get(routing_key)
+
+    def _route_copies(self, exchange: str, routing_key: str, headers: bytes) -> tuple[Queue, ...] | None:
+        if self.route_steps(exchange, routing_key, headers) > limits.ROUTE_STEPS_MAX:
+            return ()
+        routes = [self._route_key(exchange, key, headers) for key in (routing_key, *header_values.read_copies(headers))]
+        queues = {queue.number: queue for route in routes for queue in route or ()}
+        return tuple(queues[number] for number in sorted(queues)) or routes[0]
+
+    def route_steps(self, exchange: str, routing_key: str, headers: bytes = b"") -> int:
+        """Return the work of finding a route, which is 0 for one key of a default exchange (R-7)."""
+        steps = self.exchanges.route_steps(exchange, routing_key, headers)
+        if headers:
+            steps += header_values.reading_steps(headers)
+            for key in header_values.read_copies(headers):
+                if steps > limits.ROUTE_STEPS_MAX:
+                    break
+                steps += 1 + self.exchanges.route_steps(exchange, key, headers)
+                steps += 0 if exchange else len(self.routing.keys.get(key) or ())
+        return steps
+
+    def routing_headers(self, exchange: str, routing_key: str, stored: bytes) -> bytes:
+        """Return the header set of a message if its route depends on it, or else b""."""
+        is_needed = header_values.has_copies(stored) or self.exchanges.reads_headers(exchange, routing_key)
+        return stored if is_needed else b""
+
+    # --- checkpoints ---
+    def capture(self, capture: Capture) -> VhostPages:
+        """Include the tables and return their page references."""
+        bindings = (self.routing.capture(capture), self.exchanges.capture(capture)) if self.number else ()
+        tables = self.policies.capture(capture), self.claims.capture(capture), *bindings
+        return VhostPages(self.number, self.name, self.settings, self.is_deleted, self.stale_queues, *tables)
+
+    def load(self, saved: VhostPages, reader: PageReader) -> None:
+        """Fill the tables, after the queues were added."""
+        self.settings, self.is_deleted, self.stale_queues = saved.settings, saved.is_deleted, saved.stale_queues
+        self.policies.load(saved.policies, reader)
+        self.claims.load(saved.claims, reader, _claims_decoder.decode)
+        if self.number:
+            self.load_bindings(saved.routing, saved.exchanges, reader)
+
+    def load_bindings(self, routing: bytes, exchanges: bytes, reader: PageReader) -> None:
+        """Fill the tables of routing keys and exchanges, after the queues were added."""
+        self.routing = Routing.load_pages(routing, reader, self.queues)
+        self.exchanges.load(exchanges, reader)
+
+    def dump(self) -> tuple[object, ...]:
+        """Return everything but the queues as values to compare."""
+        tables = self.policies.rows, self.claims, self.routing, self.exchanges
+        return self.number, self.name, self.settings, self.is_deleted, self.stale_queues, [t.dump() for t in tables]

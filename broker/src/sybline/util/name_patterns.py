@@ -1,0 +1,106 @@
+"""Searches names for a regular expression of a client, in bounded time.
+
+Rust's engine, which pydantic has, does not backtrack. Its time still grows with the size of the compiled expression, so
+this module keeps out what makes that large: Unicode classes, case folding, and counted repetitions that multiply. What
+remains means the same in every version of the engine, so the state machine may rely on it (ADR-0025).
+"""
+
+import re
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from pydantic_core import SchemaError, SchemaValidator, core_schema
+
+_REPETITIONS_MAX: Final = 255  # The sum of all counts. No name is longer.
+_ATOM: Final = re.compile(r"\\.|\(\?[:!=]?|\{(?:[0-9]{1,3},)?[0-9]{1,3},?\}|.", re.DOTALL)
+# As in RabbitMQ, these have only ASCII characters.
+_ESCAPES: Final = {
+    **{f"\\{name[0]}": f"[[:{name}:]]" for name in ("word", "digit", "space")},
+    **{f"\\{name[0].upper()}": f"[[:^{name}:]]" for name in ("word", "digit", "space")},
+    "\\b": r"(?-u:\b)",
+}
+_UNSUPPORTED: Final = re.compile(r"\\[A-Za-z0-9<>]|\(\?[!=]?|\{")
+_LOOKAHEADS: Final = {"(?=": True, "(?!": False}
+_NOT_CONTAINING: Final = re.compile(r"\^\((?:\?:)?\(\?!(.*)\)\.\)\*\$")  # The idiom `^((?!text).)*$`.
+_SEARCH_WEIGHT: Final = 8  # Starting a search takes as long as this many characters of an expression.
+
+
+class NamePattern(NamedTuple):
+    """A compiled expression."""
+
+    matches: Callable[[str], bool]
+    weight: int  # A search takes at most about 10 ns for each unit of this and each character of the name.
+
+
+def compile_pattern(expression: str, *, ignores_case: bool = False) -> NamePattern:
+    """Return the search for an expression. A lookahead is supported only directly after a leading `^`.
+
+    Raises:
+        ValueError: the expression is malformed or not supported. The text says why, without quoting it.
+    """
+    ignores_case |= expression.startswith("(?i)")
+    expression = expression.removeprefix("(?i)")
+    if idiom := _NOT_CONTAINING.fullmatch(expression):
+        expression = f"^(?!.*(?:{idiom[1]}))"
+    atoms: list[str] = _ATOM.findall(expression)
+    repetitions = _count_repetitions(atoms)
+    searches = [(_compile(part, ignores_case=ignores_case), wanted) for part, wanted in _split_lookaheads(atoms)]
+
+    def matches(name: str) -> bool:
+        name = name.lower() if ignores_case else name
+        return all(search(name) is wanted for search, wanted in searches)
+
+    return NamePattern(matches, len(atoms) + repetitions + _SEARCH_WEIGHT * len(searches))
+
+
+def _split_lookaheads(atoms: list[str]) -> list[tuple[list[str], bool]]:
+    """Return expressions without lookaheads, each with whether a name must match it or must not."""
+    parts: list[tuple[list[str], bool]] = []
+    while atoms[:1] == ["^"] and atoms[1:] and atoms[1] in _LOOKAHEADS:
+        depths = _find_depths(atoms)
+        if any(atom == "|" and depth == 0 for atom, depth in zip(atoms, depths, strict=True)):
+            raise ValueError("a lookahead must apply to the whole expression; put the alternatives into a group")
+        if 0 not in depths[1:]:
+            raise ValueError("it is malformed")
+        end = depths.index(0, 1) + 1
+        parts.append((["^", "(?:", *atoms[2:end]], _LOOKAHEADS[atoms[1]]))
+        atoms = ["^", *atoms[end:]]
+    return [*parts, (atoms, True)]
+
+
+def _find_depths(atoms: list[str]) -> list[int]:
+    """Return the number of groups and character classes that are open after each atom."""
+    depths, groups, classes = [], 0, 0
+    for atom in atoms:
+        if atom == "[" or classes:
+            classes += (atom == "[") - (atom == "]")
+        else:
+            groups += atom.startswith("(") - (atom == ")")
+        depths.append(groups + classes)
+    return depths
+
+
+def _compile(atoms: list[str], *, ignores_case: bool) -> Callable[[str], bool]:
+    if any(atom not in _ESCAPES and _UNSUPPORTED.fullmatch(atom) for atom in atoms):
+        raise ValueError("flags, backreferences, Unicode classes and lookaround, except after `^`, are not supported")
+    pattern = "".join(_ESCAPES.get(atom) or (atom.lower() if ignores_case else atom) for atom in atoms)
+    try:
+        return SchemaValidator(core_schema.str_schema(pattern=pattern, regex_engine="rust-regex")).isinstance_python
+    except SchemaError as error:
+        raise ValueError("it is malformed") from error
+
+
+def _count_repetitions(atoms: list[str]) -> int:
+    repetitions = 0
+    for before, atom in zip(["", *atoms], atoms, strict=False):
+        if _is_count(atom):
+            if before in (")", "*", "+", "?") or _is_count(before):
+                raise ValueError("a count can repeat only one character or class")
+            repetitions += max(map(int, filter(None, atom[1:-1].split(","))))
+    if repetitions > _REPETITIONS_MAX:
+        raise ValueError(f"its counts add up to more than {_REPETITIONS_MAX}")
+    return repetitions
+
+
+def _is_count(atom: str) -> bool:
+    return atom.startswith("{") and atom.endswith("}")
