@@ -15,14 +15,12 @@ import tomllib
 from pathlib import Path
 from typing import Final
 
-import yaml
-
 from charts import dashboards
 from sybline_operator.json_object import Json
-from sybline_operator.resource.definitions import read_crds
+from sybline_operator.names import KIND
+from sybline_operator.resource.definitions import build_crds, format_crd
 
 CHARTS: Final = Path(__file__).parent
-SOURCE: Final = CHARTS.parent / "operator/src/sybline_operator/resource/crd.yaml"
 DEFINITION: Final = CHARTS / "sybline-operator/templates/crd.yaml"
 SCHEMA: Final = CHARTS / "sybline-cluster/values.schema.json"
 MANIFEST: Final = CHARTS.parent / "operator/install.yaml"
@@ -43,11 +41,11 @@ _VERSION_IN_TEXT: Final = re.compile(r"(^version: |^appVersion: |\bsybline(?:-op
 
 # Annotations that keep the definition, for Helm, Argo CD and Flux. Argo CD heeds Helm's annotation only when an
 # application is deleted.
-_KEPT: Final = """\
-    helm.sh/resource-policy: keep
-    argocd.argoproj.io/sync-options: Prune=false
-    kustomize.toolkit.fluxcd.io/prune: disabled
-"""
+_KEPT: Final = {
+    "helm.sh/resource-policy": "keep",
+    "argocd.argoproj.io/sync-options": "Prune=false",
+    "kustomize.toolkit.fluxcd.io/prune": "disabled",
+}
 _MANIFEST_HEAD: Final = f"""\
 # The operator without Helm: kubectl apply --server-side -f operator/install.yaml
 # To remove it, use the selector. Without the selector, every SyblineCluster of every namespace is deleted, too.
@@ -70,15 +68,14 @@ def versioned_files() -> dict[Path, str]:
 
 def definition() -> str:
     """Return the template of the resource definitions."""
-    crds = read_crds()
-    kept, count = re.subn(r"(?m)^  name: \w+\.sybline\.io\n", rf"\g<0>  annotations:\n{_KEPT}", "---\n".join(crds))
-    assert count == len(crds)
+    crds = ({**crd, "metadata": {**crd["metadata"], "annotations": _KEPT}} for crd in build_crds().values())
+    kept = "---\n".join(map(format_crd, crds))
     return f"{{{{- if .Values.crd.install }}}}\n{kept}{{{{- end }}}}\n"
 
 
 def values_schema() -> str:
     """Return the schema of the values of `sybline-cluster`."""
-    versions = yaml.safe_load(SOURCE.read_text(encoding="utf-8"))["spec"]["versions"]
+    versions = build_crds()[KIND]["spec"]["versions"]
     spec = versions[0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
     texts = {"type": "object", "additionalProperties": {"type": "string"}}
     schema = {

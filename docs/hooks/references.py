@@ -15,6 +15,8 @@ from sybline.cli.main import build_parser
 from sybline.config.settings import KEYS
 from sybline.queue_options import FIELDS, Duration, Limit, Number, QueueField
 from sybline_operator.metrics import Metrics
+from sybline_operator.names import KIND
+from sybline_operator.resource.definitions import build_crds
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 _MARKER: Final = re.compile(r"<!-- generated: ([\w-]+) -->")
@@ -183,7 +185,7 @@ def _with_unit(name: str, value: int) -> str:
 
 
 def _crd() -> Iterator[str]:
-    [version] = _read_yaml("operator/src/sybline_operator/resource/crd.yaml")["spec"]["versions"]
+    [version] = build_crds()[KIND]["spec"]["versions"]
     for part in ("spec", "status"):
         yield f"## {part}"
         schema = version["schema"]["openAPIV3Schema"]["properties"][part]
@@ -191,8 +193,7 @@ def _crd() -> Iterator[str]:
 
 
 def _resources() -> Iterator[str]:
-    for file in ("queue_crd.yaml", "user_crd.yaml"):
-        crd = _read_yaml(f"operator/src/sybline_operator/resource/{file}")["spec"]
+    for crd in (each["spec"] for kind, each in build_crds().items() if kind != KIND):
         for part in ("spec", "status"):
             yield f"## {crd['names']['kind']} {part}"
             schema = crd["versions"][0]["schema"]["openAPIV3Schema"]["properties"][part]

@@ -9,8 +9,9 @@ from sybline.state_machine.commands import AnyCommand, ResetAccess
 from sybline.state_machine.replies import Rejected
 from sybline_operator import limits
 from sybline_operator.cluster import kubernetes_api
-from sybline_operator.cluster.kubernetes_api import KubernetesApi, plural
+from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
+from sybline_operator.names import plural
 from sybline_operator.topology.brokers import Brokers
 from sybline_operator.topology.index import Index
 from sybline_operator.topology.reconciler import TopologyReconciler

@@ -219,3 +219,11 @@ class Names:
     def pod_labels(self) -> dict[str, str]:
         """Return the labels of the pods. They never change, because a change would restart every member."""
         return {**self.labels, INSTANCE_LABEL: self.cluster}
+
+
+def plural(kind: str) -> str:
+    """Return the resource name of a kind, as used in paths and RBAC rules."""
+    word = kind.lower()
+    if word.endswith("y"):
+        return f"{word[:-1]}ies"
+    return f"{word}es" if word.endswith(("s", "x", "ch")) else f"{word}s"

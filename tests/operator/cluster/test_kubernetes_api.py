@@ -6,7 +6,8 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi, plural
+from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.names import plural
 from tests.operator.api_stub import ApiStub
 
 SETTINGS = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings", "namespace": "here"}}

@@ -1,24 +1,27 @@
 """The resource definition: whether it agrees with the operator, and how `kubectl explain` shows it."""
 
+import math
 import re
 from collections.abc import Iterator
-from importlib import resources
 
+import pytest
 import yaml
 
 from sybline_operator import limits
 from sybline_operator.json_object import Json
-from sybline_operator.names import PORTS
+from sybline_operator.names import KIND
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import Observed
-from sybline_operator.resource import pod_rules
-from sybline_operator.resource.spec import ClusterSpec
+from sybline_operator.resource.definitions import build_crds
 from sybline_operator.status import describe
 from tests.operator.desired import NAMES
+from tests.support.releases import THIRD, installed
 
-TEXT = resources.files("sybline_operator.resource").joinpath("crd.yaml").read_text()
-VERSION = yaml.safe_load(TEXT)["spec"]["versions"][0]
+VERSION = build_crds()[KIND]["spec"]["versions"][0]
 SCHEMA: Json = VERSION["schema"]["openAPIV3Schema"]
+SCHEMAS: dict[str, Json] = {
+    kind: crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"] for kind, crd in build_crds().items()
+}
 
 
 def fields(schema: Json, path: str = "") -> Iterator[tuple[str, Json]]:
@@ -30,38 +33,34 @@ def fields(schema: Json, path: str = "") -> Iterator[tuple[str, Json]]:
         yield from fields(schema["items"], f"{path}[]")
 
 
-def listed(rule: str) -> set[str]:
-    """Return the names in the list of a rule."""
-    return set(re.findall(r"'([^']+)'", rule[rule.index("[") : rule.index("]")]))
+@pytest.mark.parametrize("kind", SCHEMAS)
+def test_every_field_says_what_it_is_for(kind: str) -> None:
+    assert [path for path, part in fields(SCHEMAS[kind]) if not part["description"]] == []
 
 
-def test_every_field_says_what_it_is_for() -> None:
-    assert [path for path, part in fields(SCHEMA) if not part.get("description")] == []
+def losses(old: Json, new: Json, path: str = "") -> Iterator[str]:
+    """Yield where a schema accepts or defaults less than an older one. Patterns and rules cannot be compared."""
+    kept = {
+        "required": set(new.get("required", ())) <= set(old.get("required", ())),
+        "enum": "enum" not in new or set(new["enum"]) >= set(old.get("enum", ["any"])),
+        "default": "default" not in old or old["default"] == new.get("default"),
+        **{key: old.get(key) == new.get(key) for key in ("type", "x-kubernetes-preserve-unknown-fields")},
+        **{key: new[key] >= old.get(key, math.inf) for key in new if key.startswith("max")},
+        **{key: new[key] <= old.get(key, -math.inf) for key in new if key.startswith("min")},
+    }
+    yield from (f"{path}: {key}" for key, is_kept in kept.items() if not is_kept)
+    for name, part in old.get("properties", {}).items():
+        yield from losses(part, new.get("properties", {}).get(name, {}), f"{path}.{name}")
+    for key in old.keys() & {"items", "additionalProperties"}:
+        yield from losses(old[key], new.get(key, {}), f"{path}[]")
 
 
-def test_no_text_is_cut_at_a_comma() -> None:
-    """Without quotation marks, YAML reads the rest of the text as a key, and the API server drops it."""
-    assert [path for path, part in fields(SCHEMA) if None in part.values()] == []
-
-
-def test_the_values_of_the_spec_and_the_definition_are_the_same_fields() -> None:
-    wanted = {field.alias for field in ClusterSpec.model_fields.values()}
-    assert set(SCHEMA["properties"]["spec"]["properties"]) == wanted
-
-
-def test_defaults_are_the_same_on_both_sides() -> None:
-    spec = ClusterSpec()
-    for path, value in (
-        ("replicas", spec.replicas),
-        ("imagePullPolicy", spec.image_pull_policy),
-        ("paused", spec.paused),
-        ("image", spec.image),
-    ):
-        assert SCHEMA["properties"]["spec"]["properties"][path]["default"] == value
-    storage = SCHEMA["properties"]["spec"]["properties"]["storage"]["properties"]
-    assert storage["size"]["default"] == spec.storage.size
-    interval = SCHEMA["properties"]["spec"]["properties"]["monitoring"]["properties"]["interval"]
-    assert interval["default"] == spec.monitoring.interval
+@pytest.mark.slow
+@pytest.mark.parametrize("file", ["crd.yaml", "backup_crd.yaml", "queue_crd.yaml", "user_crd.yaml"])
+def test_every_released_field_keeps_its_type_and_default_and_no_limit_is_narrower(file: str) -> None:
+    released = yaml.safe_load((installed(THIRD).source / "operator/src/sybline_operator/resource" / file).read_text())
+    [version] = released["spec"]["versions"]
+    assert list(losses(version["schema"]["openAPIV3Schema"], SCHEMAS[released["spec"]["names"]["kind"]])) == []
 
 
 def test_no_item_of_a_list_has_a_default() -> None:
@@ -86,22 +85,6 @@ def test_a_certificate_is_renewed_early_enough_for_all_clients_to_follow() -> No
     floor = re.compile(r"duration\(self\.renewBefore\) >= duration\('(\d+)m'\)")
     [minutes] = [int(m[1]) for rule in rules if (m := floor.fullmatch(rule["rule"]))]
     assert minutes * 60 > limits.RECONCILE_IDLE_S + limits.TLS_CLIENTS_FOLLOW_S
-
-
-def test_the_rules_of_the_pod_template_are_those_of_the_operator() -> None:
-    parts = SCHEMA["properties"]["spec"]["properties"]["podTemplate"]["properties"]
-    container = parts["containers"]["items"]["properties"]
-    variables = parts["env"]["items"]["x-kubernetes-validations"]
-    own = {name for name in pod_rules.READ_VARIABLES if not name.startswith("SYBLINE_")}
-    assert listed(variables[1]["rule"]) == own
-    for prefix in pod_rules.OWN_VARIABLES:
-        assert f"startsWith('{prefix}')" in variables[0]["rule"]
-    for rules in (parts["volumes"]["items"], container["volumeMounts"]["items"]):
-        assert listed(rules["x-kubernetes-validations"][0]["rule"]) == pod_rules.OWN_VOLUMES
-    port = container["ports"]["items"]["x-kubernetes-validations"][1]["rule"]
-    numbers, names = re.findall(r"\[([^\]]*)\]", port)
-    assert {int(number) for number in numbers.split(",")} == set(PORTS.values())
-    assert set(re.findall(r"'([^']+)'", names)) == set(PORTS)
 
 
 def test_a_person_sees_in_one_line_how_a_cluster_is() -> None:

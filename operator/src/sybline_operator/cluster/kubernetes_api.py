@@ -17,7 +17,7 @@ from urllib3.exceptions import HTTPError
 from sybline_operator import limits
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
-from sybline_operator.names import FIELD_MANAGER
+from sybline_operator.names import FIELD_MANAGER, plural
 
 _JSON: Final = "application/json"
 _MERGE: Final = "application/merge-patch+json"
@@ -276,14 +276,6 @@ def _selector(values: Mapping[str, str]) -> str:
 def _path_of(body: Json) -> str:
     metadata = body["metadata"]
     return _path(body["apiVersion"], body["kind"], metadata.get("namespace", ""), metadata["name"])
-
-
-def plural(kind: str) -> str:
-    """Return the resource name of a kind, as used in paths and RBAC rules."""
-    word = kind.lower()
-    if word.endswith("y"):
-        return f"{word[:-1]}ies"
-    return f"{word}es" if word.endswith(("s", "x", "ch")) else f"{word}s"
 
 
 def _json(what: str, status: int, text: bytes, *, is_read: bool) -> Json:

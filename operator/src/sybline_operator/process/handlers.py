@@ -19,8 +19,7 @@ import structlog
 from kopf._cogs.clients import watching  # private: see `_restart_after_errors`
 
 from sybline_operator import limits
-from sybline_operator.cluster.kubernetes_api import plural
-from sybline_operator.names import BACKUP_KIND, CLUSTER_LABEL, GROUP, PLURAL, VERSION
+from sybline_operator.names import BACKUP_KIND, CLUSTER_LABEL, GROUP, PLURAL, VERSION, plural
 from sybline_operator.process.reconcile_queue import ReconcileQueue
 from sybline_operator.process.topology import TopologyController
 from sybline_operator.topology.resources import KINDS

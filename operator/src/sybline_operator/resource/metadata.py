@@ -2,11 +2,12 @@
 
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Annotated, Final
 
 from sybline_operator.names import INSTANCE_LABEL
 from sybline_operator.resource import pod_rules
 from sybline_operator.resource.part import Part
+from sybline_operator.resource.schema import Rule, Schema, field
 
 _NAME: Final = r"[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
 _DNS_LABEL: Final = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
@@ -20,6 +21,13 @@ _CONTROLLER_PREFIXES: Final = (
     "volume.beta.kubernetes.io/",
     pod_rules.APPARMOR_PREFIX,
 )
+Entries = Annotated[dict[str, str], Schema(max_properties=64)]
+_NOT_RESERVED: Final = Rule(
+    f"self.all(key, !key.startsWith('{pod_rules.OWN_PREFIX}'))",
+    f"names that begin with {pod_rules.OWN_PREFIX} are the operator's",
+)
+UserEntries = Annotated[Entries, Schema(rules=[_NOT_RESERVED])]
+LabelValue = Annotated[str, Schema(max_length=63, pattern="^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$")]
 
 
 class Metadata(Part):
@@ -27,6 +35,32 @@ class Metadata(Part):
 
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
+
+
+class CommonMetadata(Metadata):
+    """Those of every object of a cluster."""
+
+    labels: dict[str, LabelValue] = field(
+        "Labels of every object. The operator's own labels cannot be replaced.",
+        {},
+        max_properties=64,
+        rules=[_NOT_RESERVED],
+    )
+    annotations: UserEntries = field("Annotations of every object.", {})
+
+
+class PodMetadata(Metadata):
+    """Those of pods."""
+
+    labels: UserEntries = field("Labels of each pod. The operator's own labels cannot be replaced.", {})
+    annotations: UserEntries = field("Annotations of each pod.", {})
+
+
+class SecretMetadata(Metadata):
+    """Those of a user's Secret."""
+
+    labels: dict[str, Annotated[str, Schema(max_length=63)]] = field("Labels of the Secret.", {}, max_properties=64)
+    annotations: Entries = field("Annotations of the Secret.", {})
 
 
 def check_metadata(where: str, given: Metadata) -> Iterator[str]:

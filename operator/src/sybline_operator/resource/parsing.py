@@ -1,6 +1,6 @@
 """Parses and validates the spec of a SyblineCluster.
 
-The API server has checked the schema (`crd.yaml`). Here are the rules that a schema cannot express.
+The API server has checked the schema. Here are the rules that a schema cannot express.
 """
 
 import re
@@ -17,7 +17,7 @@ from sybline_operator.names import Names
 from sybline_operator.resource import pod_rules
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.sessions import REDIS_VOLUME, redis_values, with_sessions
-from sybline_operator.resource.spec import DEFINITIONS_VOLUME, Amqp, ClusterSpec, Service
+from sybline_operator.resource.spec import DEFINITIONS_VOLUME, HOST_NAME, Amqp, ClusterSpec, Service
 
 # Keys of the broker's configuration that only the operator may set, each with the reason.
 OWNED_KEYS: Final = {
@@ -35,8 +35,6 @@ OWNED_KEYS: Final = {
 }
 # Single keys of sections whose other keys belong to the user.
 _OWNED_SESSION_KEYS: Final = ("store", "realm")
-_LABEL: Final = r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9])?"
-_HOST_NAME: Final = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
 
 
 class SpecError(Exception):
@@ -158,7 +156,7 @@ def _check_size(spec: ClusterSpec) -> Iterator[str]:
 
 
 def _is_host(name: str) -> bool:
-    if _HOST_NAME.fullmatch(name):
+    if re.fullmatch(HOST_NAME, name):
         return True
     try:
         ip_address(name)

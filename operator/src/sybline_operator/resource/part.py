@@ -1,13 +1,14 @@
 """The base of all parts of the spec, and the types that they share. Pure."""
 
 from datetime import timedelta
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
 from sybline.util.durations import parse_duration_ms
+from sybline_operator.resource.schema import Rule, Schema, field
 
 
 def parse_duration(text: Any) -> Any:
@@ -30,14 +31,31 @@ def _check_zone(name: str) -> str:
 TimeZone = Annotated[str, AfterValidator(_check_zone)]
 
 
-class Part(BaseModel):
-    """A section of the spec, whose keys are in camel case."""
+Int64 = Annotated[int, Schema(format="int64")]
+Positive = Annotated[int, Field(ge=1), Schema(minimum=1)]
+Time = Annotated[str, Schema(format="date-time")]
+ObjectName = Annotated[str, Schema(min_length=1, max_length=253)]
+DnsLabel = Annotated[str, Schema(max_length=63, pattern="^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")]
 
-    model_config = ConfigDict(frozen=True, extra="ignore", alias_generator=to_camel, populate_by_name=True)
+
+class Part(BaseModel):
+    """A section of a resource, whose keys are in camel case. Its schema in the CRD is derived from it."""
+
+    # Some parts only describe a schema, so validators are built when they are first used.
+    model_config = ConfigDict(
+        frozen=True, extra="ignore", alias_generator=to_camel, populate_by_name=True, defer_build=True
+    )
+    rules: ClassVar[tuple[Rule, ...]] = ()
+
+
+class OpenPart(Part):
+    """A section that has further fields of Kubernetes, which the API server keeps unchecked."""
+
+    model_config = ConfigDict(extra="allow")
 
 
 class SecretKeyRef(Part):
     """A value in a Secret of the namespace. Each use has its own default for the key."""
 
-    name: str
+    name: ObjectName = field("Name of the Secret.")
     key: str

@@ -1,10 +1,10 @@
-"""The specs of SyblineQueue (`queue_crd.yaml`) and SyblineUser (`user_crd.yaml`), and the rules for tenants."""
+"""The specs of SyblineQueue and SyblineUser, and the rules for tenants."""
 
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from pydantic.alias_generators import to_camel
 
@@ -12,8 +12,9 @@ from sybline.queue_options import FIELDS, Number, QueueField, QueueOptions
 from sybline.queue_options import Duration as DurationField
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
-from sybline_operator.resource.metadata import Metadata
-from sybline_operator.resource.part import Duration, Part, SecretKeyRef
+from sybline_operator.resource.metadata import SecretMetadata
+from sybline_operator.resource.part import DnsLabel, Duration, ObjectName, Part, SecretKeyRef
+from sybline_operator.resource.schema import Rule, Schema, field
 
 QUEUE_KIND: Final = "SyblineQueue"
 USER_KIND: Final = "SyblineUser"
@@ -22,17 +23,173 @@ OnDelete = Literal["Retain", "DeleteIfEmpty", "Delete"]
 QUEUE_OPTIONS: Final = {
     to_camel(each.text_name): each for each in FIELDS if each.name not in ("exclusive", "auto_delete")
 }
+Name = Annotated[str, Schema(max_length=255, pattern=r"^[^\x00-\x1f]+$")]
+Bytes = Annotated[int | str, Schema(minimum=0, max_length=24, pattern="^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$")]
+MessageCount = Annotated[int, Schema(format="int64", minimum=1, maximum=4_294_967_295)]
+DurationText = Annotated[
+    str, Schema(max_length=32, pattern=r"^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$")
+]
+AccessList = Annotated[
+    list[Annotated[str, Schema(min_length=1, max_length=260)]], Schema(max_items=256, list_type="set")
+]
+Permissions = Annotated[
+    list[Annotated[str, Schema(max_length=255, pattern=r"^(\*|[^*\s]([^*\x00-\x1f]*\S)?)$")]],
+    Schema(max_items=64, list_type="set"),
+]
+SecretName = Annotated[
+    str, Schema(max_length=253, pattern=r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
+]
 
 
-class QueueSpec(Part):
-    """The spec of a SyblineQueue, except its cluster, its name and the options that `read_options` reads."""
+class ClusterRef(Part):
+    """The SyblineCluster of a resource."""
 
-    routing_keys: list[str] = []  # Empty means the queue's name.
-    dead_letters: bool = False
-    dead_letter_queue: Json = {}
-    producers: list[str] | None = None  # None leaves the access list as it is.
-    consumers: list[str] | None = None
-    on_delete: OnDelete = "Retain"
+    name: DnsLabel = field("Name of the SyblineCluster.", max_length=52)
+    namespace: DnsLabel | None = field(
+        "Its namespace. Defaults to this resource's. A cluster in another namespace must list this one in "
+        "spec.tenants.",
+        None,
+    )
+
+
+class Declared(Part):
+    """What the specs of all objects in the broker have."""
+
+    cluster: ClusterRef = field("The SyblineCluster. It cannot be changed.")
+
+
+class SharedOptions(Part):
+    """The options that mean the same for a queue and for its dead-letter queue."""
+
+    limits_exclude_unacked: bool | None = field(
+        "Does not count unacked messages toward maxMessages and maxBytes. Defaults to false.", None
+    )
+    retry_delay: DurationText | None = field(
+        "Backoff after the first failed attempt, such as 5s; at most 30d. By default, there is none.", None
+    )
+    retry_delay_max: DurationText | None = field(
+        "Longest backoff, from retryDelay to 30d. Defaults to 1h, or to a longer retryDelay.", None
+    )
+    retry_factor: int | None = field(
+        "Multiplies the backoff after each further failed attempt. Defaults to 2.", None, minimum=1, maximum=100
+    )
+    retry_jitter_percent: int | None = field(
+        "Each backoff is longer by up to this many percent. Defaults to 20.", None, minimum=0, maximum=100
+    )
+    single_active_consumer: bool | None = field(
+        "Delivers only to the oldest consumer; the next one takes over when it ends.", None
+    )
+
+
+class DeadLetterOptions(SharedOptions):
+    """The options of a dead-letter queue."""
+
+    max_messages: MessageCount | None = field("Maximum number of dead letters. Defaults to the queue's limit.", None)
+    max_bytes: Bytes | None = field("Maximum total size of dead letters. Defaults to the queue's limit.", None)
+    overflow: Literal["reject", "drop_oldest", "drop-oldest"] | None = field(
+        "What a full dead-letter queue does. With reject, the default, dead letters stay in their queue until there "
+        "is room. drop_oldest deletes the oldest ones.",
+        None,
+    )
+    message_ttl: DurationText | None = field("Time until a dead letter expires. By default it never does.", None)
+
+
+class QueueSpec(SharedOptions, Declared):
+    """The spec of a SyblineQueue. `read_options` converts its options."""
+
+    name: Name | None = field(
+        "Name of the queue in the broker. Defaults to the resource's name. It cannot be changed.", None
+    )
+    routing_keys: list[Name] = field(
+        "The routing keys whose messages the queue receives. Defaults to the queue's name.",
+        [],
+        min_items=1,
+        max_items=256,
+        list_type="set",
+    )
+    max_messages: MessageCount | None = field(
+        "Maximum queue length, including scheduled messages, and by default unacked ones. Defaults to the cluster "
+        "setting queues.messages.",
+        None,
+    )
+    max_bytes: Bytes | None = field(
+        "Maximum total size of the message bodies, such as 1Gi; 0 means no limit. Defaults to the cluster setting "
+        "queues.bytes.",
+        None,
+    )
+    max_attempts: int | None = field(
+        "Failed attempts until a message is dead-lettered, or deleted if there is no dead-letter queue; 0 means no "
+        "limit. Defaults to the cluster setting queues.deliveries.",
+        None,
+        format="int64",
+        minimum=0,
+        maximum=4_294_967_295,
+    )
+    overflow: Literal["reject", "skip", "drop_oldest", "drop-oldest"] | None = field(
+        "What a full queue does. reject fails the publish, skip lets only this queue miss the message, and "
+        "drop_oldest drops the oldest ready messages. Defaults to reject.",
+        None,
+    )
+    message_ttl: DurationText | None = field(
+        "Time from when a message is first ready until it expires, such as 30s or 7d; at least 50ms. A change "
+        "applies to later messages. By default, messages do not expire.",
+        None,
+    )
+    max_priority: int | None = field(
+        "Highest priority level. Defaults to 0, which means no priorities. It cannot be changed.",
+        None,
+        minimum=0,
+        maximum=255,
+    )
+    dead_letter_exchange: Name | None = field(
+        "The exchange that receives the dead letters, in place of a dead-letter queue of its own.", None
+    )
+    dead_letter_routing_key: Name | None = field(
+        "Routing key of the dead letters, which otherwise keep theirs. Without deadLetterExchange, they go to the "
+        "queues that are bound to this key.",
+        None,
+    )
+    empty_dead_letter_routing_key: bool | None = field(
+        "Sends dead letters to deadLetterExchange with the empty routing key, instead of their own.", None
+    )
+    drop_unroutable_dead_letters: bool | None = field(
+        "Drops a dead letter whose exchange or routing key leads to no queue. By default, it stays in this queue "
+        "until it has a route, and later dead letters wait behind it.",
+        None,
+    )
+    expires: DurationText | None = field(
+        "Deletes the queue and its messages after this long without a consumer, fetch or declaration; at least 1s. "
+        "The operator then creates it again, empty. By default, it never expires.",
+        None,
+    )
+    dead_letters: bool = field("Also creates the dead-letter queue NAME-dlq. It cannot be changed.", False)
+    dead_letter_queue: Json = field("Options of the dead-letter queue.", {}, shape=DeadLetterOptions)
+    producers: AccessList | None = field(
+        "Restricts publishing to these users, or to role:NAME. An empty list lifts the restriction. Without this "
+        "field, the access list stays as it is.",
+        None,
+    )
+    consumers: AccessList | None = field(
+        "Like producers, for consuming from the queue and from its dead-letter queue.", None
+    )
+    on_delete: OnDelete = field(
+        "What happens to the queue when this resource is deleted. Retain keeps it with its messages. DeleteIfEmpty "
+        "deletes it as soon as it and its dead-letter queue are empty. Delete also deletes the messages, provided "
+        "that the operator runs at that moment; otherwise it acts like DeleteIfEmpty.",
+        "Retain",
+    )
+    rules = (
+        Rule("self.deadLetters == oldSelf.deadLetters", "deadLetters cannot be changed; create another queue"),
+        Rule("self.deadLetters || !has(self.deadLetterQueue)", "deadLetterQueue needs deadLetters to be true"),
+        Rule(
+            "!self.deadLetters || !(has(self.deadLetterExchange) || has(self.deadLetterRoutingKey))",
+            "deadLetterExchange and deadLetterRoutingKey need deadLetters to be false",
+        ),
+        Rule(
+            "(has(self.maxPriority) ? self.maxPriority : 0) == (has(oldSelf.maxPriority) ? oldSelf.maxPriority : 0)",
+            "maxPriority cannot be changed; create another queue",
+        ),
+    )
 
 
 def read_options(section: Json, where: str) -> QueueOptions:
@@ -41,8 +198,8 @@ def read_options(section: Json, where: str) -> QueueOptions:
     Raises:
         ValueError: one is out of range.
     """
-    given = ((field, option) for field, option in QUEUE_OPTIONS.items() if section.get(field) is not None)
-    return QueueOptions(**{each.name: _read_option(each, section[field], f"{where}.{field}") for field, each in given})
+    given = ((key, option) for key, option in QUEUE_OPTIONS.items() if section.get(key) is not None)
+    return QueueOptions(**{each.name: _read_option(each, section[key], f"{where}.{key}") for key, each in given})
 
 
 def _read_option(option: QueueField, value: Any, where: str) -> Any:
@@ -61,32 +218,84 @@ def _read_option(option: QueueField, value: Any, where: str) -> Any:
 def in_spec_terms(error: Exception) -> str:
     """Return the broker's text about queue options with the names of a SyblineQueue."""
     text = str(error)
-    for field, option in QUEUE_OPTIONS.items():
+    for key, option in QUEUE_OPTIONS.items():
         if "_" in option.name:
-            text = re.sub(rf"(?<![\w.-]){option.name}(?![\w.:-])", f"spec.{field}", text)
+            text = re.sub(rf"(?<![\w.-]){option.name}(?![\w.:-])", f"spec.{key}", text)
     return text
 
 
 class PasswordRef(SecretKeyRef):
     """A password that the user provides."""
 
-    key: str = "password"
+    name: SecretName = field("Name of the Secret.")
+    key: ObjectName = field("Key of the password.", "password")
 
 
-class UserSpec(Part):
-    """The spec of a SyblineUser, except its cluster and its user name."""
+class UserSpec(Declared):
+    """The spec of a SyblineUser."""
 
-    publish: list[str] = []
-    consume: list[str] = []
-    manage: list[str] = []
-    configure: list[str] = []
-    roles: list[str] = []
-    secret_name: str = ""  # Empty means the resource's name.
-    password_from: PasswordRef | None = None
-    rotate_password: str = ""
-    password_grace_period: Duration = timedelta(hours=24)
-    common_metadata: Metadata = Metadata()
-    on_delete: OnDelete = "Delete"
+    username: str | None = field(
+        "Name of the user in the broker. Defaults to NAMESPACE.NAME. It cannot be changed.",
+        None,
+        max_length=128,
+        pattern=r"^[!-$&-+\-.0-9;-~]+$",
+    )
+    publish: Permissions = field(
+        "The routing keys, or EXCHANGE/KEY, to which the user may publish. A trailing * matches a prefix.", []
+    )
+    consume: Permissions = field("The queues from which the user may consume. A trailing * matches a prefix.", [])
+    manage: Permissions = field(
+        "The queues that the user may peek at, purge and redrive. A trailing * matches a prefix.", []
+    )
+    configure: Permissions = field(
+        "The queues and exchanges that the user may create and delete, and the routing keys to which it may bind "
+        "them. A key of a named exchange is EXCHANGE/KEY. A trailing * matches a prefix.",
+        [],
+    )
+    roles: list[Annotated[str, Schema(min_length=2, max_length=255)]] = field(
+        "Existing roles to assign as well, except ROOT. Roles are not confined to a prefix, so this is allowed only "
+        "in the cluster's own namespace.",
+        [],
+        max_items=16,
+        list_type="set",
+        rules=[Rule("!('ROOT' in self)", "the role ROOT cannot be assigned by a resource")],
+    )
+    secret_name: SecretName = field(
+        "The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA, and "
+        "SYB_AMQP_URL if the cluster has spec.amqp.enabled. Defaults to the resource's name.",
+        "",
+    )
+    password_from: PasswordRef | None = field(
+        "A Secret in this namespace that has the password. A change there rotates it. Without this field, the "
+        "password is generated.",
+        None,
+    )
+    rotate_password: str = field(
+        "Set this to any new text, such as the date, to generate a new password.", "", max_length=63
+    )
+    password_grace_period: Duration = field(
+        "How long the previous password is still accepted after a rotation, such as 0s, 30m or 24h. Restart the pods "
+        "that use the Secret within this time.",
+        timedelta(hours=24),
+        max_length=9,
+        pattern="^[0-9]+[hms]$",
+        rules=[
+            Rule(
+                "!self.matches('^[0-9]+[hms]$') || duration(self) <= duration('8760h')",
+                "the grace period is at most 8760h",
+            )
+        ],
+    )
+    common_metadata: SecretMetadata = field("Labels and annotations of the Secret.", SecretMetadata())
+    on_delete: Literal["Delete", "Retain"] = field(
+        "Whether the user and its Secret are deleted together with this resource.", "Delete"
+    )
+    rules = (
+        Rule(
+            "!has(self.passwordFrom) || !has(self.rotatePassword)",
+            "rotatePassword is for generated passwords; with passwordFrom, change that Secret",
+        ),
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,8 +317,8 @@ class Scope:
         """Return whether a name is within the scope. A pattern is, if all its matches are."""
         return name.startswith(self.prefixes)  # No prefix contains "*".
 
-    def check(self, field: str, names: Iterable[str]) -> Iterator[str]:
+    def check(self, where: str, names: Iterable[str]) -> Iterator[str]:
         """Yield a problem for each name that is outside the scope."""
         for name in names:
             if not self.allows(name):
-                yield f"{field}: {name!r} must begin with {' or '.join(map(repr, self.prefixes))}"
+                yield f"{where}: {name!r} must begin with {' or '.join(map(repr, self.prefixes))}"
