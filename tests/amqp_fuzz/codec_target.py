@@ -3,12 +3,12 @@
 import json
 from contextlib import suppress
 
-from sybline.amqp.delivered import _amend
 from sybline.amqp_codec import arguments
 from sybline.amqp_codec.fields import MalformedData, decode_table, split_table
 from sybline.amqp_codec.frames import CONTENT_HEAD
 from sybline.amqp_codec.method_codec import decode_method, encode_method
 from sybline.amqp_codec.properties import join_properties, split_properties
+from sybline.service.amqp_model.messages import amend_properties
 from sybline.service.header_sets import amqp_header_set, read_header_set, read_properties
 from sybline.state_machine.queues.deaths import EXPIRED, DeadLetterInfo
 from sybline.v1 import streams_pb2 as pb
@@ -74,7 +74,7 @@ def _refuse_constant(name: str) -> None:
 
 
 def _check_amended(properties: bytes, own: dict[str, bytes]) -> None:
-    amended = _amend(properties, 3, 2, DEATH, ("x", "key"), lambda log_ms: log_ms)
+    amended = amend_properties(properties, 3, 2, DEATH, ("x", "key"), lambda log_ms: log_ms)
     encoded = split_properties(amended)["headers"]
     table, entries = decode_table(encoded), split_table(encoded)
     assert (table["x-death"][0]["queue"], table["x-delivery-count"]) == ("q", 2)

@@ -14,12 +14,12 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.amqp.context import AmqpContext
-from sybline.amqp.errors import ReplyCode
 from sybline.amqp.server import AmqpServer
 from sybline.amqp_codec.frames import FRAME_END, FRAME_HEAD, METHOD_FRAME, PROTOCOL_HEADER
 from sybline.amqp_codec.method_codec import decode_method
 from sybline.errors import NoLeader
 from sybline.replication.pressure import Resource, ResourceAlarm
+from sybline.service.amqp_model.errors import ReplyCode
 from tests.amqp_fuzz import conversations as steps
 from tests.amqp_fuzz.virtual_loop import MemorySocket, VirtualLoop
 from tests.amqp_suites.differential import frames

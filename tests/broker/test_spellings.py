@@ -8,7 +8,6 @@ import pytest
 from structlog.testing import capture_logs
 
 import sybline
-from sybline.amqp.misspellings import warn_of_arguments
 from sybline.cli.arguments import seconds
 from sybline.cli.main import build_parser
 from sybline.client.message import read_delay_ms
@@ -18,6 +17,7 @@ from sybline.definitions.changes import compare
 from sybline.definitions.file import parse_text
 from sybline.queue_options import QueueOptions
 from sybline.rest.json_messages import read_message
+from sybline.service.amqp_model.misspellings import warn_of_arguments
 from sybline.service.errors import CallError
 from sybline.util.durations import parse_duration_ms
 from sybline.v1 import exchanges_pb2, messaging_pb2, queues_pb2

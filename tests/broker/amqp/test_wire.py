@@ -6,8 +6,8 @@ import struct
 import pytest
 
 from sybline import limits
-from sybline.amqp.errors import AmqpError
 from sybline.amqp.wire import AmqpWire
+from sybline.service.amqp_model.errors import AmqpError
 from tests.amqp_suites.differential.frames import BODY, METHOD, frame
 from tests.support.amqp import HEARTBEAT, PROTOCOL_HEADER, Amqp, header_frame, method_frame
 from tests.support.waiting import HANG_S

@@ -11,22 +11,22 @@ from collections.abc import Awaitable, Callable, Coroutine
 from functools import cached_property, partial
 from typing import Any, Final, Protocol
 
-from sybline.amqp import exchanges
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client, wait_for_cluster
-from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
-from sybline.amqp.names import strip_line_breaks
 from sybline.amqp.publisher import AmqpPublisher
-from sybline.amqp.queues import QueueMethods
 from sybline.amqp.receiving import ReceivingMethods
 from sybline.amqp.sender import Sender
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
+from sybline.service.amqp_model import exchanges
+from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
+from sybline.service.amqp_model.names import strip_line_breaks
+from sybline.service.amqp_model.queues import QueueMethods
 from sybline.state_machine.replies import Rejected
 
 NO_METHOD: Final = bytes(ID_BYTES)

@@ -12,7 +12,6 @@ from sybline import limits
 from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, split_ids
 from sybline.amqp.context import AmqpContext, Client
-from sybline.amqp.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error
 from sybline.amqp.intake import AmqpIntake
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
@@ -23,6 +22,7 @@ from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
 from sybline.errors import DeadlinePassed
+from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error
 from sybline.state_machine.read_accounts import Credential
 
 log = structlog.get_logger(__name__)

@@ -11,7 +11,6 @@ from sybline import limits
 from sybline.amqp.consumer import AmqpConsumer, Verdict
 from sybline.amqp.context import Client, wait_for_cluster
 from sybline.amqp.delivered import encode_messages
-from sybline.amqp.errors import Failure, no_leader_error, precondition_failed
 from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
 from sybline.amqp_codec import methods
@@ -21,6 +20,7 @@ from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
+from sybline.service.amqp_model.errors import Failure, no_leader_error, precondition_failed
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 
 # Before state version 4, the ack timeout must end a minute before the longest life of a lease (L-5).

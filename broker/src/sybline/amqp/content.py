@@ -1,30 +1,25 @@
 """Assembles and validates the messages that a channel publishes: a method, a content header and body frames."""
 
-import re
 from typing import Final, Protocol
 
 from msgspec import Struct
 
 from sybline import limits
 from sybline.amqp.context import Client
-from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.amqp.intake import AmqpIntake
-from sybline.amqp.misspellings import DELAY_MISSPELLINGS, warn_of_delay_header
-from sybline.amqp.names import check_text, stored_exchange
-from sybline.amqp_codec.arguments import DELAY, delay_ms
-from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table, to_json
+from sybline.amqp_codec.fields import MalformedData, decode_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.service.errors import quote
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
+from sybline.service.amqp_model.messages import check_copies, check_user_id, read_marks
+from sybline.service.amqp_model.names import check_text, stored_exchange
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_MARKS, Marks
-from sybline.state_machine.header_values import COPIES_SINCE, COPY_HEADERS, list_copies
 from sybline.state_machine.replies import Rejected
 
 _DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
-_EXPIRATION: Final = re.compile(rb"\+?[0-9]+|-0+")
 _CACHED_BYTES_MAX: Final = 1024  # Of properties, which an idle channel keeps.
 
 
@@ -154,11 +149,9 @@ class ContentReader:
         self._marks, has_copies = NO_MARKS, False
         if "headers" in values or "priority" in values or "expiration" in values:
             headers = decode_table(values.get("headers", b""))
-            self._marks = _read_marks(values, headers)
-            has_copies = ("CC" in headers or "BCC" in headers) and self._check_copies(headers)
-        user = self._client.login.user
-        if "user-id" in values and (claimed := values["user-id"].decode(errors="replace")) != user:
-            raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
+            self._marks = read_marks(values, headers)
+            has_copies = ("CC" in headers or "BCC" in headers) and check_copies(self._client.machine().version, headers)
+        check_user_id(values, self._client.login.user)
         if values.get("reply-to") == _DIRECT_REPLY_TO:
             if not self.reply_queue:
                 raise precondition_failed(f"fast reply consumer does not exist; consume {limits.DIRECT_REPLY_TO} first")
@@ -168,43 +161,3 @@ class ContentReader:
         self._headers = amqp_header_set(properties, has_copies=has_copies)
         if len(properties) > _CACHED_BYTES_MAX:
             self._hold(len(properties))
-
-    def _check_copies(self, headers: FieldTable) -> bool:
-        """Validate the headers CC and BCC, and return whether they take part in routing (R-13)."""
-        if self._client.machine().version < COPIES_SINCE:
-            if any(map(headers.get, COPY_HEADERS)):
-                raise precondition_failed("the headers CC and BCC need all members to be upgraded")
-            return False
-        for name in COPY_HEADERS:
-            # Release 0.3.0 accepts any empty value.
-            if headers.get(name) and not isinstance(headers[name], list):
-                raise precondition_failed(f"invalid message: the header {name} must be an array of routing keys")
-        keys = list_copies(to_json({name: headers.get(name) for name in COPY_HEADERS}))
-        if len(keys) > limits.COPY_KEYS_MAX or any(len(key.encode()) > limits.QUEUE_NAME_BYTES_MAX for key in keys):
-            most = f"{limits.COPY_KEYS_MAX} routing keys of {limits.QUEUE_NAME_BYTES_MAX} bytes"
-            raise precondition_failed(f"invalid message: the headers CC and BCC may have at most {most}")
-        return True
-
-
-def _read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
-    if not DELAY_MISSPELLINGS.isdisjoint(headers):
-        warn_of_delay_header()
-    marks = Marks(
-        delay_ms=_read_delay_ms(headers),
-        ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,
-        priority=int.from_bytes(properties.get("priority", b"")),
-    )
-    return NO_MARKS if marks == NO_MARKS else marks
-
-
-def _read_ttl_ms(expiration: bytes) -> int:
-    if not _EXPIRATION.fullmatch(expiration) or int(expiration) > limits.TTL_MS_MAX:
-        shown = quote(expiration.decode(errors="replace"))
-        raise precondition_failed(f"invalid expiration {shown} for message: it must be 0 to {limits.TTL_MS_MAX} ms")
-    return max(int(expiration), limits.TTL_MS_MIN)
-
-
-def _read_delay_ms(headers: FieldTable) -> int:
-    if (delay := delay_ms(headers)) > limits.DELAY_MS_MAX:
-        raise precondition_failed(f"invalid header {DELAY}: it must be at most {limits.DELAY_MS_MAX} ms")
-    return delay

@@ -9,19 +9,17 @@ from typing import Any, cast
 import structlog
 
 from sybline import limits
-from sybline.amqp.errors import AmqpError, Failure, ReplyCode, to_amqp_error
+from sybline.amqp import locks
 from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec.method_codec import method_frame
 from sybline.amqp_codec.methods import AmqpMethod
 from sybline.errors import DeadlinePassed
+from sybline.service.amqp_model.actor import Actor
+from sybline.service.amqp_model.errors import AmqpError, Failure, ReplyCode
+from sybline.service.amqp_model.queues import ENDLESS_LEASES_SINCE
 from sybline.service.call import Call, Context
-from sybline.service.errors import quote
 from sybline.service.member import MemberServices
-from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import AnyCommand, Caller
 from sybline.state_machine.names import QueueKey
-from sybline.state_machine.read_vhost import VhostReads
-from sybline.state_machine.replies import AnyReply, Reason, Rejected
 
 log = structlog.get_logger(__name__)
 
@@ -52,7 +50,7 @@ class AmqpContext:
     @property
     def has_endless_leases(self) -> bool:
         """Return whether the cluster renews a lease for as long as its connection lives (L-5)."""
-        return self.machine().version >= 4
+        return self.machine().version >= ENDLESS_LEASES_SINCE
 
 
 class _PeerContext:
@@ -71,17 +69,15 @@ class _PeerContext:
         return f"amqp:{self._address}"
 
 
-class Client:
+class Client(Actor):
     """The client of one connection: who it is, how to write to it, and how to run commands in its name."""
 
     def __init__(self, context: AmqpContext, wire: AmqpWire, fail: Callable[[Failure], None]) -> None:
         """`fail` closes the connection with an error."""
+        super().__init__(context.parts, context.gate, context.directory)
         self.context = context
-        self.machine = context.machine
         self.wire = wire
         self.fail = fail
-        self.login = Caller("", b"")
-        self.vhost_name = ""
         self.properties: Mapping[str, Any] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -107,15 +103,6 @@ class Client:
             self.fail(AmqpError(ReplyCode.INTERNAL_ERROR, "internal error of this member"))
 
     # --- the cluster ---
-    def vhost(self) -> VhostReads:
-        """Return the client's virtual host in the local state. Do not keep it across an await."""
-        return self.machine().vhost(self.login.vhost)
-
-    def check_session(self) -> None:
-        """Check in the local state that the connection's session and virtual host still exist."""
-        if (rejected := self.machine().authenticate(self.login)) is not None:
-            raise self.error(rejected)
-
     def new_call(self) -> Call:
         """Return a call with the default deadline, for the parts that all protocols share."""
         clock = self.context.parts.clock
@@ -123,37 +110,8 @@ class Client:
         call.caller = self.login
         return call
 
-    async def catch_up(self) -> None:
-        """Wait until this member has applied everything that is committed (G-6)."""
-        await self.context.gate.catch_up(self.new_call())
-
-    async def propose(self, command: AnyCommand) -> AnyReply:
-        """Replicate and audit a command, and return its reply, which may be a rejection."""
-        return await self.context.gate.propose(self.new_call(), command)
-
-    async def execute(self, command: AnyCommand) -> AnyReply:
-        """Like `propose`, but raise a rejection as an error."""
-        reply = await self.propose(command)
-        if isinstance(reply, Rejected):
-            raise self.error(reply)
-        return reply
-
-    def error(self, failure: Failure) -> AmqpError:
-        return to_amqp_error(failure, self.vhost_name)
-
-    def describe(self, kind: str, name: str) -> str:
-        """Name a queue or an exchange in an error, as RabbitMQ does."""
-        return f"{kind} {quote(name)} in vhost {quote(self.vhost_name)}"
-
-    def check_permission(self, action: Action, *entities: str) -> None:
-        """Check a permission in the local state."""
-        if (rejected := self.machine().authorise(self.login, action, entities)) is not None:
-            raise self.error(rejected)
-
-    def check_not_foreign(self, queue: str) -> None:
-        """Check in the local state that a queue is not exclusive to another client."""
-        if self.machine().is_foreign_queue(self.login.key(queue), self.login):
-            raise self.error(Rejected(Reason.QUEUE_LOCKED, queue))
+    async def outwait_owner(self, queue: QueueKey) -> None:
+        await locks.outwait_owner(self, queue)
 
 
 async def wait_for_cluster(outcome: "asyncio.Future[Any]") -> None:

@@ -4,10 +4,10 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.amqp.context import AmqpContext, Client
-from sybline.amqp.errors import AmqpError, ReplyCode
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.fields import decode_table
 from sybline.amqp_codec.frames import FRAME_BYTES_MIN
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.service.errors import CallError, escape, quote
 from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo

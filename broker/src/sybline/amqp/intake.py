@@ -11,11 +11,11 @@ from typing import Final
 
 from sybline import limits
 from sybline.amqp.context import Client
-from sybline.amqp.errors import AmqpError, ReplyCode
 from sybline.amqp_codec import methods
 from sybline.delivery.consumer import RETRY_S
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.errors import Overloaded
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.service.error_mapping import describe
 
 ITEM_OVERHEAD_BYTES: Final = 200  # The memory of a frame or a message that waits, without its bytes.

@@ -8,13 +8,13 @@ from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client
-from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.amqp.locks import outwait_consumers
-from sybline.amqp.names import random_name
-from sybline.amqp.queues import QueueMethods
 from sybline.amqp_codec import arguments, methods
 from sybline.amqp_codec.declarations import read_declaration
 from sybline.amqp_codec.policy_keys import CONSUMER_TIMEOUT
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.service.amqp_model.names import random_name
+from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.errors import quote
 from sybline.state_machine.access import forbidden
 from sybline.state_machine.actions import Action

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
-from sybline.amqp.errors import FAILURES
+from sybline.service.amqp_model.errors import FAILURES
 from sybline.util.tasks import Wakeup
 
 SendSlice = Callable[[AmqpConsumer], Awaitable[None]]

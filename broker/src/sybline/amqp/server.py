@@ -14,8 +14,8 @@ from sybline import limits
 from sybline.amqp.channel import NO_METHOD
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
-from sybline.amqp.errors import AmqpError, ReplyCode
 from sybline.amqp.wire import enable_keepalive
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.telemetry.amqp_metrics import AmqpCounts
 from sybline.util.acceptor import Acceptor, listen
 

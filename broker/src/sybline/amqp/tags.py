@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import TypeAlias
 
 from sybline.amqp.consumer import AmqpConsumer
-from sybline.amqp.errors import precondition_failed
+from sybline.service.amqp_model.errors import precondition_failed
 
 Unsettled: TypeAlias = tuple[AmqpConsumer, int]  # The consumer of a message, and its id.
 

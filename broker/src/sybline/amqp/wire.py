@@ -7,8 +7,8 @@ from typing import Final, Protocol, cast
 
 from sybline import limits
 from sybline.addresses import join_address
-from sybline.amqp.errors import AmqpError, ReplyCode
 from sybline.amqp_codec.frames import FRAME_END, FRAME_HEAD, PROTOCOL_HEADER
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 
 _WRITE_BUFFER_BYTES: Final = 128 * limits.KIB  # Deliveries wait while the client has this much unread.
 # Replies may exceed it by this much before reading stops. A blocking client reads nothing until it has written all.

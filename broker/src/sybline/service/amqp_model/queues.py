@@ -7,17 +7,16 @@ from dataclasses import replace
 from typing import Any, Final
 
 from sybline import limits
-from sybline.amqp.bindings import add_binding, propose_removal, remove_binding
-from sybline.amqp.context import Client
-from sybline.amqp.declarations import check_equivalent
-from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
-from sybline.amqp.locks import outwait_owner
-from sybline.amqp.misspellings import warn_of_arguments
-from sybline.amqp.names import check_not_default, check_not_reserved, check_text, random_name
 from sybline.amqp_codec import arguments, methods
 from sybline.amqp_codec.declarations import read_declaration, write_declaration
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.queue_options import QueueOptions
+from sybline.service.amqp_model.actor import Actor
+from sybline.service.amqp_model.bindings import add_binding, propose_removal, remove_binding
+from sybline.service.amqp_model.declarations import check_equivalent
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.service.amqp_model.misspellings import warn_of_arguments
+from sybline.service.amqp_model.names import check_not_default, check_not_reserved, check_text, random_name
 from sybline.service.declarations import read_options
 from sybline.service.validation import check_binding_key, check_dead_letter_target, check_queue_name, check_routing_key
 from sybline.service.visibility import sees_queue, uses_messages
@@ -32,13 +31,14 @@ from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 # As in RabbitMQ, only the alarms for disk and memory limit a queue that is declared without limits.
 _UNLIMITED: Final = QueueOptions(max_messages=limits.QUEUE_NUMBER_MAX, max_bytes=0, max_attempts=0)
 _EMPTY_KEY_SINCE: Final = 4  # A state version.
+ENDLESS_LEASES_SINCE: Final = 4
 _REPLY_PREFIXES: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 
 
 class QueueMethods:
-    """The handlers of one channel."""
+    """The handlers of one channel or request."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Actor) -> None:
         self._client = client
         self._machine = client.machine
         self._last_declared = ""
@@ -55,9 +55,7 @@ class QueueMethods:
 
     async def _count_consumers(self, queue: str) -> int:
         """Catch up with the leader, and return the queue's consumers."""
-        return await self._client.context.directory.count_streams(
-            self._client.new_call(), self._client.login.key(queue)
-        )
+        return await self._client.directory.count_streams(self._client.new_call(), self._client.login.key(queue))
 
     # --- declare ---
     async def declare(self, method: methods.QueueDeclare) -> methods.QueueDeclareOk:
@@ -82,7 +80,7 @@ class QueueMethods:
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
             if queue is not None and queue.policy.exclusive:
-                await outwait_owner(self._client, queue.key)
+                await self._client.outwait_owner(queue.key)
                 queue = self._find(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
@@ -116,7 +114,7 @@ class QueueMethods:
         options = self._read_options(name, method).with_defaults(_UNLIMITED).completed()
         timeout_ms = arguments.consumer_timeout_ms(method.arguments)
         # A member of release 0.3.0 could not serve the consumers of such a queue.
-        if (timeout_ms or 0) > limits.LEASE_RENEWAL_MS_MAX and not self._client.context.has_endless_leases:
+        if (timeout_ms or 0) > limits.LEASE_RENEWAL_MS_MAX and self._machine().version < ENDLESS_LEASES_SINCE:
             raise precondition_failed(f"{arguments.CONSUMER_TIMEOUT} above one hour needs all members to be upgraded")
         return commands.DeclareQueue(
             self._client.login,

@@ -2,14 +2,14 @@
 
 from typing import Final
 
-from sybline.amqp.bindings import add_binding, remove_binding
-from sybline.amqp.context import Client
-from sybline.amqp.declarations import check_equivalent
-from sybline.amqp.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
-from sybline.amqp.names import check_not_default, check_not_reserved, check_text
 from sybline.amqp_codec import arguments, methods
 from sybline.amqp_codec.declarations import read_declaration, write_declaration
 from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.service.amqp_model.actor import Actor
+from sybline.service.amqp_model.bindings import add_binding, remove_binding
+from sybline.service.amqp_model.declarations import check_equivalent
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.service.amqp_model.names import check_not_default, check_not_reserved, check_text
 from sybline.service.validation import check_binding_key, check_exchange_name
 from sybline.service.visibility import uses_messages
 from sybline.state_machine import commands
@@ -24,7 +24,7 @@ _DEFAULTS: Final = ("", BY_QUEUE_NAME, ROUTING_KEYS_ALIAS)
 _ROUTING_KEYS: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 
 
-async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
+async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
     """Create an exchange, or check an existing one without writing to the log."""
     name = method.exchange
     check_text(name)
@@ -47,7 +47,7 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
             raise client.error(reply)
 
 
-def is_public(client: Client, name: str) -> bool:
+def is_public(client: Actor, name: str) -> bool:
     """Return whether the local state has an exchange, and it is not internal."""
     if name in _DEFAULTS:
         return True
@@ -55,7 +55,7 @@ def is_public(client: Client, name: str) -> bool:
     return found is not None and not found.traits.is_internal
 
 
-async def check_destination(client: Client, method: methods.BasicPublish) -> None:
+async def check_destination(client: Actor, method: methods.BasicPublish) -> None:
     """Fail a publish to a missing or internal exchange at once, so that the channel's later ones are not stored."""
     await client.catch_up()
     client.check_permission(Action.SUBMIT_BATCHED_MESSAGES, destination_entity(method.exchange, method.routing_key))
@@ -65,7 +65,7 @@ async def check_destination(client: Client, method: methods.BasicPublish) -> Non
         raise client.error(Rejected(reason, method.exchange))
 
 
-def _check_visible(client: Client, name: str) -> None:
+def _check_visible(client: Actor, name: str) -> None:
     """Clients declare their exchanges at every start, so any user of messages may learn whether one exists."""
     client.check_session()
     vhost, user = client.vhost(), client.login.user
@@ -73,7 +73,7 @@ def _check_visible(client: Client, name: str) -> None:
         raise client.error(forbidden(Action.CREATE_QUEUE, name))
 
 
-def _build_declaration(client: Client, method: methods.ExchangeDeclare) -> commands.DeclareExchange:
+def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> commands.DeclareExchange:
     name = method.exchange
     check_exchange_name(name, field="exchange")
     with checking_arguments(client.describe("exchange", name)):
@@ -89,7 +89,7 @@ def _build_declaration(client: Client, method: methods.ExchangeDeclare) -> comma
     )
 
 
-def _compare(client: Client, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
+def _compare(client: Actor, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
     """Compare an exchange with its declaration. If an administrator has created it, only what is asked for counts."""
     wanted, traits = _build_declaration(client, method), found.traits
     received: dict[str, object] = {"type": AMQP_TYPES[wanted.kind]}
@@ -116,7 +116,7 @@ def _check_named(*names: str) -> None:
         raise AmqpError(ReplyCode.ACCESS_REFUSED, text)
 
 
-async def delete_exchange(client: Client, method: methods.ExchangeDelete) -> methods.ExchangeDeleteOk:
+async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> methods.ExchangeDeleteOk:
     """Delete an exchange, if it exists."""
     name = method.exchange
     _check_named(name)
@@ -137,7 +137,7 @@ def _read_binding(method: methods.ExchangeBind | methods.ExchangeUnbind) -> Bind
     return Binding(method.source, method.routing_key, method.destination, to_exchange=True)
 
 
-async def bind_exchange(client: Client, method: methods.ExchangeBind) -> methods.ExchangeBindOk:
+async def bind_exchange(client: Actor, method: methods.ExchangeBind) -> methods.ExchangeBindOk:
     """Bind an exchange to another one. An existing binding writes nothing to the log."""
     binding = _read_binding(method)
     await client.catch_up()
@@ -146,7 +146,7 @@ async def bind_exchange(client: Client, method: methods.ExchangeBind) -> methods
     return methods.ExchangeBindOk()
 
 
-async def unbind_exchange(client: Client, method: methods.ExchangeUnbind) -> methods.ExchangeUnbindOk:
+async def unbind_exchange(client: Actor, method: methods.ExchangeUnbind) -> methods.ExchangeUnbindOk:
     """Remove a binding between two exchanges, if it exists."""
     await remove_binding(client, _read_binding(method), method.arguments)
     return methods.ExchangeUnbindOk()

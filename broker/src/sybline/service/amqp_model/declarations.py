@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from sybline.amqp.errors import AmqpError, precondition_failed
+from sybline.service.amqp_model.errors import AmqpError, precondition_failed
 
 
 def check_equivalent(subject: str, received: Mapping[str, Any], current: Mapping[str, Any]) -> None:

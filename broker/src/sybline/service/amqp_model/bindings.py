@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from sybline.amqp.context import Client
 from sybline.amqp_codec.binding_arguments import write_arguments
 from sybline.amqp_codec.fields import FieldTable
+from sybline.service.amqp_model.actor import Actor
 from sybline.state_machine.commands import AddBinding, RemoveBinding, Unbind
 from sybline.state_machine.queues.exchanges import Binding
 from sybline.state_machine.replies import Reason, Rejected
@@ -12,24 +12,24 @@ from sybline.state_machine.replies import Reason, Rejected
 _MISSING: Final = (Reason.QUEUE_NOT_FOUND, Reason.BIND_QUEUE_NOT_FOUND, Reason.EXCHANGE_NOT_FOUND)
 
 
-def _store(client: Client, arguments: FieldTable) -> bytes | None:
+def _store(client: Actor, arguments: FieldTable) -> bytes | None:
     """Return the stored form of arguments, or None while the cluster cannot store them."""
     return write_arguments(arguments) if client.machine().version >= AddBinding.fields_since["arguments"] else None
 
 
-async def add_binding(client: Client, binding: Binding, arguments: FieldTable) -> None:
+async def add_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:
     """Add a binding to a named exchange. One that exists in the local state writes nothing to the log."""
     command = AddBinding(client.login, *binding, _store(client, arguments) or b"")
     if not client.vhost().is_bound(command):
         await client.execute(command)
 
 
-async def remove_binding(client: Client, binding: Binding, arguments: FieldTable) -> None:
+async def remove_binding(client: Actor, binding: Binding, arguments: FieldTable) -> None:
     """Remove a binding to a named exchange, if it exists with these arguments."""
     await propose_removal(client, RemoveBinding(client.login, *binding, _store(client, arguments)))
 
 
-async def propose_removal(client: Client, command: Unbind | RemoveBinding) -> None:
+async def propose_removal(client: Actor, command: Unbind | RemoveBinding) -> None:
     """Remove a binding. As in RabbitMQ, it is no error if one of its ends is gone."""
     reply = await client.propose(command)
     if isinstance(reply, Rejected) and reply.reason not in _MISSING:

@@ -5,9 +5,9 @@ from typing import Final
 
 from msgspec import structs
 
-from sybline.amqp.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.amqp_codec import methods
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.service.errors import quote
 
 _RESERVED_PREFIX: Final = "amq."

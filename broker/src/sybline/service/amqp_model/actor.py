@@ -1,0 +1,75 @@
+"""The user on whose behalf declarations run."""
+
+from abc import ABC, abstractmethod
+
+from sybline.service.amqp_model.errors import AmqpError, Failure, to_amqp_error
+from sybline.service.call import Call
+from sybline.service.consumers import ConsumerDirectory
+from sybline.service.context import ApiContext
+from sybline.service.errors import quote
+from sybline.service.gate import Gate
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import AnyCommand, Caller
+from sybline.state_machine.names import QueueKey
+from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.replies import AnyReply, Reason, Rejected
+
+
+class Actor(ABC):
+    """A user in a virtual host: an AMQP connection, or a request to the management API."""
+
+    def __init__(self, parts: ApiContext, gate: Gate, directory: ConsumerDirectory) -> None:
+        self.machine = parts.machine
+        self.directory = directory
+        self._gate = gate
+        self.login = Caller("", b"")
+        self.vhost_name = ""
+
+    def vhost(self) -> VhostReads:
+        """Return the client's virtual host in the local state. Do not keep it across an await."""
+        return self.machine().vhost(self.login.vhost)
+
+    def check_session(self) -> None:
+        """Check in the local state that the connection's session and virtual host still exist."""
+        if (rejected := self.machine().authenticate(self.login)) is not None:
+            raise self.error(rejected)
+
+    @abstractmethod
+    def new_call(self) -> Call:
+        """Return a call with the default deadline, for the parts that all protocols share."""
+
+    @abstractmethod
+    async def outwait_owner(self, queue: QueueKey) -> None:
+        """Wait while a queue is exclusive to a connection that may be a dead one of this client."""
+
+    async def catch_up(self) -> None:
+        """Wait until this member has applied everything that is committed (G-6)."""
+        await self._gate.catch_up(self.new_call())
+
+    async def propose(self, command: AnyCommand) -> AnyReply:
+        """Replicate and audit a command, and return its reply, which may be a rejection."""
+        return await self._gate.propose(self.new_call(), command)
+
+    async def execute(self, command: AnyCommand) -> AnyReply:
+        """Like `propose`, but raise a rejection as an error."""
+        reply = await self.propose(command)
+        if isinstance(reply, Rejected):
+            raise self.error(reply)
+        return reply
+
+    def error(self, failure: Failure) -> AmqpError:
+        return to_amqp_error(failure, self.vhost_name)
+
+    def describe(self, kind: str, name: str) -> str:
+        """Name a queue or an exchange in an error, as RabbitMQ does."""
+        return f"{kind} {quote(name)} in vhost {quote(self.vhost_name)}"
+
+    def check_permission(self, action: Action, *entities: str) -> None:
+        """Check a permission in the local state."""
+        if (rejected := self.machine().authorise(self.login, action, entities)) is not None:
+            raise self.error(rejected)
+
+    def check_not_foreign(self, queue: str) -> None:
+        """Check in the local state that a queue is not exclusive to another client."""
+        if self.machine().is_foreign_queue(self.login.key(queue), self.login):
+            raise self.error(Rejected(Reason.QUEUE_LOCKED, queue))

@@ -1,0 +1,138 @@
+"""The properties of a message: what a publish asks for with them, and what a delivery adds to them."""
+
+import re
+from typing import Final
+
+from sybline import limits
+from sybline.amqp_codec.arguments import DELAY, delay_ms
+from sybline.amqp_codec.fields import (
+    FieldTable,
+    Timestamp,
+    decode_table,
+    encode_name,
+    encode_table,
+    split_table,
+    to_json,
+)
+from sybline.amqp_codec.properties import join_properties, split_properties
+from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.service.amqp_model.errors import precondition_failed
+from sybline.service.amqp_model.misspellings import DELAY_MISSPELLINGS, warn_of_delay_header
+from sybline.service.errors import quote
+from sybline.service.header_sets import read_properties
+from sybline.service.wall_time import ToWall
+from sybline.state_machine.commands import NO_MARKS, Marks
+from sybline.state_machine.header_values import COPIES_SINCE, COPY_HEADERS, is_amqp_set, list_copies
+from sybline.state_machine.queues import deaths
+from sybline.state_machine.queues.deaths import DeadLetterInfo, Route
+
+_EXPIRATION: Final = re.compile(rb"\+?[0-9]+|-0+")
+_REASONS: Final = {deaths.DISCARDED: "rejected", deaths.OVERFLOW: "maxlen"}  # The others have RabbitMQ's names.
+_DELAY_NAME: Final = encode_name(DELAY)
+
+
+# --- publishing ---
+def check_copies(state_version: int, headers: FieldTable) -> bool:
+    """Validate the headers CC and BCC, and return whether they take part in routing (R-13)."""
+    if state_version < COPIES_SINCE:
+        if any(map(headers.get, COPY_HEADERS)):
+            raise precondition_failed("the headers CC and BCC need all members to be upgraded")
+        return False
+    for name in COPY_HEADERS:
+        # Release 0.3.0 accepts any empty value.
+        if headers.get(name) and not isinstance(headers[name], list):
+            raise precondition_failed(f"invalid message: the header {name} must be an array of routing keys")
+    keys = list_copies(to_json({name: headers.get(name) for name in COPY_HEADERS}))
+    if len(keys) > limits.COPY_KEYS_MAX or any(len(key.encode()) > limits.QUEUE_NAME_BYTES_MAX for key in keys):
+        most = f"{limits.COPY_KEYS_MAX} routing keys of {limits.QUEUE_NAME_BYTES_MAX} bytes"
+        raise precondition_failed(f"invalid message: the headers CC and BCC may have at most {most}")
+    return True
+
+
+def check_user_id(values: dict[str, bytes], user: str) -> None:
+    """Reject the property `user-id` unless it names the publisher."""
+    if "user-id" in values and (claimed := values["user-id"].decode(errors="replace")) != user:
+        raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
+
+
+def read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
+    """Return the delay, the TTL and the priority of a message."""
+    if not DELAY_MISSPELLINGS.isdisjoint(headers):
+        warn_of_delay_header()
+    marks = Marks(
+        delay_ms=_read_delay_ms(headers),
+        ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,
+        priority=int.from_bytes(properties.get("priority", b"")),
+    )
+    return NO_MARKS if marks == NO_MARKS else marks
+
+
+def _read_ttl_ms(expiration: bytes) -> int:
+    if not _EXPIRATION.fullmatch(expiration) or int(expiration) > limits.TTL_MS_MAX:
+        shown = quote(expiration.decode(errors="replace"))
+        raise precondition_failed(f"invalid expiration {shown} for message: it must be 0 to {limits.TTL_MS_MAX} ms")
+    return max(int(expiration), limits.TTL_MS_MIN)
+
+
+def _read_delay_ms(headers: FieldTable) -> int:
+    if (delay := delay_ms(headers)) > limits.DELAY_MS_MAX:
+        raise precondition_failed(f"invalid header {DELAY}: it must be at most {limits.DELAY_MS_MAX} ms")
+    return delay
+
+
+# --- delivering ---
+def delivered_properties(stored: bytes) -> bytes:
+    """Negate a delay that has passed, as RabbitMQ's plugin does, so that a forwarded copy is not delayed again."""
+    properties = read_properties(stored)
+    if _DELAY_NAME not in stored or not is_amqp_set(stored):
+        return properties
+    values = split_properties(properties)
+    if not (delay := delay_ms(decode_table(values.get("headers", b"")))):
+        return properties
+    entries = split_table(values["headers"]) | {DELAY: encode_table({DELAY: -delay})}
+    return join_properties(values | {"headers": b"".join(entries.values())})
+
+
+def shown_exchange(exchange: str) -> str:
+    """Return the name that clients know for an exchange in the log."""
+    return "" if exchange == BY_QUEUE_NAME else exchange
+
+
+def amend_properties(
+    properties: bytes, priority: int, deliveries: int, facts: DeadLetterInfo | None, published: Route, to_wall: ToWall
+) -> bytes:
+    """Add what the state knows of a message. Its own headers keep their encoding."""
+    values = split_properties(properties)
+    if priority:
+        values["priority"] = bytes((priority,))
+    added: FieldTable = {"x-delivery-count": deliveries} if deliveries else {}
+    if facts is None and not added:
+        return join_properties(values)
+    entries = split_table(values.get("headers", b""))
+    if facts is not None:
+        added |= _describe_deaths(facts, published, values.pop("expiration", None), to_wall)
+    entries |= {name: encode_table({name: value}) for name, value in added.items()}
+    return join_properties(values | {"headers": b"".join(entries.values())})
+
+
+def _describe_deaths(facts: DeadLetterInfo, published: Route, expiration: bytes | None, to_wall: ToWall) -> FieldTable:
+    history = facts.history()
+    tables: list[FieldTable] = [
+        {
+            "count": death.count,
+            "reason": _REASONS.get(death.reason, death.reason),
+            "queue": death.queue,
+            "time": Timestamp(max(0, to_wall(death.at_ms)) // 1000),
+            "exchange": shown_exchange((death.route or published)[0]),
+            "routing-keys": [(death.route or published)[1]],
+        }
+        for death in history
+    ]
+    # Only the first death follows the publish directly, wherever later ones have moved it in the history.
+    first = next((table for table, death in reversed(list(zip(tables, history, strict=True))) if not death.route), None)
+    first = first or tables[-1]
+    if expiration is not None:
+        first["original-expiration"] = expiration.decode()
+    ends = (("first", first), ("last", tables[0]))
+    summary = {f"x-{end}-death-{name}": table[name] for end, table in ends for name in ("queue", "reason", "exchange")}
+    return {"x-death": tables, **summary}
