@@ -11,8 +11,8 @@ from pathlib import Path
 import grpc
 import pytest
 
-from sybline.v1 import mq_pb2
-from tests.support.admin_cli import members, membership
+from sybline.v1 import admin_pb2, mq_pb2
+from tests.support.admin_cli import ask, members, membership
 from tests.support.backups import Store, succeeded
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, Cluster
@@ -163,6 +163,8 @@ async def test_a_killed_backup_leaves_earlier_ones_whole_and_the_next_one_reuses
     assert await store.ids() == []
     first = await store.backup(source)
     assert first["uploaded_bytes"] < first["bytes"] - 7 * MIB
+    status = await ask(source.addresses[0], "MemberStatus", admin_pb2.MemberStatusRequest())
+    assert status.last_backup.id == first["id"], "the console shows it"
 
     for _ in range(2):  # a member serves only two backups at a time, so it must release those of killed ones
         running = await store.start_backup(source, "--rate", "1", "--full", "--keep", "1")

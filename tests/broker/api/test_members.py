@@ -46,6 +46,7 @@ REQUESTS = {
     "TakeMessages": pb.TakeMessagesRequest(expected_version=4),
     "TransferLeadership": pb.TransferLeadershipRequest(),
     "MemberStatus": pb.MemberStatusRequest(),
+    "RecordBackup": pb.RecordBackupRequest(id="backup"),
     "MayStop": pb.MayStopRequest(id=2),
     "UpdateSettings": pb.UpdateSettingsRequest(values={"queues.lease_s": "5"}),
 }

@@ -23,6 +23,7 @@ from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
+from sybline.service.activity import ChannelInfo, ChannelMode
 from sybline.service.amqp_model import exchanges
 from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, precondition_failed
 from sybline.service.amqp_model.names import strip_line_breaks
@@ -77,6 +78,13 @@ class AmqpChannel:
         self.task: asyncio.Task[None] | None = None  # The method in progress.
         self._backlog: deque[tuple[int, bytes]] = deque()
         self._failure: methods.ChannelClose | None = None
+
+    def describe(self) -> ChannelInfo:
+        """Return what listings show."""
+        own = self.consumers
+        mode: ChannelMode = "confirm" if self._has_confirms else "" if self._transaction is None else "transaction"
+        limit = own.shared_prefetch.limit
+        return ChannelInfo(self.number, own.prefetch, limit, mode, len(own.active), len(own.tags.unacked))
 
     # --- frames ---
     def on_frame(self, kind: int, payload: bytes) -> None:

@@ -43,6 +43,7 @@ class ChannelConsumers:
         self.pollers: dict[str, AmqpConsumer] = {}  # By queue.
         self._shortest_timeout_s = math.inf  # Of the consumers that it has had.
         self.has_timed_out = False
+        self.prefetch = 0  # Of later consumers.
         self.shared_prefetch = SharedCredit()  # Of all consumers that ack.
         # Every consumer that is not closed, cancelled ones too, with the callback for the deletion of its queue.
         self._open: dict[AmqpConsumer, Callable[[], None]] = {}

@@ -36,7 +36,7 @@ class AmqpContext:
         ack_timeout_s: float = limits.AMQP_ACK_TIMEOUT_S_DEFAULT,
     ) -> None:
         self.parts, self.gate = services.parts, services.gate
-        self.bodies, self.directory = services.bodies, services.directory
+        self.bodies, self.directory, self.activity = services.bodies, services.directory, services.activity
         self.machine = services.parts.machine
         self.version = version
         self.needs_certificate = needs_certificate

@@ -35,7 +35,6 @@ class ReceivingMethods:
         self._consumers = consumers
         self._queues = queues
         self._content = content
-        self._prefetch = 0  # Of later consumers.
 
     async def qos(self, method: methods.BasicQos) -> methods.BasicQosOk:
         if method.prefetch_size:
@@ -43,7 +42,7 @@ class ReceivingMethods:
         if method.is_global:
             self._consumers.shared_prefetch.set_limit(method.prefetch_count)
             return methods.BasicQosOk()
-        self._prefetch = method.prefetch_count
+        self._consumers.prefetch = method.prefetch_count
         self._consumers.shared_prefetch.set_limit(0)  # As in RabbitMQ, a client that wants both sets that last.
         # Celery raises the prefetch for each task with a countdown, and kombu expects that to reach running consumers.
         if self._client.properties.get("product") == "py-amqp":
@@ -105,7 +104,7 @@ class ReceivingMethods:
             tag,
             machine.queue_number(key),
             no_ack=no_ack,
-            prefetch=self._prefetch,
+            prefetch=self._consumers.prefetch,
             counts_deliveries=counts,
             ack_timeout_s=timeout_ms / 1000 if timeout_ms else self._context.ack_timeout_s,
         )

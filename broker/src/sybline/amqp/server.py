@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 
 from sybline import limits
-from sybline.amqp.channel import NO_METHOD
+from sybline.amqp.channel import NO_METHOD, AmqpChannel
 from sybline.amqp.connection import AmqpConnection
 from sybline.amqp.context import AmqpContext
 from sybline.amqp.wire import enable_keepalive
@@ -63,6 +63,7 @@ class AmqpServer:
         assert self._listener is not None
         self._acceptor = Acceptor(self._listener, accepted=self._accept, failed=_log_failure, has_room=self._has_room)
         self._context.parts.log.on_applied(self._on_applied, is_awaited=lambda: False)
+        self._context.activity.list_connections = self._list_connections
         self._tick()
 
     def stop_listening(self) -> None:
@@ -89,6 +90,9 @@ class AmqpServer:
         """Return the figures for the metrics."""
         channels = sum([len(each.channels) for each in self._connections])
         return AmqpCounts(len(self._connections), channels, self._context.unroutable, self._context.errors)
+
+    def _list_connections(self) -> dict[bytes, dict[int, AmqpChannel]]:
+        return {each.client.login.consumer: each.channels for each in self._connections if each.client.login.consumer}
 
     # --- new connections ---
     def _has_room(self) -> bool:

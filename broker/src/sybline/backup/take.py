@@ -20,9 +20,11 @@ from sybline.client.connection import Connection, Metadata
 from sybline.client.errors import BrokerError
 from sybline.clock import SystemClock
 from sybline.storage.errors import CorruptData
+from sybline.v1.admin_pb2 import RecordBackupRequest
 
 ATTEMPTS: Final = 5
 _RETRY_S: Final = 1.0
+_RECORD_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +92,20 @@ class BackupRun:
             remaining = await asyncio.to_thread(self._prune)
             if remaining is not None and await asyncio.to_thread(self._is_damaged, manifest):
                 raise BackupError(f"the store does not return what it was given: {self._warnings[-1]}")
+        await self._record(manifest)
         warning = "; ".join(dict.fromkeys([*self._damaged.values(), *self._warnings]))
         return TakenBackup(manifest, self._uploaded_bytes, self._expired, remaining, warning)
+
+    async def _record(self, manifest: Manifest) -> None:
+        """Report the backup to the cluster, for the console. It is complete even if that fails."""
+        connection = Connection(self._access, is_in_order=True)
+        try:
+            await connection.call("RecordBackup", RecordBackupRequest(id=manifest.id), timeout_s=_RECORD_S)
+        except BrokerError as error:
+            if error.reason != "UNIMPLEMENTED":  # Members of release 0.3.0 keep no such record.
+                self._notify(f"the console will not show backup {manifest.id}: {error}")
+        finally:
+            await connection.close()
 
     async def _make_room(self, error: WriteFailed) -> None:
         """Apply the retention to a store that may be full. Servers do not agree on an error code for that."""

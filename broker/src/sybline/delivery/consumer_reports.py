@@ -15,7 +15,7 @@ from sybline.clock import Clock
 from sybline.state_machine.names import QueueKey
 
 REPORT_INTERVAL_S: Final = 5.0
-_EXPIRY_S: Final = 3 * REPORT_INTERVAL_S  # The consumers of a dead member disappear after this time.
+EXPIRY_S: Final = 3 * REPORT_INTERVAL_S  # The consumers of a dead member disappear after this time.
 _REPORTED_MAX: Final = 50_000  # consumers; those with the oldest reports are dropped first
 _REPORT: Final = b"C"
 _QUERY: Final = b"L"
@@ -53,7 +53,7 @@ _queries: Final = msgpack.Decoder(tuple[str, bytes])
 
 def report_notes(consumers: Iterable[ConsumerInfo]) -> Iterator[bytes]:
     """Yield the notes that report these consumers to the leader."""
-    for batch in _batches(consumers):
+    for batch in encode_batches(consumers):
         yield _REPORT + batch
 
 
@@ -82,15 +82,16 @@ def read_response(note: bytes) -> list[ConsumerInfo]:
     return _consumers.decode(note) if note else []
 
 
-def _batches(consumers: Iterable[_T]) -> Iterator[bytes]:
+def encode_batches(items: Iterable[_T]) -> Iterator[bytes]:
+    """Yield lists of the items, each encoded and small enough for a note."""
     batch: list[_T] = []
     size = 0
-    for consumer in consumers:
-        own_size = len(msgpack.encode(consumer))
+    for item in items:
+        own_size = len(msgpack.encode(item))
         if size + own_size > _BATCH_BYTES_MAX:
             yield msgpack.encode(batch)
             batch, size = [], 0
-        batch.append(consumer)
+        batch.append(item)
         size += own_size
     if batch:
         yield msgpack.encode(batch)
@@ -122,7 +123,7 @@ class ReportedConsumers:
         return b""
 
     def _store(self, consumers: Iterable[ConsumerInfo]) -> None:
-        expires_s = self._clock.monotonic_s() + _EXPIRY_S
+        expires_s = self._clock.monotonic_s() + EXPIRY_S
         for each in consumers:
             self._remove(each.queue, each.consumer)
             if not each.is_closed:
@@ -133,7 +134,7 @@ class ReportedConsumers:
     def _query(self, queue: str, after: bytes) -> bytes:
         self._expire()
         known = self._by_queue.get(queue, {})
-        return next(_batches(known[consumer] for consumer in sorted(known) if consumer > after), b"")
+        return next(encode_batches(known[consumer] for consumer in sorted(known) if consumer > after), b"")
 
     def _count(self, queue: str, member: int) -> int:
         self._expire()
@@ -141,7 +142,7 @@ class ReportedConsumers:
 
     def _count_all(self, after: str, member: int) -> bytes:
         counts = ((queue, self._count(queue, member)) for queue in sorted(self._by_queue) if queue > after)
-        return next(_batches(each for each in counts if each[1]), b"")
+        return next(encode_batches(each for each in counts if each[1]), b"")
 
     def _remove(self, queue: str, consumer: bytes) -> None:
         if self._reports.pop((queue, consumer), None) is not None:

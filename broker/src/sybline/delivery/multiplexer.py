@@ -12,6 +12,7 @@ from typing import Final
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_BYTES_MAX, Batcher, OnOutcome, Outcome, forward
+from sybline.delivery.exchange_traffic import ExchangeTraffic
 from sybline.delivery.scheduler import LeaseScheduler, ready_runs
 from sybline.errors import SyblineError
 from sybline.replication.interface import Add, ReplicatedLog
@@ -57,6 +58,7 @@ class Multiplexer:
         self._publishes = Batcher(EnqueueBatch)
         self._commands = Batcher(ConsumerBatch)
         self.scheduler = LeaseScheduler(machine, clock, self.request_flush, self.submit)
+        self.traffic = ExchangeTraffic()
         # The queues and the cost of a run, by routing key and exchange, since the flush.
         self._routes: dict[tuple[int, tuple[str, str]], tuple[tuple[QueueKey, ...], int]] = {}
         self._deferred: list[Callable[[], None]] = []
@@ -88,6 +90,8 @@ class Multiplexer:
                 weight += _MARKS_WEIGHT * len(command.marks) + _EXCHANGE_WEIGHT * len(command.exchanges)
                 size += sum([_MARKS_BYTES + len(each.group) for each in command.marks])
                 size += sum(map(len, command.exchanges))
+            if command.exchanges:
+                on_outcome = partial(self.traffic.count, command, on_outcome)
         steps, vhost = 0, command.caller.vhost
         for destination, messages in ready_runs(command):
             route = self._routes.get((vhost, destination))

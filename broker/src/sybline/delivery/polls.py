@@ -2,7 +2,7 @@
 
 This is used only to withhold a nacked message for a while from the consumer that nacked it. Other members report polls
 and query the leader through barrier notes. A new leader rebuilds the table from the next polls. Other kinds of notes
-are passed on to `consumer_reports.py`.
+are passed on to `consumer_reports.py` and `activity_reports.py`.
 """
 
 from collections import OrderedDict
@@ -11,6 +11,7 @@ from typing import Final
 from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.clock import Clock
+from sybline.delivery.activity_reports import ACTIVITY_NOTES, ReportedActivity
 from sybline.delivery.consumer_reports import ReportedConsumers
 from sybline.state_machine.names import QueueKey
 
@@ -67,6 +68,7 @@ class RecentPolls:
         self._clock = clock
         self._queues: OrderedDict[str, _RecentPollers] = OrderedDict()  # The least recently polled is first.
         self.consumers = ReportedConsumers(clock)
+        self.activity = ReportedActivity(clock)
 
     def __len__(self) -> int:
         return len(self._queues)
@@ -94,7 +96,7 @@ class RecentPolls:
         """Handle a member's note and return the reply, which is empty for a malformed note."""
         kind, consumer = note[:1], note[1 : 1 + CONSUMER_BYTES]
         if kind not in (_POLLED, _ASKED):
-            return self.consumers.on_note(note)
+            return (self.activity if kind in ACTIVITY_NOTES else self.consumers).on_note(note)
         try:
             queue = QueueKey(note[1 + CONSUMER_BYTES :].decode())
         except UnicodeDecodeError:

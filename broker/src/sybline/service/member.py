@@ -1,6 +1,7 @@
 """The services of one member, built once for all its adapters."""
 
 from sybline.delivery.bodies import BodyReader
+from sybline.service.activity import ActivityDirectory
 from sybline.service.consumers import ConsumerDirectory
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
@@ -22,4 +23,5 @@ class MemberServices:
             cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
         )
         self.directory = ConsumerDirectory(parts)
+        self.activity = ActivityDirectory(parts, self.gate.multiplexer.traffic)
         self.long_calls = LongCalls()

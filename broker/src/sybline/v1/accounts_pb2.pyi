@@ -1,10 +1,20 @@
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class ChannelMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CHANNEL_MODE_UNSPECIFIED: _ClassVar[ChannelMode]
+    CHANNEL_MODE_CONFIRM: _ClassVar[ChannelMode]
+    CHANNEL_MODE_TRANSACTION: _ClassVar[ChannelMode]
+CHANNEL_MODE_UNSPECIFIED: ChannelMode
+CHANNEL_MODE_CONFIRM: ChannelMode
+CHANNEL_MODE_TRANSACTION: ChannelMode
 
 class WhoAmIRequest(_message.Message):
     __slots__ = ()
@@ -295,20 +305,40 @@ class Session(_message.Message):
     def __init__(self, id: _Optional[str] = ..., username: _Optional[str] = ..., ends_in_ms: _Optional[int] = ..., used_ms_ago: _Optional[int] = ..., held: _Optional[_Iterable[_Union[HeldMessages, _Mapping]]] = ..., connection: _Optional[_Union[Connection, _Mapping]] = ...) -> None: ...
 
 class Connection(_message.Message):
-    __slots__ = ("session", "protocol", "address", "client_name", "member", "vhost")
+    __slots__ = ("session", "protocol", "address", "client_name", "member", "vhost", "channel_count", "channels")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     VHOST_FIELD_NUMBER: _ClassVar[int]
+    CHANNEL_COUNT_FIELD_NUMBER: _ClassVar[int]
+    CHANNELS_FIELD_NUMBER: _ClassVar[int]
     session: str
     protocol: str
     address: str
     client_name: str
     member: str
     vhost: str
-    def __init__(self, session: _Optional[str] = ..., protocol: _Optional[str] = ..., address: _Optional[str] = ..., client_name: _Optional[str] = ..., member: _Optional[str] = ..., vhost: _Optional[str] = ...) -> None: ...
+    channel_count: int
+    channels: _containers.RepeatedCompositeFieldContainer[Channel]
+    def __init__(self, session: _Optional[str] = ..., protocol: _Optional[str] = ..., address: _Optional[str] = ..., client_name: _Optional[str] = ..., member: _Optional[str] = ..., vhost: _Optional[str] = ..., channel_count: _Optional[int] = ..., channels: _Optional[_Iterable[_Union[Channel, _Mapping]]] = ...) -> None: ...
+
+class Channel(_message.Message):
+    __slots__ = ("number", "prefetch", "shared_prefetch", "mode", "consumers", "unacked")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    PREFETCH_FIELD_NUMBER: _ClassVar[int]
+    SHARED_PREFETCH_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    UNACKED_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    prefetch: int
+    shared_prefetch: int
+    mode: ChannelMode
+    consumers: int
+    unacked: int
+    def __init__(self, number: _Optional[int] = ..., prefetch: _Optional[int] = ..., shared_prefetch: _Optional[int] = ..., mode: _Optional[_Union[ChannelMode, str]] = ..., consumers: _Optional[int] = ..., unacked: _Optional[int] = ...) -> None: ...
 
 class HeldMessages(_message.Message):
     __slots__ = ("queue", "messages", "held_ms")
@@ -321,14 +351,16 @@ class HeldMessages(_message.Message):
     def __init__(self, queue: _Optional[str] = ..., messages: _Optional[int] = ..., held_ms: _Optional[int] = ...) -> None: ...
 
 class ListSessionsRequest(_message.Message):
-    __slots__ = ("username", "page_size", "page_token")
+    __slots__ = ("username", "page_size", "page_token", "with_channels")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WITH_CHANNELS_FIELD_NUMBER: _ClassVar[int]
     username: str
     page_size: int
     page_token: str
-    def __init__(self, username: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+    with_channels: bool
+    def __init__(self, username: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., with_channels: _Optional[bool] = ...) -> None: ...
 
 class ListSessionsResponse(_message.Message):
     __slots__ = ("sessions", "next_page_token", "total")

@@ -99,6 +99,11 @@ class AdminStub:
                 request_serializer=sybline_dot_v1_dot_admin__pb2.SetPasswordRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_admin__pb2.SetPasswordResponse.FromString,
                 _registered_method=True)
+        self.RecordBackup = channel.unary_unary(
+                '/sybline.v1.Admin/RecordBackup',
+                request_serializer=sybline_dot_v1_dot_admin__pb2.RecordBackupRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_admin__pb2.RecordBackupResponse.FromString,
+                _registered_method=True)
 
 
 class AdminServicer:
@@ -198,6 +203,13 @@ class AdminServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RecordBackup(self, request, context):
+        """Reports that a backup has just been completed; `sybline backup` calls it. See MemberStatusResponse.last_backup.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AdminServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -265,6 +277,11 @@ def add_AdminServicer_to_server(servicer, server):
                     servicer.SetPassword,
                     request_deserializer=sybline_dot_v1_dot_admin__pb2.SetPasswordRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_admin__pb2.SetPasswordResponse.SerializeToString,
+            ),
+            'RecordBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.RecordBackup,
+                    request_deserializer=sybline_dot_v1_dot_admin__pb2.RecordBackupRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_admin__pb2.RecordBackupResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -618,6 +635,33 @@ class Admin:
             '/sybline.v1.Admin/SetPassword',
             sybline_dot_v1_dot_admin__pb2.SetPasswordRequest.SerializeToString,
             sybline_dot_v1_dot_admin__pb2.SetPasswordResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RecordBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Admin/RecordBackup',
+            sybline_dot_v1_dot_admin__pb2.RecordBackupRequest.SerializeToString,
+            sybline_dot_v1_dot_admin__pb2.RecordBackupResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -23,7 +23,7 @@ EXCHANGE_KIND_HEADERS: ExchangeKind
 EXCHANGE_KIND_CONSISTENT_HASH: ExchangeKind
 
 class Exchange(_message.Message):
-    __slots__ = ("name", "kind", "alternate", "bindings", "auto_delete", "internal", "hash_header", "hash_property", "policy", "effective_alternate")
+    __slots__ = ("name", "kind", "alternate", "bindings", "auto_delete", "internal", "hash_header", "hash_property", "policy", "effective_alternate", "rates")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     ALTERNATE_FIELD_NUMBER: _ClassVar[int]
@@ -34,6 +34,7 @@ class Exchange(_message.Message):
     HASH_PROPERTY_FIELD_NUMBER: _ClassVar[int]
     POLICY_FIELD_NUMBER: _ClassVar[int]
     EFFECTIVE_ALTERNATE_FIELD_NUMBER: _ClassVar[int]
+    RATES_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: ExchangeKind
     alternate: str
@@ -44,7 +45,16 @@ class Exchange(_message.Message):
     hash_property: str
     policy: str
     effective_alternate: str
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ..., auto_delete: _Optional[bool] = ..., internal: _Optional[bool] = ..., hash_header: _Optional[str] = ..., hash_property: _Optional[str] = ..., policy: _Optional[str] = ..., effective_alternate: _Optional[str] = ...) -> None: ...
+    rates: ExchangeRates
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., bindings: _Optional[int] = ..., auto_delete: _Optional[bool] = ..., internal: _Optional[bool] = ..., hash_header: _Optional[str] = ..., hash_property: _Optional[str] = ..., policy: _Optional[str] = ..., effective_alternate: _Optional[str] = ..., rates: _Optional[_Union[ExchangeRates, _Mapping]] = ...) -> None: ...
+
+class ExchangeRates(_message.Message):
+    __slots__ = ("routed", "unroutable")
+    ROUTED_FIELD_NUMBER: _ClassVar[int]
+    UNROUTABLE_FIELD_NUMBER: _ClassVar[int]
+    routed: float
+    unroutable: float
+    def __init__(self, routed: _Optional[float] = ..., unroutable: _Optional[float] = ...) -> None: ...
 
 class Binding(_message.Message):
     __slots__ = ("exchange", "routing_key", "queue", "destination_exchange", "arguments")
@@ -61,14 +71,16 @@ class Binding(_message.Message):
     def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., queue: _Optional[str] = ..., destination_exchange: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
 
 class ListExchangesRequest(_message.Message):
-    __slots__ = ("prefix", "page_size", "page_token")
+    __slots__ = ("prefix", "page_size", "page_token", "with_rates")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WITH_RATES_FIELD_NUMBER: _ClassVar[int]
     prefix: str
     page_size: int
     page_token: str
-    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+    with_rates: bool
+    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., with_rates: _Optional[bool] = ...) -> None: ...
 
 class ListExchangesResponse(_message.Message):
     __slots__ = ("exchanges", "next_page_token", "total")
@@ -81,10 +93,12 @@ class ListExchangesResponse(_message.Message):
     def __init__(self, exchanges: _Optional[_Iterable[_Union[Exchange, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
 
 class GetExchangeRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "with_rates")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    WITH_RATES_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    with_rates: bool
+    def __init__(self, name: _Optional[str] = ..., with_rates: _Optional[bool] = ...) -> None: ...
 
 class GetExchangeResponse(_message.Message):
     __slots__ = ("exchange",)
@@ -201,16 +215,18 @@ class TraceRouteRequest(_message.Message):
     def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., headers: _Optional[str] = ...) -> None: ...
 
 class TraceRouteResponse(_message.Message):
-    __slots__ = ("hops", "queues", "problem", "partial")
+    __slots__ = ("hops", "queues", "problem", "partial", "summary")
     HOPS_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
     hops: _containers.RepeatedCompositeFieldContainer[RouteHop]
     queues: _containers.RepeatedScalarFieldContainer[str]
     problem: str
     partial: bool
-    def __init__(self, hops: _Optional[_Iterable[_Union[RouteHop, _Mapping]]] = ..., queues: _Optional[_Iterable[str]] = ..., problem: _Optional[str] = ..., partial: _Optional[bool] = ...) -> None: ...
+    summary: str
+    def __init__(self, hops: _Optional[_Iterable[_Union[RouteHop, _Mapping]]] = ..., queues: _Optional[_Iterable[str]] = ..., problem: _Optional[str] = ..., partial: _Optional[bool] = ..., summary: _Optional[str] = ...) -> None: ...
 
 class RouteHop(_message.Message):
     __slots__ = ("depth", "name", "is_queue", "via", "remark")

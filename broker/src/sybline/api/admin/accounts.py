@@ -8,6 +8,7 @@ from sybline.api.admin.paging import paginate_names
 from sybline.api.convert import read_session_id
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, write_role_document
+from sybline.service.activity import ActivityDirectory, ChannelInfo
 from sybline.service.audit import audit_password_hashes
 from sybline.service.call import Call
 from sybline.service.consumers import member_names
@@ -26,12 +27,17 @@ from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import mq_pb2
 
 _ACTIONS: Final = {action.value: action for action in Action}
+_CHANNEL_MODES: Final = {
+    "": pb.CHANNEL_MODE_UNSPECIFIED,
+    "confirm": pb.CHANNEL_MODE_CONFIRM,
+    "transaction": pb.CHANNEL_MODE_TRANSACTION,
+}
 
 
 class AccountAdministration:
     """The methods of the service."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, accounts: AccountMethods) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, accounts: AccountMethods, activity: ActivityDirectory) -> None:
         self._parts = parts
         self._log = parts.log
         self._machine = parts.machine
@@ -39,6 +45,7 @@ class AccountAdministration:
         self._stored = parts.stored_sessions
         self._cluster_id = parts.cluster_id
         self._gate = gate
+        self._activity = activity
         self._accounts = accounts
 
     # --- the caller ---
@@ -216,8 +223,18 @@ class AccountAdministration:
         found = {_session_key(each): each for each in self._machine().sessions(request.username)}
         page, following = paginate_names(sorted(found), request.page_size, request.page_token)
         members = member_names(self._log)
-        shown = (self._show_session(found[key], members, call.caller.vhost) for key in page)
+        shown = [self._show_session(found[key], members, call.caller.vhost) for key in page]
+        if request.with_channels:
+            await self._add_channels(call, shown)
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
+
+    async def _add_channels(self, call: Call, sessions: list[pb.Session]) -> None:
+        vhost = self._parts.vhost_name(call.caller.vhost)
+        own = [each for each in sessions if each.connection.session == each.id and each.connection.vhost == vhost]
+        connections = {bytes.fromhex(each.id): each.connection for each in own}
+        for session, found in (await self._activity.find_channels(call, list(connections))).items():
+            connections[session].channel_count = found.total
+            connections[session].channels.extend(map(_show_channel, found.listed))
 
     async def end_sessions(self, call: Call, request: pb.EndSessionsRequest) -> bytes:
         """Revoke one session, or all sessions of a user except the caller's own (S-11)."""
@@ -291,6 +308,17 @@ def _show_connection(connection: ListedConnection, members: Mapping[int, str], v
         client_name=info.client,
         member=members.get(info.member) or str(info.member),
         vhost=vhost,
+    )
+
+
+def _show_channel(info: ChannelInfo) -> pb.Channel:
+    return pb.Channel(
+        number=info.number,
+        prefetch=info.prefetch,
+        shared_prefetch=info.shared_prefetch,
+        mode=_CHANNEL_MODES[info.mode],
+        consumers=info.consumers,
+        unacked=info.unacked,
     )
 
 

@@ -14,6 +14,7 @@ from sybline.amqp_codec.properties import join_properties
 from sybline.api.admin.paging import paginate_names, read_page_size
 from sybline.api.admin.tracing import DEFAULT_EXCHANGES, explain_route
 from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
+from sybline.service.activity import ActivityDirectory
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import forbidden, rejection_error
@@ -44,9 +45,10 @@ _BEFORE_ALL: Final = Binding("", "", "", to_exchange=False)
 class ExchangeAdministration:
     """The handlers."""
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, activity: ActivityDirectory) -> None:
         self._machine = parts.machine
         self._gate = gate
+        self._activity = activity
 
     # --- reads ---
     async def list_exchanges(self, call: Call, request: pb.ListExchangesRequest) -> bytes:
@@ -54,8 +56,11 @@ class ExchangeAdministration:
         vhost = await self._gate.read_vhost(call)
         names = [name for name in vhost.exchange_names(request.prefix) if sees_exchange(vhost, call.caller.user, name)]
         page, following = paginate_names(names, request.page_size, request.page_token)
+        shown = [_describe(vhost, name) for name in page]
+        if request.with_rates:
+            await self._add_rates(call, shown)
         return pb.ListExchangesResponse(
-            exchanges=(_describe(vhost, name) for name in page), next_page_token=following, total=len(names)
+            exchanges=shown, next_page_token=following, total=len(names)
         ).SerializeToString()
 
     async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
@@ -64,7 +69,16 @@ class ExchangeAdministration:
         vhost = await self._gate.read_vhost(call)
         if not sees_exchange(vhost, call.caller.user, request.name):
             raise forbidden(Action.CREATE_QUEUE, request.name)
-        return pb.GetExchangeResponse(exchange=_describe(vhost, request.name)).SerializeToString()
+        shown = _describe(vhost, request.name)
+        if request.with_rates:
+            await self._add_rates(call, [shown])
+        return pb.GetExchangeResponse(exchange=shown).SerializeToString()
+
+    async def _add_rates(self, call: Call, exchanges: list[pb.Exchange]) -> None:
+        found = await self._activity.find_rates(call, [each.name for each in exchanges])
+        for each in exchanges:
+            if (rates := found.get(each.name)) is not None:
+                each.rates.CopyFrom(pb.ExchangeRates(routed=rates.routed, unroutable=rates.unroutable))
 
     async def list_bindings(self, call: Call, request: pb.ListBindingsRequest) -> bytes:
         """Return a page of the bindings that the caller may see."""

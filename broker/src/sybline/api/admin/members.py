@@ -3,6 +3,8 @@
 Replication decides on every change. This module validates and authorizes the call, and builds the response.
 """
 
+from typing import Final
+
 from sybline import limits
 from sybline.api.admin.member_views import RAFT_ROLES, show_configuration, show_member, show_membership, show_verdict
 from sybline.api.admin.validation import (
@@ -27,6 +29,7 @@ from sybline.membership.configuration import (
 from sybline.replication.calls.stop_verdict import may_stop
 from sybline.replication.interface import MemberIdentity, Membership
 from sybline.replication.pressure import ResourceAlarm
+from sybline.service.activity import ActivityDirectory
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
@@ -40,19 +43,23 @@ from sybline.service.error_mapping import (
     unreachable,
 )
 from sybline.service.gate import Gate
+from sybline.service.validation import invalid
 from sybline.state_machine.actions import Action
 from sybline.v1 import admin_pb2 as admin
+
+_BACKUP_ID_MAX: Final = 100  # characters
 
 
 class Members:
     """The membership methods."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials) -> None:
+    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials, activity: ActivityDirectory) -> None:
         self._log = parts.log
         self._cluster_id = parts.cluster_id
         self._facts = parts.member_health_info
         self._heard_s = parts.election_s
         self._gate = gate
+        self._activity = activity
         self._credentials = credentials
 
     # --- reads ---
@@ -102,6 +109,7 @@ class Members:
             settings_outweighed=facts.settings_outweighed,
             session_store_unreachable_because=facts.session_store_unreachable_because,
             grpc_engine=facts.grpc_engine,
+            last_backup=self._show_last_backup(),
             scrapes=facts.scrapes,
             last_scrape_age_ms=int(facts.last_scrape_age_s * 1000),
             certificates=[
@@ -111,6 +119,20 @@ class Members:
                 for each in facts.certificates
             ],
         ).SerializeToString()
+
+    def _show_last_backup(self) -> admin.RecordedBackup | None:
+        if (backup := self._activity.last_backup) is None:
+            return None
+        return admin.RecordedBackup(id=backup.id, age_ms=max(0, self._log.now_ms() - backup.completed_ms))
+
+    async def record_backup(self, call: Call, request: admin.RecordBackupRequest) -> bytes:
+        """Note that a backup has been completed."""
+        if not 0 < len(request.id) <= _BACKUP_ID_MAX or not request.id.isprintable():
+            raise invalid("id", "id must have 1 to {} printable characters: {}", _BACKUP_ID_MAX, request.id)
+        await self._gate.catch_up(call)
+        self._gate.check(call, Action.MANAGE_CLUSTER)
+        await self._activity.record_backup(call, request.id)
+        return b""
 
     async def may_stop(self, call: Call, request: admin.MayStopRequest) -> bytes:
         """Return whether a member can be stopped safely. Without a leader, it cannot."""

@@ -35,13 +35,17 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
     queues = _queue_methods(
         QueueAdministration(parts, gate, services.directory), MessageAdministration(parts, gate, services.bodies), owned
     )
+    activity = services.activity
+    members = Members(parts, gate, credentials, activity)
     return (
-        Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(Members(parts, gate, credentials), settings, accounts)),
+        Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(members, settings, accounts)),
         Service(QUEUES_SERVICE_NAME, dispatcher, queues),
-        Service(EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(parts, gate))),
+        Service(EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(parts, gate, activity))),
         Service(VHOSTS_SERVICE_NAME, dispatcher, _vhost_methods(VhostAdministration(parts, gate))),
         Service(
-            ACCOUNTS_SERVICE_NAME, dispatcher, _account_methods(AccountAdministration(parts, gate, accounts), owned)
+            ACCOUNTS_SERVICE_NAME,
+            dispatcher,
+            _account_methods(AccountAdministration(parts, gate, accounts, activity), owned),
         ),
     )
 
@@ -129,3 +133,4 @@ def _member_methods(
     yield Method("ListSettings", admin.ListSettingsRequest.FromString, settings.list_settings)
     yield Method("UpdateSettings", admin.UpdateSettingsRequest.FromString, settings.update_settings)
     yield Method("SetPassword", admin.SetPasswordRequest.FromString, accounts.set_password)
+    yield Method("RecordBackup", admin.RecordBackupRequest.FromString, members.record_backup)

@@ -50,12 +50,20 @@ def explain_route(
         problem = "the exchange does not exist"
     elif not queues:
         problem = _REMARKS[hops[0].remark] if len(hops) == 1 else "no exchange on the route leads to a queue"
-    return pb.TraceRouteResponse(
+    response = pb.TraceRouteResponse(
         hops=[_show(machine, caller, hop) for hop in shown],
         queues=[name for name in sorted(queues) if sees_queue(vhost, user, name)],
         problem=problem,
         partial=not is_complete or len(shown) < len(hops),
     )
+    response.summary = _summarise(response)
+    return response
+
+
+def _summarise(route: pb.TraceRouteResponse) -> str:
+    reached = f"it would reach {len(route.queues):,} queue{'s' * (len(route.queues) != 1)}"
+    rest = "; parts of the route are left out, for lack of permission or of space" if route.partial else ""
+    return (f"unroutable: {route.problem}" if route.problem else reached) + rest
 
 
 def _visible(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator[Hop]:

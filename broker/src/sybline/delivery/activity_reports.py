@@ -1,0 +1,112 @@
+"""What only one member knows, as the leader collects it: channels, the rates of exchanges, and the last backup.
+
+As in `consumer_reports.py`, members report periodically by the notes of a barrier, and any member can ask the leader.
+The leader does not read the values. A leader before release 0.4.0 responds with an empty note.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeAlias
+
+from msgspec import DecodeError, Struct, msgpack
+
+from sybline import limits
+from sybline.clock import Clock
+from sybline.delivery.consumer_reports import EXPIRY_S, encode_batches
+
+_REPORT: Final = b"R"
+_QUERY: Final = b"Q"
+_BACKUP: Final = b"B"
+ACTIVITY_NOTES: Final = (_REPORT, _QUERY, _BACKUP)
+_REPORTED_BYTES_MAX: Final = 16 * limits.MIB  # The oldest reports are dropped first.
+_OVERHEAD_BYTES: Final = 400  # Of a report in memory, beside its key and value.
+Report: TypeAlias = tuple[bytes, int, bytes]  # A key, the member that reports, and a value; empty to withdraw it.
+
+
+class Backup(Struct, array_like=True, order=True):
+    """A backup that was completed. Members exchange it, so add fields only at the end."""
+
+    completed_ms: int = 0  # In log time; 0 if none is known.
+    id: str = ""
+
+
+_reports: Final = msgpack.Decoder(list[Report])
+_keys: Final = msgpack.Decoder(list[bytes])
+_values: Final = msgpack.Decoder(list[list[bytes]])
+_backups: Final = msgpack.Decoder(Backup)
+
+
+def report_notes(reports: Iterable[Report]) -> Iterator[bytes]:
+    """Yield the notes that carry these reports to the leader."""
+    return (_REPORT + batch for batch in encode_batches(reports))
+
+
+def query_note(keys: Iterable[bytes]) -> bytes:
+    """Return the note that asks for the values of as many of the keys as fit."""
+    return _QUERY + next(encode_batches(keys))
+
+
+def read_values(note: bytes) -> list[list[bytes]]:
+    """Return the values that members have reported for the first keys of a query; none if the leader is too old."""
+    return _values.decode(note) if note else []
+
+
+def backup_note(backup: Backup) -> bytes:
+    """Return the note that reports a backup. The response is the newest one that the leader knows."""
+    return _BACKUP + msgpack.encode(backup)
+
+
+class ReportedActivity:
+    """The reports that this member has received as the leader, and the newest backup that it has heard of."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._expiries: OrderedDict[tuple[bytes, int], float] = OrderedDict()  # The oldest report is first.
+        self._values: dict[bytes, dict[int, bytes]] = {}  # By key and member.
+        self._bytes = 0
+        self.backup = Backup()
+
+    def on_note(self, note: bytes) -> bytes:
+        """Handle one of the ACTIVITY_NOTES, and return the response. It is empty for a malformed one."""
+        kind, body = note[:1], note[1:]
+        try:
+            if kind == _QUERY:
+                return self._query(_keys.decode(body))
+            if kind == _BACKUP:
+                self.learn_backup(body)
+                return msgpack.encode(self.backup)
+            self._store(_reports.decode(body))
+        except (DecodeError, UnicodeDecodeError):
+            pass  # An exception in this hook would stop the leader.
+        return b""
+
+    def learn_backup(self, encoded: bytes) -> None:
+        """Keep a backup if it is the newest. `encoded` is empty if a leader that is too old has responded."""
+        if encoded:
+            self.backup = max(self.backup, _backups.decode(encoded))
+
+    def _store(self, reports: Iterable[Report]) -> None:
+        expires_s = self._clock.monotonic_s() + EXPIRY_S
+        for key, member, value in reports:
+            self._remove(key, member)
+            if value:
+                self._expiries[key, member] = expires_s
+                self._values.setdefault(key, {})[member] = value
+                self._bytes += len(key) + len(value) + _OVERHEAD_BYTES
+        self.expire()
+
+    def _query(self, keys: Iterable[bytes]) -> bytes:
+        self.expire()
+        return next(encode_batches(list(self._values.get(key, {}).values()) for key in keys), b"")
+
+    def _remove(self, key: bytes, member: int) -> None:
+        if self._expiries.pop((key, member), None) is not None:
+            self._bytes -= len(key) + len(self._values[key].pop(member)) + _OVERHEAD_BYTES
+            if not self._values[key]:
+                del self._values[key]
+
+    def expire(self) -> None:
+        """Drop the reports that are too old or too many."""
+        expiries, now_s = self._expiries, self._clock.monotonic_s()
+        while expiries and (self._bytes > _REPORTED_BYTES_MAX or next(iter(expiries.values())) <= now_s):
+            self._remove(*next(iter(expiries)))

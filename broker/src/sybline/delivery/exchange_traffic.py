@@ -1,0 +1,57 @@
+"""Counts the messages that clients publish to each exchange through this member.
+
+They are counted when their outcome is known, so a retry counts once. As in RabbitMQ's `publish_in`, messages that reach
+an exchange from another one, or as dead letters, are not counted.
+"""
+
+from collections import defaultdict
+from typing import Final, TypeAlias
+
+from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.state_machine.commands import Caller, EnqueueFrame
+from sybline.state_machine.queues.publishing import WITHOUT_ROOM
+from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason
+
+_ROUTED: Final = frozenset({Reason.SKIPPED, *WITHOUT_ROOM})  # The exchange has done its part.
+ExchangeKey: TypeAlias = tuple[int, str]  # The number of a virtual host, and a name.
+
+
+class ExchangeTraffic:
+    """The counts since the last `take`. Only exchanges that existed at the time have one."""
+
+    def __init__(self) -> None:
+        # By principal and exchange: parsing the virtual host out of the principal would cost every publish.
+        self._routed: defaultdict[tuple[str, str], int] = defaultdict(int)
+        self._unroutable: defaultdict[tuple[str, str], int] = defaultdict(int)
+
+    def count(self, command: EnqueueFrame, on_outcome: OnOutcome, outcome: Outcome) -> None:
+        """Count the messages of a frame with named exchanges, and pass its outcome on."""
+        principal, exchanges = command.caller.principal, command.exchanges
+        if type(outcome) is Enqueued:
+            if not outcome.duplicate:
+                for run in command.runs:
+                    self._routed[principal, exchanges[run.key_number]] += run.count
+        elif type(outcome) is PartlyEnqueued:
+            self._count_partly(command, outcome)
+        on_outcome(outcome)
+
+    def _count_partly(self, command: EnqueueFrame, outcome: PartlyEnqueued) -> None:
+        sent: defaultdict[int, int] = defaultdict(int)
+        for run in command.runs:
+            sent[run.key_number] += run.count
+        rejections = {each.key_number: each for each in outcome.keys if each.refused.reason not in _ROUTED}
+        for number, messages in sent.items():
+            key, rejected = (command.caller.principal, command.exchanges[number]), rejections.get(number)
+            if stored := messages if rejected is None else rejected.stored:
+                self._routed[key] += stored
+            if rejected is not None and rejected.refused.reason is Reason.UNROUTABLE:
+                self._unroutable[key] += messages - stored
+
+    def take(self) -> dict[ExchangeKey, list[int]]:
+        """Return the routed and the unroutable messages of each exchange, and start counting again."""
+        counts: defaultdict[ExchangeKey, list[int]] = defaultdict(lambda: [0, 0])
+        for column, counted in enumerate((self._routed, self._unroutable)):
+            for (principal, exchange), messages in counted.items():
+                counts[Caller(principal, b"").vhost, exchange][column] += messages
+            counted.clear()
+        return counts

@@ -1,0 +1,189 @@
+"""The channels of connections, the rates of exchanges and the last backup, for the whole cluster.
+
+None of it is in the replicated state. Each member reports its part to the leader (`activity_reports.py`), so a figure
+is at most REPORT_INTERVAL_S old. Callers check permissions: they ask only about what their user may see.
+"""
+
+import asyncio
+import heapq
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Final, Literal, NamedTuple, Protocol
+
+from msgspec import Struct, msgpack
+
+from sybline.delivery.activity_reports import Backup, Report, backup_note, query_note, read_values, report_notes
+from sybline.delivery.consumer_reports import REPORT_INTERVAL_S
+from sybline.delivery.exchange_traffic import ExchangeKey, ExchangeTraffic
+from sybline.errors import SyblineError
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+
+CHANNELS_LISTED_MAX: Final = 100  # Of one connection, so that they fit into a note.
+_TICK_S: Final = 0.5  # A new leader gets the reports after this time at most.
+_VERSION: Final = 4  # From this state version on, all members report.
+_KEYS_PER_QUERY: Final = 200
+_DESCRIBED_PER_TURN: Final = 100  # Connections; then other work gets its turn.
+ChannelMode = Literal["", "confirm", "transaction"]
+
+
+class ChannelInfo(Struct, array_like=True):
+    """One AMQP channel. Members exchange it, so add fields only at the end."""
+
+    number: int
+    prefetch: int  # Of each consumer; 0 if it is not set.
+    shared_prefetch: int  # Of all consumers together; 0 if it is not set.
+    mode: ChannelMode
+    consumers: int
+    unacked: int
+
+
+class ConnectionChannels(Struct, array_like=True):
+    """The channels of a connection. Members exchange it, so add fields only at the end."""
+
+    total: int
+    listed: list[ChannelInfo]  # Those with the lowest numbers.
+
+
+class ExchangeRates(NamedTuple):
+    """Messages per second."""
+
+    routed: float
+    unroutable: float
+
+
+class DescribedChannel(Protocol):
+    """A channel of this member."""
+
+    def describe(self) -> ChannelInfo: ...
+
+
+_channels: Final = msgpack.Decoder(ConnectionChannels)
+_rates: Final = msgpack.Decoder(ExchangeRates)
+
+
+class ActivityDirectory:
+    """Reports the activity of this member, and reads that of the cluster."""
+
+    def __init__(self, parts: ApiContext, traffic: ExchangeTraffic) -> None:
+        self._log = parts.log
+        self._machine = parts.machine
+        self._clock = parts.clock
+        self._reported = parts.polls.activity
+        self._traffic = traffic
+        self._sampled_s = parts.clock.monotonic_s()
+        self._rates: dict[ExchangeKey, bytes] = {}  # Encoded; empty for an exchange that has just become idle.
+        # The AMQP listener sets this. It returns the channels of each connection of this member, by its session.
+        self.list_connections: Callable[[], Mapping[bytes, Mapping[int, DescribedChannel]]] = dict
+
+    # --- reporting ---
+    async def keep_reporting(self) -> None:
+        """Report periodically, and to each new leader. Runs until cancelled."""
+        term = self._log.status().term
+        while True:
+            await asyncio.sleep(_TICK_S)
+            status = self._log.status()
+            if is_due := self._clock.monotonic_s() - self._sampled_s >= REPORT_INTERVAL_S:
+                self.sample()
+            if status.leader is not None and (is_due or status.term != term):
+                term = status.term
+                with suppress(SyblineError):  # The next report replaces what the leader did not get.
+                    await self.report()
+
+    def sample(self) -> None:
+        """Compute the rates since the last sample, which must be some time ago."""
+        now_s = self._clock.monotonic_s()
+        seconds, self._sampled_s = now_s - self._sampled_s, now_s
+        self._rates = {key: b"" for key, value in self._rates.items() if value}
+        for key, (routed, unroutable) in self._traffic.take().items():
+            self._rates[key] = msgpack.encode(ExchangeRates(routed / seconds, unroutable / seconds))
+        self._reported.expire()  # A former leader gets no more notes.
+
+    async def report(self) -> None:
+        """Send this member's figures to the leader, and exchange the last backup with it.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        if self._machine().version < _VERSION:
+            return
+        await self._exchange_backup(REPORT_INTERVAL_S)
+        for note in report_notes(self._list_reports()):
+            await self._ask_leader(note, REPORT_INTERVAL_S)
+
+    def _list_reports(self) -> Iterator[Report]:
+        member = self._log.status().member
+        for exchange, rates in self._rates.items():
+            yield msgpack.encode(exchange), member, rates
+        for session, channels in self.list_connections().items():
+            yield msgpack.encode(session), member, msgpack.encode(_describe(channels))
+
+    async def _ask_leader(self, note: bytes, deadline_s: float) -> bytes:
+        if self._log.status().role != "leader":
+            return await self._log.barrier(deadline_s=deadline_s, note=note)
+        await asyncio.sleep(0)  # Thousands of connections must not block the loop.
+        return self._reported.on_note(note)
+
+    # --- reading ---
+    async def find_channels(self, call: Call, sessions: Sequence[bytes]) -> dict[bytes, ConnectionChannels]:
+        """Return the channels of connections, by their sessions. One that is not reported yet is left out.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        local = self.list_connections()
+        remote = [each for each in sessions if each not in local]
+        reported = await self._query(call, list(map(msgpack.encode, remote)))
+        found = {each: _channels.decode(values[0]) for each, values in zip(remote, reported, strict=False) if values}
+        for number, session in enumerate((each for each in sessions if each in local), 1):
+            found[session] = _describe(local[session])
+            if number % _DESCRIBED_PER_TURN == 0:
+                await asyncio.sleep(0)
+        return found
+
+    async def find_rates(self, call: Call, exchanges: Sequence[str]) -> dict[str, ExchangeRates]:
+        """Return the rates of exchanges in the caller's virtual host; none while some members do not report them.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        reported = await self._query(call, [msgpack.encode((call.caller.vhost, name)) for name in exchanges])
+        found = {}
+        for name, values in zip(exchanges, reported, strict=False):
+            rates = list(map(_rates.decode, values))
+            found[name] = ExchangeRates(sum(each.routed for each in rates), sum(each.unroutable for each in rates))
+        return found
+
+    async def _query(self, call: Call, keys: list[bytes]) -> list[list[bytes]]:
+        """Return the reported values of the keys, or of fewer if members are too old."""
+        found: list[list[bytes]] = []
+        while len(found) < len(keys) and self._machine().version >= _VERSION:
+            note = query_note(islice(keys, len(found), len(found) + _KEYS_PER_QUERY))
+            if not (values := read_values(await self._ask_leader(note, call.remaining_s()))):
+                break
+            found += values
+        return found
+
+    # --- the last backup ---
+    @property
+    def last_backup(self) -> Backup | None:
+        """The newest backup that this member has heard of. Members pass it on, so it lasts while one of them runs."""
+        return self._reported.backup if self._reported.backup.completed_ms else None
+
+    async def record_backup(self, call: Call, backup_id: str) -> None:
+        """Note that a backup has just been completed.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        self._reported.backup = Backup(max(self._log.now_ms(), self._reported.backup.completed_ms + 1), backup_id)
+        await self._exchange_backup(call.remaining_s())
+
+    async def _exchange_backup(self, deadline_s: float) -> None:
+        self._reported.learn_backup(await self._ask_leader(backup_note(self._reported.backup), deadline_s))
+
+
+def _describe(channels: Mapping[int, DescribedChannel]) -> ConnectionChannels:
+    numbers = heapq.nsmallest(CHANNELS_LISTED_MAX, channels)
+    return ConnectionChannels(len(channels), [channels[number].describe() for number in numbers])
