@@ -77,6 +77,8 @@ nav:
       - rabbitmq-import.md
       - console.md
       - security.md
+      - virtual-hosts.md
+      - policies.md
       - tls.md
       - configuration.md
       - sizing.md

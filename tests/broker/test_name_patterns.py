@@ -3,6 +3,7 @@
 import re
 
 import pytest
+
 from sybline.util.name_patterns import compile_pattern
 
 NAMES = ("orders", "Orders.retry", "mail-12", "mail-1234", "a b", "{x}", "Über", "")
@@ -35,3 +36,22 @@ def test_names_match_as_in_other_engines(expression: str) -> None:
 def test_an_expression_that_could_stall_a_member_is_rejected(expression: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         compile_pattern(expression)
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        r"^(?!amq\.).*",
+        r"^(?!amq\.|o)(?!.*s$)(a|b)",
+        "^(?=.*r)o",
+        "^((?!rd).)*$",
+        r"^(?![a)(])\w",
+        "^Orders",
+        "(?i)^ORD",
+    ],
+)
+def test_a_leading_lookahead_and_case_mean_what_they_do_in_a_backtracking_engine(expression: str) -> None:
+    names = ["amq.gen-1", "amqp", "orders", "Orders", "books", "book", "(a", ""]
+    assert list(filter(compile_pattern(expression).matches, names)) == list(
+        filter(re.compile(expression).search, names)
+    )

@@ -9,6 +9,7 @@ from itertools import islice
 
 from sybline import limits
 from sybline.amqp_codec.arguments import queue_options
+from sybline.amqp_codec.declarations import write_declaration
 from sybline.queue_options import InvalidOption, QueueOptions, check_combination, check_dead_letter_queue
 from sybline.state_machine import commands
 from sybline.state_machine.commands import AnyCommand, Caller, EnqueueFrame, EnqueueRun, Marks, PositionRange
@@ -40,7 +41,13 @@ def declare_over_amqp(caller: Caller, name: str, arguments: Mapping[str, object]
     options = queue_options(arguments).with_defaults(_UNLIMITED).completed()
     policy = QueuePolicy(**options.policy())
     return commands.DeclareQueue(
-        caller, name, name, dead_letter=False, policy=policy, declaration=b"amqp", **options.to_stored()
+        caller,
+        name,
+        name,
+        dead_letter=False,
+        policy=policy,
+        declaration=write_declaration({"durable": True}),
+        **options.to_stored(),
     )
 
 

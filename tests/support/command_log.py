@@ -10,7 +10,8 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.exchange_kinds import BY_QUEUE_NAME, KINDS
+from sybline.amqp_codec.declarations import write_declaration
+from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, KINDS
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
 from sybline.state_machine.actions import Action
@@ -19,6 +20,7 @@ from sybline.state_machine.commands import (
     AddBinding,
     AdoptSettings,
     AnnounceConsumers,
+    AnnouncePriority,
     AnyCommand,
     ApplyUser,
     AssignRole,
@@ -39,9 +41,11 @@ from sybline.state_machine.commands import (
     DeclareQueue,
     DeleteExchange,
     DeleteOwnedQueue,
+    DeletePolicy,
     DeleteQueue,
     DeleteRole,
     DeleteUser,
+    DeleteVhost,
     Discard,
     EndSessions,
     Enqueue,
@@ -52,7 +56,10 @@ from sybline.state_machine.commands import (
     OpenSession,
     Owner,
     Permission,
+    Policy,
     Purge,
+    PutPolicy,
+    PutVhost,
     RaiseVersion,
     Redrive,
     ReleaseUser,
@@ -65,15 +72,18 @@ from sybline.state_machine.commands import (
     ReplaceRole,
     ResetAccess,
     RouteDeadLetters,
+    SetClaim,
     SetClock,
     SetPassword,
     SetQueueAccess,
     SetQueueOwner,
+    SetUserTags,
     Subscribe,
     Tick,
     UnassignRole,
     Unbind,
     Unsubscribe,
+    VhostSettings,
 )
 from sybline.state_machine.headers import join_headers
 from sybline.state_machine.machine import StateMachine
@@ -126,6 +136,7 @@ class CommandLog:
             (self._logout, 2),
             (self._publish_from_outside, 1),
             (self._change_settings, 1),
+            (self._administer_vhosts, 3),
             (Tick, 4),
         ]
 
@@ -156,7 +167,7 @@ class CommandLog:
             return EnqueuePart(*structs.astuple(command), part_of=command.sequence)
         if isinstance(command, Tick):
             queue, wanted = machine.unknown_routing_keys(10) if machine.lacks_routing_keys() else (1, [])
-            return RouteDeadLetters(queue, tuple((key, "a") for key, _ in wanted))
+            return RouteDeadLetters(queue, tuple((key, "a", b"") for key, _ in wanted))
         return command
 
     def _append(self, command: AnyCommand) -> None:
@@ -183,7 +194,9 @@ class CommandLog:
 
     def _caller(self) -> Caller:
         """Return somebody who is logged in and may do anything, mostly."""
-        return self._rng.choice((self._able() if self._rng.random() < 0.9 else None) or self._callers)
+        caller = self._rng.choice((self._able() if self._rng.random() < 0.9 else None) or self._callers)
+        vhost = self._machine.vhost_number("shop")
+        return caller.in_vhost(vhost) if vhost and len(self.log) // 25 % 2 else caller
 
     def _able(self) -> list[Caller]:
         return [c for c in self._callers if not self._machine.authorise(c, Action.CREATE_ROLE, ())]
@@ -303,7 +316,11 @@ class CommandLog:
         login, queue = rng.choice(self._connections), rng.choice(("own", "own", "a"))
         if not self._has("own"):
             policy = QueuePolicy(exclusive=True, auto_delete=rng.random() < 0.3, overflow="skip")
-            self._append(DeclareQueue(login, "own", rng.choice(KEYS), 50, 2, False, 0, policy, b"declared"))
+            self._append(
+                DeclareQueue(
+                    login, "own", rng.choice(KEYS), 50, 2, False, 0, policy, write_declaration({"durable": True})
+                )
+            )
         if self._machine.vhost(0).exchange("z") is None:
             self._append(DeclareExchange(login, "z", "fanout", auto_delete=True, is_internal=rng.random() < 0.5))
             self._append(AddBinding(login, "z", "", "own"))
@@ -387,12 +404,13 @@ class CommandLog:
             return Tick()
         rng, caller = self._rng, self._caller()
         name, other = rng.sample(("x", "y", "amq.fanout"), 2)
-        if self._machine.vhost(0).declared_exchange(name) is None:
-            traits = rng.random() < 0.4, rng.random() < 0.2, rng.choice((b"", b"declared"))
-            return DeclareExchange(caller, name, rng.choice(KINDS), rng.choice(("", other)), *traits)
+        if self._machine.vhost(caller.vhost).declared_exchange(name) is None:
+            traits = rng.random() < 0.4, rng.random() < 0.2, rng.choice((b"", write_declaration({"durable": True})))
+            kinds = KINDS if self._machine.version >= 4 else FIRST_KINDS
+            return DeclareExchange(caller, name, rng.choice(kinds), rng.choice(("", other)), *traits)
         destination = rng.choice((*QUEUES, other))
-        binding = name, rng.choice((*KEYS, "#", "*")), destination, destination == other
-        arguments = rng.choice((None, b"", b"a", b"b")) if self._machine.version >= 4 else None
+        binding = name, rng.choice((*KEYS, "#", "*", "1")), destination, destination == other
+        arguments = rng.choice((None, b"", b'{"a":1}', b'{"x-match":"any"}')) if self._machine.version >= 4 else None
         published = self._publish()
         assert isinstance(published, Enqueue)
         commands: tuple[AnyCommand, ...] = (
@@ -403,6 +421,29 @@ class CommandLog:
             DeleteExchange(caller, name),
         )
         return rng.choices(commands, (5, 3, 1, 1, 1))[0]
+
+    def _administer_vhosts(self) -> AnyCommand:
+        if self._machine.version < PutVhost.since:
+            return Tick()
+        rng, caller = self._rng, self._caller()
+        settings = VhostSettings(max_queues=rng.choice((None, 3)), max_bytes=rng.choice((None, None, 20)))
+        if self._machine.vhost_number("shop") is None:
+            return PutVhost(caller, "shop", settings)
+        is_operator = rng.random() < 0.3
+        definitions = ['{"max-length": 2}', '{"message-ttl": 60, "expires": 5000}', '{"delivery-limit": 0}']
+        if not is_operator:
+            definitions += '{"dead-letter-exchange": "x", "max-length": 1}', '{"alternate-exchange": "y"}'
+        policy = Policy(rng.choice("pq"), rng.choice(("", *QUEUES)), rng.choice(definitions), is_operator=is_operator)
+        commands: tuple[AnyCommand, ...] = (
+            PutPolicy(caller, policy),
+            DeletePolicy(caller, policy.name, is_operator),
+            PutVhost(caller, rng.choice(("", "shop")), settings),
+            DeleteVhost(caller, "shop"),
+            SetClaim(caller, "x", Owner(rng.choice(("", "one")), ""), rng.choice(("", "one"))),
+            SetUserTags(caller, rng.choice(USERS), rng.choice(((), ("monitoring",)))),
+            AnnouncePriority(b"process1", caller.key(rng.choice(QUEUES)), 1, 1),
+        )
+        return rng.choices(commands, (6, 2, 1, 1, 1, 1, 1))[0]
 
     def _administer_people(self) -> AnyCommand:
         rng = self._rng

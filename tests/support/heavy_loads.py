@@ -9,6 +9,7 @@ from collections.abc import Callable
 from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine.policy import QueuePolicy
+from sybline.util.name_patterns import compile_pattern
 from tests.support.plain_log import PlainLog
 from tests.support.replicas import FOR_EVER_MS, PASSWORD, ranges_of, token_named
 
@@ -238,6 +239,28 @@ def full_fanout_gets_the_largest_part_of_a_frame(log, size):
     return lambda: publish(log, "", rows, lambda number: c.Marks(ttl_ms=600_000 + number), exchange="all")
 
 
+def a_policy_changes_all_queues(log, size):
+    declare_many(log, size)
+    policy = c.Policy("p", "", '{"max-length": 1, "expires": 60000, "dead-letter-exchange": "x"}')
+    return lambda: log.apply(c.PutPolicy(log.root, policy))
+
+
+def the_costliest_patterns_meet_the_longest_names(log, size):
+    """The number of calls does not show the time of a search, but the benchmark does."""
+    pattern = "a[ab]{100}c"
+    for number in range(limits.POLICY_PATTERNS_WEIGHT_MAX // compile_pattern(pattern).weight - 1):
+        log.apply(c.PutPolicy(log.root, c.Policy(str(number), pattern, '{"max-length": 1}')))
+    for number in range(min(size, 20)):
+        declare(log, f"{3**200 // (number + 1):b}"[-255:].replace("0", "a").replace("1", "b"))
+    return lambda: log.apply(c.PutPolicy(log.root, c.Policy("last", "", '{"max-length": 1}', priority=-1)))
+
+
+def a_virtual_host_is_deleted(log, size):
+    log.apply(c.PutVhost(log.root, "shop", c.VhostSettings()))
+    declare_many(log, size, by=log.root.in_vhost(1))
+    return lambda: log.apply(c.DeleteVhost(log.root, "shop"))
+
+
 def small_commands_in_a_large_cluster(log, size):
     """Every type of command that names a few things, beside `size` of each thing."""
     root, owner, process = log.root, c.Owner("controller", ""), PROCESS
@@ -302,6 +325,13 @@ def small_commands_in_a_large_cluster(log, size):
             c.DeleteUser(root, "ann"),
             c.ApplyUser(root, "bob", owner, "", (), "{}", grant, PASSWORD, "1", 0),
             c.ReleaseUser(root, "bob", owner.name, True),
+            c.AnnouncePriority(process, "q", 1, 1),
+            c.SetUserTags(root, "root", ("monitoring",)),
+            c.PutVhost(root, "shop", c.VhostSettings()),
+            c.SetClaim(root, "x", owner, ""),
+            c.PutPolicy(root.in_vhost(1), c.Policy("p", "", '{"max-length": 1}')),
+            c.DeletePolicy(root.in_vhost(1), "p"),
+            c.DeleteVhost(root, "shop"),
             c.SetClock(5),
             c.AdoptSettings((("queues.messages", "5"),)),
             c.ChooseSettings(root, (("queues.messages", "6"),), ()),
@@ -334,6 +364,9 @@ BOUNDED: tuple[Load, ...] = (
     member_with_connections_dies,
     backlog_is_purged_and_deleted,
     full_fanout_gets_the_largest_part_of_a_frame,
+    a_policy_changes_all_queues,
+    the_costliest_patterns_meet_the_longest_names,
+    a_virtual_host_is_deleted,
     small_commands_in_a_large_cluster,
 )
 
@@ -379,6 +412,13 @@ def all_sessions_end_at_a_restore(log, size):
     return lambda: log.apply(c.ResetAccess("root", PASSWORD))
 
 
+def a_user_with_sessions_is_deleted(log, size):
+    log.user("ann")
+    for number in range(size):
+        log.login("ann", str(number))
+    return lambda: log.apply(c.DeleteUser(log.root, "ann"))
+
+
 PROPORTIONAL: tuple[Load, ...] = (
     one_message_to_a_fanout,
     one_message_to_a_fanout_of_subscribers,
@@ -387,4 +427,5 @@ PROPORTIONAL: tuple[Load, ...] = (
     queue_with_bindings_is_deleted,
     exchange_with_bindings_is_deleted,
     all_sessions_end_at_a_restore,
+    a_user_with_sessions_is_deleted,
 )

@@ -145,6 +145,7 @@ async def test_reflection_lists_what_is_served(channel: grpc.aio.Channel) -> Non
         "sybline.v1.Messaging",
         "sybline.v1.Queues",
         "sybline.v1.Streams",
+        "sybline.v1.Vhosts",
     ]
 
 

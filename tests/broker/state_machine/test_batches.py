@@ -137,9 +137,11 @@ def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(
 
 
 def test_commands_in_a_batch_have_no_field_of_a_later_version_than_the_batch() -> None:
-    """They are written with all their fields. A later field needs a new kind of batch, or trimming inside it."""
+    """They are written with all their fields. A later field needs a new command, which waits for its own version."""
     for kind in (Enqueue, EnqueueFrame, *get_args(ConsumerCommand)):
-        assert max(kind.fields_since.values(), default=kind.since) <= min(EnqueueBatch.since, ConsumerBatch.since)
+        assert max(kind.fields_since.values(), default=1) <= max(
+            kind.since, min(EnqueueBatch.since, ConsumerBatch.since)
+        )
 
 
 # --- sessions of streams ---

@@ -13,8 +13,6 @@ from tests.support.plain_log import PlainLog
 LARGE = heavy_loads.LARGEST
 CALLS_MAX = 200_000  # About 100 ms.
 CALLS_PER_ITEM_MAX = 120
-# These look at each producer, or at each consumer with leases, in at most so many calls.
-SCANS = {"DeleteUser": 3, "ReleaseUser": 3, "RenewAll": 6}
 _SLACK = 2_000  # A larger state has a few more chunks and pages.
 
 
@@ -49,7 +47,7 @@ def grown(load, version=None):
 @pytest.mark.slow
 @pytest.mark.parametrize("load", heavy_loads.BOUNDED)
 def test_ten_times_the_load_takes_no_more_work_for_each_entry(load):
-    assert {name: calls for name, calls in grown(load).items() if calls[1] > SCANS.get(name, 0) * LARGE} == {}
+    assert grown(load) == {}
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeAlias
 
 from sybline import limits
 from sybline.amqp_codec import arguments
+from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.queue_options import QueueOptions
 
 Definition: TypeAlias = Mapping[str, Any]
@@ -43,6 +44,7 @@ _FOREIGN_KEYS: Final = {
     "classic": _STREAM_KEYS | _QUORUM_KEYS | {"delivery-limit", "dead-letter-strategy"},
     "quorum": _STREAM_KEYS | _MIRROR_KEYS | {"queue-mode", "queue-master-locator"},
 }
+_TARGET_OPTIONS: Final = ("dead_letter_exchange", "dead_letter_routing_key", "empty_dead_letter_routing_key")
 _NO_LIMIT: Final = {"message_ttl_ms": 0, "expires_ms": 0, "max_attempts": 0, "max_bytes": 0}
 
 
@@ -54,6 +56,7 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
     """
     try:
         definition = json.loads(text)
+        json.dumps(definition, ensure_ascii=False).encode()  # An escaped surrogate could not be stored in a name.
     except (ValueError, RecursionError) as error:
         raise ValueError("the definition must be a JSON object") from error
     if not isinstance(definition, dict) or not definition:
@@ -134,20 +137,17 @@ def _choose_overflow(own: QueueOptions, declared: Mapping[str, Any], given: Mapp
 def _choose_dead_letter_target(
     own: QueueOptions, declared: Mapping[str, Any], given: Mapping[str, Any]
 ) -> dict[str, Any]:
-    names = ("x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy")
-    own_arguments = arguments.from_queue_options(own)
-    if declared.get(names[2]):
-        own_arguments[names[2]] = declared[names[2]]
-    elif not declared and not own.drop_unroutable_dead_letters and (names[0] in own_arguments or names[2] not in given):
-        own_arguments[names[2]] = "at-least-once"
-    added = {name: given[name] for name in names if name in given and name not in own_arguments}
-    merged = {name: own_arguments.get(name) for name in names} | added
-    if not added or merged[names[0]] is None:
-        return {}
-    chosen = arguments.queue_options(merged)
-    return {
-        "dead_letter_exchange": chosen.dead_letter_exchange or "",
-        "dead_letter_routing_key": chosen.dead_letter_routing_key or "",
-        "empty_dead_letter_routing_key": bool(chosen.empty_dead_letter_routing_key),
-        "drop_unroutable_dead_letters": chosen.drop_unroutable_dead_letters,
-    }
+    key = given.get("x-dead-letter-routing-key")
+    strategy = declared.get("x-dead-letter-strategy") or given.get("x-dead-letter-strategy")
+    changes: dict[str, Any] = {}
+    if not (own.dead_letter_exchange or own.dead_letter_routing_key):
+        if "x-dead-letter-exchange" not in given:
+            return {}
+        chosen = arguments.queue_options(given)
+        changes = {name: getattr(chosen, name) or getattr(own, name) for name in _TARGET_OPTIONS}
+    elif key is not None and not (own.dead_letter_routing_key or own.empty_dead_letter_routing_key):
+        is_empty = not key and own.dead_letter_exchange != BY_QUEUE_NAME
+        changes = {"dead_letter_routing_key": key, "empty_dead_letter_routing_key": is_empty}
+    if declared:  # Any other queue parks an unroutable dead letter unless its own option says otherwise.
+        changes["drop_unroutable_dead_letters"] = strategy != "at-least-once"
+    return changes

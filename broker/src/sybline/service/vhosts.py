@@ -4,12 +4,20 @@ import asyncio
 from typing import Final
 
 from sybline import limits
+from sybline.amqp_codec.policy_keys import ALTERNATE
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import forbidden, rejection_error
 from sybline.service.errors import Word
 from sybline.service.gate import Gate
-from sybline.service.validation import check_notes, check_policy_name, check_vhost_name, invalid
+from sybline.service.validation import (
+    check_binding_key,
+    check_exchange_name,
+    check_notes,
+    check_policy_name,
+    check_vhost_name,
+    invalid,
+)
 from sybline.service.visibility import sees_policies
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeletePolicy, DeleteVhost, Policy, PutPolicy, PutVhost, VhostSettings
@@ -71,9 +79,13 @@ class VhostOperations:
                 raise invalid(field, f"{field} of {{}} bytes exceeds the limit of {{}}", size, limits.POLICY_BYTES_MAX)
         await self._admit_policy(call, is_operator=policy.is_operator)
         try:
-            compile_policy(policy)
+            definition = compile_policy(policy).definition
         except ValueError as error:
             raise invalid("policy", "policy {}: {}", policy.name, Word(" ".join(str(error).split()))) from error
+        for key in ("dead-letter-exchange", ALTERNATE):
+            if definition.get(key):
+                check_exchange_name(definition[key], field="definition", what=key)
+        check_binding_key(definition.get("dead-letter-routing-key", ""), field="definition")
         await self._gate.execute(call, PutPolicy(call.caller, policy))
         await self._wait_for_queues(call)
 

@@ -2,7 +2,7 @@
 
 Rust's engine, which pydantic has, does not backtrack. Its time still grows with the size of the compiled expression, so
 this module keeps out what makes that large: Unicode classes, case folding, and counted repetitions that multiply. What
-remains means the same in every version of the engine, so the state machine may rely on it (ADR-0025).
+remains means the same in every version of the engine, so the state machine may rely on it (ADR-0024).
 """
 
 import re

@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.exchange_kinds import KINDS
+from sybline.exchange_kinds import FIRST_KINDS
 from sybline.state_machine import commands as c
 from sybline.state_machine.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.policy import QueuePolicy
@@ -68,7 +68,9 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
         for name in QUEUES:
             self._declare(rng, root, name)
         for name in EXCHANGES:
-            self._apply(c.DeclareExchange(root, name, rng.choice((*KINDS, "topic")), rng.choice(("", *EXCHANGES))))
+            self._apply(
+                c.DeclareExchange(root, name, rng.choice((*FIRST_KINDS, "topic")), rng.choice(("", *EXCHANGES)))
+            )
         for _ in range(4):
             self._apply(c.AddBinding(root, *self._binding(rng)))
         self.work(rng)
@@ -131,7 +133,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
             commands: tuple[c.AnyCommand, ...] = (
                 c.AddBinding(caller, *self._binding(rng)),
                 c.RemoveBinding(caller, *rng.choice([*named, self._binding(rng)])),
-                c.DeclareExchange(caller, name, rng.choice(KINDS), alternate),
+                c.DeclareExchange(caller, name, rng.choice(FIRST_KINDS), alternate),
                 c.ConfigureExchange(caller, name, alternate),
                 c.DeleteExchange(caller, name),
             )

@@ -6,6 +6,7 @@ import pytest
 
 from sybline import limits
 from sybline.exchange_kinds import ExchangeKind
+from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AddBinding,
     Bind,
@@ -16,9 +17,10 @@ from sybline.state_machine.commands import (
     RemoveBinding,
     SetQueueAccess,
 )
-from sybline.state_machine.queues import exchanges
+from sybline.state_machine.queues import route_cache
 from sybline.state_machine.queues.exchanges import Binding, Exchange, Exchanges
 from sybline.state_machine.replies import AnyReply, Done, Enqueued, PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.vhosts.policies import Policies
 from tests.support.replicas import Replicas, frame, reason_of
 
 
@@ -70,7 +72,7 @@ def test_a_message_visits_each_exchange_of_a_cycle_once(replicas: Replicas) -> N
 
 
 def test_a_chain_of_exchanges_may_be_longer_than_the_recursion_limit() -> None:
-    table, length = Exchanges({}), sys.getrecursionlimit() + 1
+    table, length = Exchanges({}, Policies(), route_cache.RouteCaches(), versions.KNOWN), sys.getrecursionlimit() + 1
     for number in range(length):
         table.add(Exchange(str(number), "fanout", alternate=str(number + 1)))
     assert table.route("0", "k") == ()
@@ -161,8 +163,8 @@ def test_the_patterns_of_all_exchanges_share_a_limit(replicas: Replicas, monkeyp
 
 
 def test_the_route_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(exchanges, "_CACHE_COST_MAX", 10 * exchanges._ROUTE_COST)
-    table = Exchanges({})
+    monkeypatch.setattr(route_cache, "_COST_MAX", 10 * route_cache._ROUTE_COST)
+    table = Exchanges({}, Policies(), route_cache.RouteCaches(), versions.KNOWN)
     table.add(Exchange("x", "topic", ""))
     for number in range(95):
         table.route("x", str(number))

@@ -6,6 +6,7 @@ Every decision checks in the same order: session and permission, existence, limi
 from collections.abc import Iterable, Sequence
 
 from sybline import limits
+from sybline.amqp_codec.declarations import read_declaration
 from sybline.state_machine.access import authorise
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
@@ -35,6 +36,8 @@ def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Dec
     rejected = authorise_declaration(state, command)
     if rejected is not None:
         return rejected
+    if state.version >= 4:
+        read_declaration(command.declaration)  # Policies read it in an effect, which must not fail.
     config = QueueConfig(command.size, command.retry_limit, command.dead_letter, command.max_bytes)
     vhost = state.vhost_of(command.caller)
     existing = vhost.queues.get(command.name)

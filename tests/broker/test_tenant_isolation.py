@@ -1,0 +1,144 @@
+"""No call of any interface reads, changes or reveals anything of another virtual host (V-1).
+
+A user with every permission in `shop` makes random calls. The other virtual hosts have the same names, and further ones.
+Each call is made twice: with the names that exist elsewhere, and with names that exist nowhere.
+"""
+
+import os
+import random
+import re
+
+import grpc
+from google.protobuf import message_factory
+from google.protobuf.descriptor import FieldDescriptor
+from msgspec import msgpack
+
+from sybline.state_machine import commands as c
+from sybline.state_machine.names import queue_key
+from sybline.state_machine.policy import QueuePolicy
+from tests.support.amqp import serving_amqp
+from tests.support.replicas import frame
+from tests.support.tenants import METHODS, add_tenant, add_vhost, send
+
+SEED = int(os.environ.get("SEED", "1"))
+ELSEWHERE, NOWHERE, SECRET = "elsewh", "nowher", "classified"
+VICTIMS = (0, 1)  # The default virtual host, and `bank`.
+NAMES = ["q", "q", "x", "q-dlq", "{}", "{}", "{}", "amq.fanout", *(queue_key(n, "{}") for n in VICTIMS), "\0000\0{}"]
+SPARED = ("LogOut", "EndSessions", "ChangePassword", "Login")  # They would end the test's own session.
+
+
+def fill(api, caller, names, body):
+    for name in names:
+        policy = QueuePolicy(dead_letter_exchange="amq.fanout")
+        api.log.apply(c.DeclareQueue(caller, name, name, 100, -1, name == "q", 0, None if name == "q" else policy))
+        api.log.apply(c.DeclareExchange(caller, name.replace("q", "x"), "fanout"))
+        for exchange in ("x", "amq.fanout"):
+            api.log.apply(c.AddBinding(caller, exchange, "", name))
+        api.log.apply(c.PutPolicy(caller, c.Policy(name, name, '{"max-length": 50}')))
+        api.log.apply(c.SetClaim(caller, name, c.Owner(body.decode(), ""), ""))
+        api.log.apply(frame(caller, *[(name, body)] * 3))
+
+
+def victims(api):
+    state = api.log.machine._state
+    vhosts = [state.vhosts[number] for number in VICTIMS]
+    return [msgpack.encode((each.dump(), [queue.dump() for queue in each.queues.values()])) for each in vhosts]
+
+
+async def check(api, make_call, calls):
+    """Set the cluster up, and check the responses that `make_call` returns as text for a generator and a name."""
+    print(f"SEED={SEED}")
+    for caller in (api.admin, add_vhost(api, ELSEWHERE)):
+        fill(api, caller, ("q", ELSEWHERE, SECRET), SECRET.encode())
+    shop = add_vhost(api, "shop")
+    await add_tenant(api, "ann", shop)
+    before, kinds = victims(api), set()
+    async with api.client("ann") as client:
+        for number in range(calls):
+            if number % 20 == 0:
+                fill(api, shop, ("q",), b"own")
+            responses = []
+            for name in (ELSEWHERE, NOWHERE):
+                kind, text = await make_call(client, random.Random(f"{SEED}.{number}"), name)
+                assert SECRET not in text, (number, text)
+                responses.append((kind, text))
+            (kind, text), (other_kind, other) = responses
+            if ELSEWHERE in text and NOWHERE not in text:  # Otherwise the first call may have changed a shared name.
+                kinds.add(kind)
+                if kind == other_kind == "error":
+                    assert re.sub(r"\d+", "", text.replace(ELSEWHERE, NOWHERE)) == re.sub(r"\d+", "", other), number
+                assert kind == other_kind or "q" in text or "x" in text, (number, responses)
+    assert victims(api) == before
+    assert "error" in kinds, "the calls reach the rules"
+    api.log.machine.check_invariants()
+
+
+def random_fields(rng, descriptor, name):
+    fields = {}
+    for field in descriptor.fields:
+        if field.type == FieldDescriptor.TYPE_STRING:
+            is_name = re.search("name|queue|exchange|key|target|alternate|prefix|entity|pattern", field.name, re.I)
+            value = rng.choice(NAMES).format(name) if is_name else '{"max-length": 9}' * (field.name == "definition")
+        elif field.type == FieldDescriptor.TYPE_MESSAGE:
+            if field.message_type.GetOptions().map_entry or rng.random() < 0.5:
+                continue
+            value = random_fields(rng, field.message_type, name)
+        else:
+            value = {field.TYPE_BYTES: b"1" * 16, field.TYPE_BOOL: True}.get(field.type, rng.choice((1, 2)))
+        if rng.random() < (0.9 if field.number <= 2 else 0.3):
+            fields[field.name] = [value] if field.is_repeated else value
+    return fields
+
+
+def random_call(rng, name):
+    method = rng.choice([each for each in METHODS if each.name not in SPARED])
+    request = message_factory.GetMessageClass(method.input_type)(**random_fields(rng, method.input_type, name))
+    return rng.choice(("shop",) * 6 + ("", "/", name)), method, request
+
+
+async def test_grpc_reaches_nothing_of_another_tenant(api):
+    async def make_call(client, rng, name):
+        try:
+            return "ok", str(await send(client, *random_call(rng, name)))
+        except grpc.aio.AioRpcError as error:
+            assert error.code() != grpc.StatusCode.INTERNAL, error.details()
+            return "error", f"{error.code().name} {error.details()}"
+
+    await check(api, make_call, 400)
+
+
+async def test_amqp_reaches_nothing_of_another_tenant():
+    async with serving_amqp() as amqp:
+        connections = []
+
+        async def make_call(_, rng, name):
+            if not connections:
+                connections.append(await amqp.connect("ann", virtual_host="shop"))
+            channel = await connections[0].channel()
+            first, second = (rng.choice(NAMES).format(name) for _ in range(2))
+            target = {"x-dead-letter-exchange": "", "x-max-length": 1} | rng.choice(
+                ({}, {"x-dead-letter-routing-key": second})
+            )
+            if rng.random() < 0.4:
+                channel.publish(first, exchange=rng.choice(("", "sybline", "x", second)), headers={"CC": [second]})
+            method, fields = rng.choice(
+                (
+                    ("queue.declare", {"queue": first, "passive": rng.random() < 0.6, "arguments": target}),
+                    ("exchange.declare", {"exchange": first, "passive": rng.random() < 0.6}),
+                    ("queue.bind", {"queue": first, "exchange": second}),
+                    ("queue.unbind", {"queue": first, "exchange": second}),
+                    ("exchange.bind", {"source": first, "destination": second}),
+                    ("basic.get", {"queue": first}),
+                    ("basic.consume", {"queue": first, "consumer_tag": "c"}),
+                    ("queue.purge", {"queue": first}),
+                    ("queue.delete", {"queue": first}),
+                    ("exchange.delete", {"exchange": first}),
+                )
+            )
+            reply = await channel.ask(method, **fields)
+            if reply.name == "channel.close":
+                return "error", reply["reply_text"]
+            await channel.close()
+            return "ok", repr([reply, *channel.inbox])
+
+        await check(amqp.api, make_call, 150)

@@ -1,0 +1,160 @@
+"""The rules of docs/policies.md."""
+
+import json
+
+import pytest
+
+from sybline.state_machine.commands import DeletePolicy
+from tests.broker.amqp.steps import pass_time
+from tests.support.refusals import refused
+from tests.support.tenants import call, confirming, drain, publish, put_policy
+
+
+async def show(amqp, name="q"):
+    async with amqp.api.client() as client:
+        return (await call(client, "", "GetQueue", name=name)).queue
+
+
+async def test_a_policy_changes_running_and_later_queues_that_match(amqp):
+    channel = await confirming(amqp, "jobs.old", "other")
+    put_policy(amqp.api, {"max-length": 1}, r"^jobs\.")
+    await channel.call("queue.declare", queue="jobs.new")
+    for queue, kept in (("jobs.old", [b"2"]), ("jobs.new", [b"2"]), ("other", [b"1", b"2"])):
+        await publish(channel, queue, b"1", b"2")
+        assert await drain(channel, queue) == kept
+
+
+async def test_a_redeclaration_is_compared_with_the_own_options_of_a_queue(amqp):
+    channel = await confirming(amqp, "q")
+    async with amqp.api.client() as client:
+        await call(client, "", "DeclareQueue", name="native", options={"max_messages": 5})
+        put_policy(amqp.api, {"max-length": 1, "expires": 60_000})
+        await call(client, "", "DeclareQueue", name="native", options={"max_messages": 5})
+    await channel.call("queue.declare", queue="q", durable=True)
+
+
+async def test_a_queue_returns_to_its_own_options_when_its_policy_is_deleted(amqp):
+    channel = await confirming(amqp, "q")
+    put_policy(amqp.api, {"max-length": 1})
+    amqp.api.log.apply(DeletePolicy(amqp.api.admin, "p"))
+    await publish(channel, "q", b"1", b"2")
+    assert await drain(channel, "q") == [b"1", b"2"]
+
+
+async def test_only_the_policy_with_the_highest_priority_applies(amqp):
+    await confirming(amqp, "q")
+    put_policy(amqp.api, {"max-length": 1}, name="low")
+    put_policy(amqp.api, {"message-ttl": 60_000}, name="high", priority=1)
+    shown = await show(amqp)
+    assert (shown.policy, dict(shown.option_sources)) == ("high", {"message_ttl_ms": "policy"})
+
+
+async def test_the_lowest_of_the_own_limit_the_policy_and_the_operator_policy_applies(amqp):
+    channel = await confirming(amqp)
+    await channel.call("queue.declare", queue="q", arguments={"x-max-length": 1, "x-message-ttl": 9_000})
+    put_policy(amqp.api, {"max-length": 2, "message-ttl": 8_000, "expires": 60_000})
+    put_policy(amqp.api, {"max-length": 3, "message-ttl": 8_500, "expires": 50_000}, is_operator=True)
+    shown = await show(amqp)
+    effective = shown.effective_options
+    assert (effective.max_messages, effective.message_ttl_ms, effective.expires_ms) == (1, 8_000, 50_000)
+    assert dict(shown.option_sources) == {"message_ttl_ms": "policy", "expires_ms": "operator policy"}
+    assert shown.options.message_ttl_ms == 9_000
+
+
+@pytest.mark.parametrize(
+    ("arguments", "target"), [({}, "of-policy"), ({"x-dead-letter-exchange": "amq.fanout"}, "own")]
+)
+async def test_the_own_dead_letter_exchange_overrides_that_of_a_policy(amqp, arguments, target):
+    channel = await confirming(amqp, "own", "of-policy")
+    await channel.call("queue.bind", queue="own", exchange="amq.fanout")
+    await channel.call("queue.bind", queue="of-policy", exchange="amq.direct", routing_key="dead")
+    await channel.call("queue.declare", queue="q", arguments=arguments)
+    put_policy(
+        amqp.api, {"max-length": 1, "dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "dead"}, "q"
+    )
+    await publish(channel, "q", b"1", b"2")
+    assert await drain(channel, target) == [b"1"]
+
+
+async def test_a_queue_that_was_not_declared_over_amqp_rejects_unless_the_policy_says_drop_head(amqp):
+    async with amqp.api.client() as client:
+        await call(client, "", "DeclareQueue", name="q")
+        put_policy(amqp.api, {"max-length": 1})
+        await call(client, "", "PublishMessage", routing_key="q", body=b"1")
+        with refused("RESOURCE_EXHAUSTED"):
+            await call(client, "", "PublishMessage", routing_key="q", body=b"2")
+        put_policy(amqp.api, {"max-length": 1, "overflow": "drop-head"})
+        await call(client, "", "PublishMessage", routing_key="q", body=b"3")
+    assert await drain(await amqp.channel(), "q") == [b"3"]
+
+
+async def test_a_built_in_dead_letter_queue_follows_no_policy(amqp):
+    put_policy(amqp.api, {"message-ttl": 1_000})
+    async with amqp.api.client() as client:
+        await call(client, "", "DeclareQueue", name="q", dead_letters=True)
+    assert [(await show(amqp, name)).policy for name in ("q", "q-dlq")] == ["p", ""]
+
+
+async def test_a_policy_with_a_key_of_quorum_queues_does_not_match_a_classic_one(amqp):
+    channel = await confirming(amqp, "classic")
+    await channel.call("queue.declare", queue="quorum", durable=True, arguments={"x-queue-type": "quorum"})
+    put_policy(amqp.api, {"delivery-limit": 2})
+    assert [(await show(amqp, name)).effective_options.max_attempts for name in ("classic", "quorum")] == [0, 3]
+
+
+@pytest.mark.parametrize("exchange", ["x", "amq.direct"])
+async def test_a_policy_gives_an_exchange_an_alternate(amqp, exchange):
+    channel = await confirming(amqp, "rest")
+    await channel.call("exchange.declare", exchange="x")
+    await channel.call("queue.bind", queue="rest", exchange="amq.fanout")
+    await publish(channel, "k", b"before", exchange=exchange)
+    put_policy(amqp.api, {"alternate-exchange": "amq.fanout"}, apply_to="exchanges")
+    await publish(channel, "k", b"after", exchange=exchange)
+    assert await drain(channel, "rest") == [b"after"]
+
+
+async def test_consumer_timeout_closes_the_channel_of_a_later_consumer(amqp, monkeypatch):
+    monkeypatch.setattr("sybline.amqp.connection._TICK_S_MAX", 0.01)
+    channel = await confirming(amqp, "q")
+    put_policy(amqp.api, {"consumer-timeout": 1})
+    await publish(channel, "q")
+    await channel.call("basic.get", queue="q")
+    await pass_time(amqp, 1)
+    assert "timed out after 0.001 s" in (await channel.receive())["reply_text"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "text"),
+    [
+        ({"definition": {"federation-upstream-set": "all"}}, "the key 'federation-upstream-set' is not supported"),
+        ({"definition": {"max-length": -1}}, "invalid key 'max-length': it must be an integer from 0"),
+        ({"definition": {"overflow": "reject-publish-dlx"}}, "invalid key 'overflow'"),
+        ({"definition": {"dead-letter-exchange": "a/b"}}, "must not contain '/'"),
+        ({"definition": {}}, "at least one key"),
+        ({"definition": {"alternate-exchange": "x"}, "operator": True}, "an operator policy has message-ttl"),
+        ({"pattern": r"(a)\1"}, "the pattern is no usable regular expression: flags, backreferences"),
+        ({"apply_to": "topics"}, "apply-to must be one of all, queues"),
+    ],
+)
+async def test_an_invalid_policy_is_rejected_with_the_cause(amqp, fields, text):
+    policy = {"name": "p", **fields, "definition": json.dumps(fields.get("definition", {"max-length": 1}))}
+    async with amqp.api.client() as client:
+        with refused("INVALID_ARGUMENT") as caught:
+            await call(client, "", "PutPolicy", policy=policy)
+        assert text in caught.value.details()
+        assert not (await call(client, "", "ListPolicies")).policies
+
+
+async def test_a_policy_needs_the_permissions_to_create_and_delete_every_queue(amqp):
+    policy = {"name": "p", "definition": '{"max-length": 1}'}
+    await amqp.api.add_user("ann")
+    async with amqp.api.client() as admin, amqp.api.client("ann") as client:
+        for allowed in ("ann.*", "*"):
+            with refused("PERMISSION_DENIED"):
+                await call(client, "", "PutPolicy", policy=policy)
+            rights = [{"action": action, "allow": [allowed]} for action in ("CreateQueue", "DeleteQueue")]
+            await call(admin, "", "PutRole", name="own", rights=rights)
+            await call(admin, "", "AssignRole", username="ann", role="own")
+        await call(client, "", "PutPolicy", policy=policy)
+        with refused("PERMISSION_DENIED"):
+            await call(client, "", "PutPolicy", policy=policy | {"operator": True})
