@@ -13,8 +13,9 @@ spec:
       metadata:
         serverAddress: http://prometheus-operated.monitoring.svc:9090
         # Only the leader counts, because a member that is cut off reports an old backlog.
+        # The default virtual host has no label, which vhost="" selects.
         query: >-
-          max(sybline_queue_backlog{namespace="shop", sybline_io_cluster="orders", queue="orders"}
+          max(sybline_queue_backlog{namespace="shop", sybline_io_cluster="orders", vhost="", queue="orders"}
           and on (namespace, pod) sybline_raft_is_leader == 1)
         threshold: "10"              # messages per replica
         ignoreNullValues: "false"    # without a leader the result is empty, which must be an error and not 0

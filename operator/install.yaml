@@ -508,7 +508,7 @@ spec:
                     type: boolean
                     default: false
                   virtualHost:
-                    description: Name of the only virtual host.
+                    description: Name of the default virtual host, while AMQP is enabled.
                     type: string
                     default: /
                     pattern: ^[!-~]{1,255}$
@@ -1223,8 +1223,8 @@ spec:
                     default: {}
                 default: {}
               tenants:
-                description: Other namespaces whose SyblineQueues and SyblineUsers this cluster accepts. A namespace may have
-                  several entries. A change restarts no member.
+                description: Other namespaces whose resources this cluster accepts. A namespace may have several entries.
+                  A change restarts no member.
                 type: array
                 items:
                   type: object
@@ -1235,6 +1235,11 @@ spec:
                       type: string
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    vhost:
+                      description: The virtual host in which the entry applies. Defaults to the default one.
+                      type: string
+                      maxLength: 255
+                      pattern: ^[^\x00-\x1f]+$
                     prefix:
                       description: Its queues, routing keys and permissions must begin with this text. End it with a separator,
                         as in "shop.", because "shop" also matches "shopping". An empty prefix allows every name.
@@ -2149,6 +2154,10 @@ spec:
     - name: Dead letters
       type: integer
       jsonPath: .status.deadLetters
+    - name: Vhost
+      type: string
+      jsonPath: .spec.vhost
+      priority: 1
     - name: On delete
       type: string
       jsonPath: .spec.onDelete
@@ -2195,6 +2204,11 @@ spec:
                     type: string
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+              vhost:
+                description: Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
               limitsExcludeUnacked:
                 description: Does not count unacked messages toward maxMessages and maxBytes. Defaults to false.
                 type: boolean
@@ -2477,6 +2491,8 @@ spec:
             ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace
             : '''')'
           message: the cluster cannot be changed; delete the resource and apply it again
+        - rule: '(has(self.spec.vhost) ? self.spec.vhost : '''') == (has(oldSelf.spec.vhost) ? oldSelf.spec.vhost : '''')'
+          message: the virtual host cannot be changed; create another resource
         - rule: '(has(self.spec.name) ? self.spec.name : self.metadata.name) == (has(oldSelf.spec.name) ? oldSelf.spec.name
             : self.metadata.name)'
           message: a queue cannot be renamed; create another SyblineQueue
@@ -2522,6 +2538,10 @@ spec:
     - name: Reason
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - name: Vhost
+      type: string
+      jsonPath: .spec.vhost
+      priority: 1
     - name: Message
       type: string
       jsonPath: .status.conditions[?(@.type=="Ready")].message
@@ -2558,6 +2578,11 @@ spec:
                     type: string
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+              vhost:
+                description: Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
               username:
                 description: Name of the user in the broker. Defaults to NAMESPACE.NAME. It cannot be changed.
                 type: string
@@ -2615,7 +2640,8 @@ spec:
                 x-kubernetes-list-type: set
               secretName:
                 description: The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA,
-                  and SYB_AMQP_URL if the cluster has spec.amqp.enabled. Defaults to the resource's name.
+                  SYB_VHOST outside the default virtual host, and SYB_AMQP_URL if the cluster has spec.amqp.enabled. Defaults
+                  to the resource's name.
                 type: string
                 maxLength: 253
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -2754,16 +2780,839 @@ spec:
             ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace
             : '''')'
           message: the cluster cannot be changed; delete the resource and apply it again
+        - rule: '(has(self.spec.vhost) ? self.spec.vhost : '''') == (has(oldSelf.spec.vhost) ? oldSelf.spec.vhost : '''')'
+          message: the virtual host cannot be changed; create another resource
         - rule: '(has(self.spec.username) ? self.spec.username : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ?
             oldSelf.status.ownNamespace + ''.'' + self.metadata.name : '''') == (has(oldSelf.spec.username) ? oldSelf.spec.username
             : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace + ''.'' + self.metadata.name
             : '''')'
           message: a user cannot be renamed; create another SyblineUser
         required: [spec]
+---
+# Source: sybline-operator/templates/crd.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: syblinevhosts.sybline.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: sybline.io
+  scope: Namespaced
+  names:
+    kind: SyblineVhost
+    listKind: SyblineVhostList
+    plural: syblinevhosts
+    singular: syblinevhost
+    shortNames: [sybv]
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Cluster
+      type: string
+      jsonPath: .spec.cluster.name
+    - name: Vhost
+      type: string
+      jsonPath: .status.name
+    - name: Ready
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - name: On delete
+      type: string
+      jsonPath: .spec.onDelete
+      priority: 1
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: Declares one virtual host of a SyblineCluster.
+        type: object
+        properties:
+          spec:
+            description: Desired state of the virtual host. Changes that are made in the broker by hand are undone.
+            type: object
+            required: [cluster]
+            properties:
+              cluster:
+                description: The SyblineCluster. It cannot be changed.
+                type: object
+                required: [name]
+                properties:
+                  name:
+                    description: Name of the SyblineCluster.
+                    type: string
+                    maxLength: 52
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  namespace:
+                    description: Its namespace. Defaults to this resource's. A cluster in another namespace must list this
+                      one in spec.tenants.
+                    type: string
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+              name:
+                description: Name of the virtual host. Defaults to the resource's name. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
+              description:
+                description: A description for administrators.
+                type: string
+                maxLength: 1024
+              tags:
+                description: Tags, which are only stored.
+                type: array
+                items:
+                  type: string
+                  maxLength: 255
+                  pattern: ^[^\x00-\x1f]+$
+                maxItems: 32
+                x-kubernetes-list-type: set
+              defaultQueueType:
+                description: The x-queue-type of durable AMQP queues that are declared without one.
+                type: string
+                enum: [classic, quorum]
+              limits:
+                description: Limits of the virtual host. An absent one is no limit, and 0 allows nothing.
+                type: object
+                properties:
+                  maxConnections:
+                    description: Maximum number of AMQP connections.
+                    type: integer
+                    format: int64
+                    minimum: 0
+                    maximum: 4294967295
+                  maxQueues:
+                    description: Maximum number of queues, including dead-letter queues.
+                    type: integer
+                    format: int64
+                    minimum: 0
+                    maximum: 4294967295
+                  maxBytes:
+                    description: Maximum total size of the message bodies in all queues, such as 10Gi.
+                    x-kubernetes-int-or-string: true
+                    anyOf:
+                    - type: integer
+                    - type: string
+                    minimum: 0
+                    maxLength: 24
+                    pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
+              onDelete:
+                description: What happens to the virtual host when this resource is deleted. DeleteIfEmpty deletes it once
+                  it has no queues and no connections. Delete also deletes its queues and messages. Without a running operator,
+                  it is retained.
+                type: string
+                enum: [Retain, DeleteIfEmpty, Delete]
+                default: Retain
+          status:
+            description: Observed state of the virtual host.
+            type: object
+            properties:
+              adoptionChanges:
+                description: What the resource changed when it adopted an existing object.
+                type: string
+              ownNamespace:
+                description: This resource's namespace, for the validation rules.
+                type: string
+                maxLength: 63
+              observedGeneration:
+                description: The generation of the spec that this status describes.
+                type: integer
+                format: int64
+              appliedGeneration:
+                description: The last generation of the spec that was applied completely.
+                type: integer
+                format: int64
+              lastDrift:
+                description: The last change that was made in the broker by hand, and that the operator undid.
+                type: object
+                properties:
+                  time:
+                    description: When it was repaired.
+                    type: string
+                    format: date-time
+                  message:
+                    description: What was repaired.
+                    type: string
+              conditions:
+                description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will
+                  not help.
+                type: array
+                items:
+                  type: object
+                  required: [type, status]
+                  properties:
+                    type:
+                      description: Ready or Stalled.
+                      type: string
+                    status:
+                      description: Whether it holds.
+                      type: string
+                      enum: ['True', 'False', Unknown]
+                    reason:
+                      description: The cause in one word.
+                      type: string
+                    message:
+                      description: The cause and the remedy.
+                      type: string
+                    observedGeneration:
+                      description: The generation that was checked.
+                      type: integer
+                      format: int64
+                    lastTransitionTime:
+                      description: When the status last changed.
+                      type: string
+                      format: date-time
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys: [type]
+              name:
+                description: Name of the object in the broker. A binding has none.
+                type: string
+            default:
+              observedGeneration: -1
+        x-kubernetes-validations:
+        - rule: 'self.spec.cluster.name == oldSelf.spec.cluster.name && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__
+            : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '''') == (has(oldSelf.spec.cluster.__namespace__)
+            ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace
+            : '''')'
+          message: the cluster cannot be changed; delete the resource and apply it again
+        - rule: '(has(self.spec.name) ? self.spec.name : self.metadata.name) == (has(oldSelf.spec.name) ? oldSelf.spec.name
+            : self.metadata.name)'
+          message: it cannot be renamed; create another resource
+        required: [spec]
+---
+# Source: sybline-operator/templates/crd.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: syblineexchanges.sybline.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: sybline.io
+  scope: Namespaced
+  names:
+    kind: SyblineExchange
+    listKind: SyblineExchangeList
+    plural: syblineexchanges
+    singular: syblineexchange
+    shortNames: [sybx]
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Cluster
+      type: string
+      jsonPath: .spec.cluster.name
+    - name: Vhost
+      type: string
+      jsonPath: .spec.vhost
+      priority: 1
+    - name: Exchange
+      type: string
+      jsonPath: .status.name
+    - name: Type
+      type: string
+      jsonPath: .spec.type
+    - name: Ready
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - name: On delete
+      type: string
+      jsonPath: .spec.onDelete
+      priority: 1
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: Declares one exchange of a SyblineCluster.
+        type: object
+        properties:
+          spec:
+            description: Desired state of the exchange. Changes that are made in the broker by hand are undone.
+            type: object
+            required: [cluster]
+            x-kubernetes-validations:
+            - rule: has(self.type) == has(oldSelf.type) && (!has(self.type) || self.type == oldSelf.type)
+              message: type cannot be changed; create another SyblineExchange
+            - rule: has(self.internal) == has(oldSelf.internal) && (!has(self.internal) || self.internal == oldSelf.internal)
+              message: internal cannot be changed; create another SyblineExchange
+            - rule: has(self.hashHeader) == has(oldSelf.hashHeader) && (!has(self.hashHeader) || self.hashHeader == oldSelf.hashHeader)
+              message: hashHeader cannot be changed; create another SyblineExchange
+            - rule: has(self.hashProperty) == has(oldSelf.hashProperty) && (!has(self.hashProperty) || self.hashProperty ==
+                oldSelf.hashProperty)
+              message: hashProperty cannot be changed; create another SyblineExchange
+            properties:
+              cluster:
+                description: The SyblineCluster. It cannot be changed.
+                type: object
+                required: [name]
+                properties:
+                  name:
+                    description: Name of the SyblineCluster.
+                    type: string
+                    maxLength: 52
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  namespace:
+                    description: Its namespace. Defaults to this resource's. A cluster in another namespace must list this
+                      one in spec.tenants.
+                    type: string
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+              vhost:
+                description: Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
+              name:
+                description: Name of the exchange. Defaults to the resource's name. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^/\x00-\x1f]+$
+              type:
+                description: How it routes. It cannot be changed.
+                type: string
+                enum: [direct, fanout, topic, headers, consistent_hash, x-consistent-hash]
+                default: direct
+              alternate:
+                description: The exchange that receives the messages which match no binding.
+                type: string
+                maxLength: 255
+                pattern: ^[^/\x00-\x1f]+$
+              internal:
+                description: Accepts messages only from other exchanges and from dead-lettering. It cannot be changed.
+                type: boolean
+                default: false
+              hashHeader:
+                description: The header that consistent_hash hashes instead of the routing key. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
+              hashProperty:
+                description: The AMQP property that consistent_hash hashes instead of the routing key. It cannot be changed.
+                type: string
+                enum: [message_id, correlation_id, timestamp]
+              onDelete:
+                description: What happens to the exchange when this resource is deleted. DeleteIfEmpty deletes it once it
+                  is the source of no binding. Delete also deletes its bindings, provided that the operator runs at that moment;
+                  otherwise it acts like DeleteIfEmpty.
+                type: string
+                enum: [Retain, DeleteIfEmpty, Delete]
+                default: Retain
+          status:
+            description: Observed state of the exchange.
+            type: object
+            properties:
+              adoptionChanges:
+                description: What the resource changed when it adopted an existing object.
+                type: string
+              ownNamespace:
+                description: This resource's namespace, for the validation rules.
+                type: string
+                maxLength: 63
+              observedGeneration:
+                description: The generation of the spec that this status describes.
+                type: integer
+                format: int64
+              appliedGeneration:
+                description: The last generation of the spec that was applied completely.
+                type: integer
+                format: int64
+              lastDrift:
+                description: The last change that was made in the broker by hand, and that the operator undid.
+                type: object
+                properties:
+                  time:
+                    description: When it was repaired.
+                    type: string
+                    format: date-time
+                  message:
+                    description: What was repaired.
+                    type: string
+              conditions:
+                description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will
+                  not help.
+                type: array
+                items:
+                  type: object
+                  required: [type, status]
+                  properties:
+                    type:
+                      description: Ready or Stalled.
+                      type: string
+                    status:
+                      description: Whether it holds.
+                      type: string
+                      enum: ['True', 'False', Unknown]
+                    reason:
+                      description: The cause in one word.
+                      type: string
+                    message:
+                      description: The cause and the remedy.
+                      type: string
+                    observedGeneration:
+                      description: The generation that was checked.
+                      type: integer
+                      format: int64
+                    lastTransitionTime:
+                      description: When the status last changed.
+                      type: string
+                      format: date-time
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys: [type]
+              name:
+                description: Name of the object in the broker. A binding has none.
+                type: string
+            default:
+              observedGeneration: -1
+        x-kubernetes-validations:
+        - rule: 'self.spec.cluster.name == oldSelf.spec.cluster.name && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__
+            : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '''') == (has(oldSelf.spec.cluster.__namespace__)
+            ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace
+            : '''')'
+          message: the cluster cannot be changed; delete the resource and apply it again
+        - rule: '(has(self.spec.vhost) ? self.spec.vhost : '''') == (has(oldSelf.spec.vhost) ? oldSelf.spec.vhost : '''')'
+          message: the virtual host cannot be changed; create another resource
+        - rule: '(has(self.spec.name) ? self.spec.name : self.metadata.name) == (has(oldSelf.spec.name) ? oldSelf.spec.name
+            : self.metadata.name)'
+          message: it cannot be renamed; create another resource
+        required: [spec]
+---
+# Source: sybline-operator/templates/crd.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: syblinebindings.sybline.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: sybline.io
+  scope: Namespaced
+  names:
+    kind: SyblineBinding
+    listKind: SyblineBindingList
+    plural: syblinebindings
+    singular: syblinebinding
+    shortNames: [sybbind]
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Cluster
+      type: string
+      jsonPath: .spec.cluster.name
+    - name: Vhost
+      type: string
+      jsonPath: .spec.vhost
+      priority: 1
+    - name: Source
+      type: string
+      jsonPath: .spec.source
+    - name: Key
+      type: string
+      jsonPath: .spec.routingKey
+    - name: Destination
+      type: string
+      jsonPath: .spec.destination
+    - name: Ready
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - name: On delete
+      type: string
+      jsonPath: .spec.onDelete
+      priority: 1
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: Declares one binding of a SyblineCluster.
+        type: object
+        properties:
+          spec:
+            description: Desired state of the binding. Changes that are made in the broker by hand are undone.
+            type: object
+            required: [cluster, source, destination]
+            x-kubernetes-validations:
+            - rule: has(self.source) == has(oldSelf.source) && (!has(self.source) || self.source == oldSelf.source)
+              message: source cannot be changed; create another SyblineBinding
+            - rule: has(self.destination) == has(oldSelf.destination) && (!has(self.destination) || self.destination == oldSelf.destination)
+              message: destination cannot be changed; create another SyblineBinding
+            - rule: has(self.destinationType) == has(oldSelf.destinationType) && (!has(self.destinationType) || self.destinationType
+                == oldSelf.destinationType)
+              message: destinationType cannot be changed; create another SyblineBinding
+            - rule: has(self.routingKey) == has(oldSelf.routingKey) && (!has(self.routingKey) || self.routingKey == oldSelf.routingKey)
+              message: routingKey cannot be changed; create another SyblineBinding
+            properties:
+              cluster:
+                description: The SyblineCluster. It cannot be changed.
+                type: object
+                required: [name]
+                properties:
+                  name:
+                    description: Name of the SyblineCluster.
+                    type: string
+                    maxLength: 52
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  namespace:
+                    description: Its namespace. Defaults to this resource's. A cluster in another namespace must list this
+                      one in spec.tenants.
+                    type: string
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+              vhost:
+                description: Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
+              source:
+                description: The exchange whose messages are routed.
+                type: string
+                maxLength: 255
+                pattern: ^[^/\x00-\x1f]+$
+              destination:
+                description: The queue or exchange that receives them.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
+              destinationType:
+                description: What the destination is.
+                type: string
+                enum: [queue, exchange]
+                default: queue
+              routingKey:
+                description: The routing key, the pattern for a topic exchange, or the weight for a consistent-hash exchange.
+                type: string
+                maxLength: 255
+              arguments:
+                description: The headers to match and x-match, for a headers exchange.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              onDelete:
+                description: Whether the binding is removed together with this resource.
+                type: string
+                enum: [Delete, Retain]
+                default: Delete
+          status:
+            description: Observed state of the binding.
+            type: object
+            properties:
+              adoptionChanges:
+                description: What the resource changed when it adopted an existing object.
+                type: string
+              ownNamespace:
+                description: This resource's namespace, for the validation rules.
+                type: string
+                maxLength: 63
+              observedGeneration:
+                description: The generation of the spec that this status describes.
+                type: integer
+                format: int64
+              appliedGeneration:
+                description: The last generation of the spec that was applied completely.
+                type: integer
+                format: int64
+              lastDrift:
+                description: The last change that was made in the broker by hand, and that the operator undid.
+                type: object
+                properties:
+                  time:
+                    description: When it was repaired.
+                    type: string
+                    format: date-time
+                  message:
+                    description: What was repaired.
+                    type: string
+              conditions:
+                description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will
+                  not help.
+                type: array
+                items:
+                  type: object
+                  required: [type, status]
+                  properties:
+                    type:
+                      description: Ready or Stalled.
+                      type: string
+                    status:
+                      description: Whether it holds.
+                      type: string
+                      enum: ['True', 'False', Unknown]
+                    reason:
+                      description: The cause in one word.
+                      type: string
+                    message:
+                      description: The cause and the remedy.
+                      type: string
+                    observedGeneration:
+                      description: The generation that was checked.
+                      type: integer
+                      format: int64
+                    lastTransitionTime:
+                      description: When the status last changed.
+                      type: string
+                      format: date-time
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys: [type]
+              name:
+                description: Name of the object in the broker. A binding has none.
+                type: string
+            default:
+              observedGeneration: -1
+        x-kubernetes-validations:
+        - rule: 'self.spec.cluster.name == oldSelf.spec.cluster.name && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__
+            : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '''') == (has(oldSelf.spec.cluster.__namespace__)
+            ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace
+            : '''')'
+          message: the cluster cannot be changed; delete the resource and apply it again
+        - rule: '(has(self.spec.vhost) ? self.spec.vhost : '''') == (has(oldSelf.spec.vhost) ? oldSelf.spec.vhost : '''')'
+          message: the virtual host cannot be changed; create another resource
+        required: [spec]
+---
+# Source: sybline-operator/templates/crd.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: syblinepolicies.sybline.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: sybline.io
+  scope: Namespaced
+  names:
+    kind: SyblinePolicy
+    listKind: SyblinePolicyList
+    plural: syblinepolicies
+    singular: syblinepolicy
+    shortNames: [sybp]
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Cluster
+      type: string
+      jsonPath: .spec.cluster.name
+    - name: Vhost
+      type: string
+      jsonPath: .spec.vhost
+      priority: 1
+    - name: Policy
+      type: string
+      jsonPath: .status.name
+    - name: Pattern
+      type: string
+      jsonPath: .spec.pattern
+    - name: Ready
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - name: On delete
+      type: string
+      jsonPath: .spec.onDelete
+      priority: 1
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: Declares one policy of a SyblineCluster.
+        type: object
+        properties:
+          spec:
+            description: Desired state of the policy. Changes that are made in the broker by hand are undone.
+            type: object
+            required: [cluster, pattern, definition]
+            x-kubernetes-validations:
+            - rule: has(self.operator) == has(oldSelf.operator) && (!has(self.operator) || self.operator == oldSelf.operator)
+              message: operator cannot be changed; create another SyblinePolicy
+            properties:
+              cluster:
+                description: The SyblineCluster. It cannot be changed.
+                type: object
+                required: [name]
+                properties:
+                  name:
+                    description: Name of the SyblineCluster.
+                    type: string
+                    maxLength: 52
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  namespace:
+                    description: Its namespace. Defaults to this resource's. A cluster in another namespace must list this
+                      one in spec.tenants.
+                    type: string
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+              vhost:
+                description: Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
+              name:
+                description: Name of the policy. Defaults to the resource's name. It cannot be changed.
+                type: string
+                maxLength: 255
+                pattern: ^[^\x00-\x1f]+$
+              pattern:
+                description: A regular expression that is searched in the names of queues and exchanges.
+                type: string
+                maxLength: 1024
+              applyTo:
+                description: What the policy may match.
+                type: string
+                enum: [all, queues, classic_queues, quorum_queues, exchanges]
+                default: all
+              priority:
+                description: Of the policies that match, only the one with the highest priority applies.
+                type: integer
+                default: 0
+                minimum: -2147483647
+                maximum: 2147483647
+              definition:
+                description: 'RabbitMQ''s policy keys with their values, such as max-length: 1000.'
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              operator:
+                description: Makes it an operator policy, which applies in addition to a policy. It is allowed only in the
+                  cluster's own namespace, and cannot be changed.
+                type: boolean
+                default: false
+              onDelete:
+                description: Whether the policy is deleted together with this resource. Without a running operator, an operator
+                  policy is retained.
+                type: string
+                enum: [Delete, Retain]
+                default: Delete
+          status:
+            description: Observed state of the policy.
+            type: object
+            properties:
+              adoptionChanges:
+                description: What the resource changed when it adopted an existing object.
+                type: string
+              ownNamespace:
+                description: This resource's namespace, for the validation rules.
+                type: string
+                maxLength: 63
+              observedGeneration:
+                description: The generation of the spec that this status describes.
+                type: integer
+                format: int64
+              appliedGeneration:
+                description: The last generation of the spec that was applied completely.
+                type: integer
+                format: int64
+              lastDrift:
+                description: The last change that was made in the broker by hand, and that the operator undid.
+                type: object
+                properties:
+                  time:
+                    description: When it was repaired.
+                    type: string
+                    format: date-time
+                  message:
+                    description: What was repaired.
+                    type: string
+              conditions:
+                description: The condition Ready, whose reason and message say why it is false, and Stalled if waiting will
+                  not help.
+                type: array
+                items:
+                  type: object
+                  required: [type, status]
+                  properties:
+                    type:
+                      description: Ready or Stalled.
+                      type: string
+                    status:
+                      description: Whether it holds.
+                      type: string
+                      enum: ['True', 'False', Unknown]
+                    reason:
+                      description: The cause in one word.
+                      type: string
+                    message:
+                      description: The cause and the remedy.
+                      type: string
+                    observedGeneration:
+                      description: The generation that was checked.
+                      type: integer
+                      format: int64
+                    lastTransitionTime:
+                      description: When the status last changed.
+                      type: string
+                      format: date-time
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys: [type]
+              name:
+                description: Name of the object in the broker. A binding has none.
+                type: string
+            default:
+              observedGeneration: -1
+        x-kubernetes-validations:
+        - rule: 'self.spec.cluster.name == oldSelf.spec.cluster.name && (has(self.spec.cluster.__namespace__) ? self.spec.cluster.__namespace__
+            : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace : '''') == (has(oldSelf.spec.cluster.__namespace__)
+            ? oldSelf.spec.cluster.__namespace__ : has(oldSelf.status) && has(oldSelf.status.ownNamespace) ? oldSelf.status.ownNamespace
+            : '''')'
+          message: the cluster cannot be changed; delete the resource and apply it again
+        - rule: '(has(self.spec.vhost) ? self.spec.vhost : '''') == (has(oldSelf.spec.vhost) ? oldSelf.spec.vhost : '''')'
+          message: the virtual host cannot be changed; create another resource
+        - rule: '(has(self.spec.name) ? self.spec.name : self.metadata.name) == (has(oldSelf.spec.name) ? oldSelf.spec.name
+            : self.metadata.name)'
+          message: it cannot be renamed; create another resource
+        required: [spec]
 
 ---
 # Source: sybline-operator/templates/access.yaml
-# Users who may view or edit a namespace may also view or edit its clusters, queues, users and backups.
+# Users who may view or edit a namespace may also view or edit its Sybline resources.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -2781,6 +3630,12 @@ rules:
   - apiGroups: [sybline.io]
     resources: [syblinequeues, syblinequeues/status, syblineusers, syblineusers/status, syblinebackups, syblinebackups/status]
     verbs: [get, list, watch]
+  - apiGroups: [sybline.io]
+    resources: [syblinevhosts, syblineexchanges, syblinebindings, syblinepolicies]
+    verbs: [get, list, watch]
+  - apiGroups: [sybline.io]
+    resources: [syblinevhosts/status, syblineexchanges/status, syblinebindings/status, syblinepolicies/status]
+    verbs: [get, list, watch]
 ---
 # Source: sybline-operator/templates/access.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -2796,6 +3651,9 @@ metadata:
 rules:
   - apiGroups: [sybline.io]
     resources: [syblineclusters, syblineclusters/scale, syblinequeues, syblineusers, syblinebackups]
+    verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [sybline.io]
+    resources: [syblinevhosts, syblineexchanges, syblinebindings, syblinepolicies]
     verbs: [create, update, patch, delete, deletecollection]
 
 ---
@@ -2814,13 +3672,16 @@ rules:
     resources: [syblineclusters]
     verbs: [get, list, watch]
   - apiGroups: [sybline.io]
-    resources: [syblinequeues, syblineusers]
+    resources: [syblinequeues, syblineusers, syblinevhosts, syblineexchanges, syblinebindings, syblinepolicies]
     verbs: [list, watch]
   - apiGroups: [sybline.io]
     resources: [syblinequeues]
     verbs: [get]
   - apiGroups: [sybline.io]
     resources: [syblineclusters/status, syblinequeues/status, syblineusers/status]
+    verbs: [patch]
+  - apiGroups: [sybline.io]
+    resources: [syblinevhosts/status, syblineexchanges/status, syblinebindings/status, syblinepolicies/status]
     verbs: [patch]
   - apiGroups: [sybline.io]
     resources: [syblinebackups]

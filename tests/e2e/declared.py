@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from sybline.client.access import Access, Certificates
@@ -56,7 +56,8 @@ class Team:
     def access(self, secret: str) -> Access:
         """Return the login in a user's Secret, with the members' addresses outside Kubernetes."""
         values = self.kube.secret(secret)
-        return _access(self.life, values["SYB_USER"], values["SYB_PASSWORD"], values.get("SYB_CA", "").encode())
+        access = _access(self.life, values["SYB_USER"], values["SYB_PASSWORD"], values.get("SYB_CA", "").encode())
+        return replace(access, vhost=values.get("SYB_VHOST", ""))
 
 
 def _access(life: Life, user: str, password: str, ca: bytes) -> Access:

@@ -8,7 +8,8 @@ import pytest
 from sybline.client.access import Certificates
 from sybline.v1.admin_pb2 import MemberStatusRequest
 from sybline.v1.admin_pb2_grpc import AdminStub
-from sybline_operator.cluster.broker_admin import Credentials, GrpcAdmin
+from sybline_operator.cluster.broker_admin import GrpcAdmin
+from sybline_operator.cluster.broker_session import Credentials
 from tests.support.certificates import DAY_S, Authority, SecretVolume
 from tests.support.channels import Trust
 from tests.support.client import logged_in

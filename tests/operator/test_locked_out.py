@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from sybline_operator.cluster.broker_admin import Credentials, GrpcAdmin
+from sybline_operator.cluster.broker_admin import GrpcAdmin
+from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.observe import _locked_out
 from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.observation import Observed

@@ -15,7 +15,7 @@ from sybline_operator.names import plural
 from sybline_operator.topology.brokers import Brokers
 from sybline_operator.topology.index import Index
 from sybline_operator.topology.reconciler import TopologyReconciler
-from sybline_operator.topology.resources import API_VERSION, Resource
+from sybline_operator.topology.resources import API_VERSION, KINDS, Resource
 from tests.operator.kube import NOW, Kube
 from tests.support.api_server import Api
 from tests.support.replicas import batch
@@ -64,7 +64,7 @@ class World:
         self.index = Index(lambda: self.now_s)
         self._reconciler = TopologyReconciler(self.brokers, self.index, lambda: NOW)
         for body in self.kube.objects.values():
-            if body.get("kind") in ("SyblineQueue", "SyblineUser"):
+            if body.get("kind") in KINDS:
                 self.index.note(Resource(body))
 
     def close(self) -> None:
@@ -78,16 +78,30 @@ class World:
 
     # --- resources ---
     def queue(self, name: str, /, **spec: Any) -> str:
-        return self._put("SyblineQueue", name, {"name": f"shop.{name}", "onDelete": "Retain", **spec})
+        return self.put("SyblineQueue", name, {"name": f"shop.{name}", "onDelete": "Retain", **spec})
 
     def user(self, name: str, /, **spec: Any) -> str:
-        return self._put("SyblineUser", name, {"onDelete": "Delete", **spec})
+        return self.put("SyblineUser", name, {"onDelete": "Delete", **spec})
 
-    def _put(self, kind: str, name: str, spec: Json) -> str:
-        """Create or change a resource of the namespace `shop`, and return its path."""
-        path = f"/apis/{API_VERSION}/namespaces/shop/{plural(kind)}/{name}"
+    def vhost(self, name: str, /, **spec: Any) -> str:
+        return self.put("SyblineVhost", name, {"onDelete": "Retain", **spec}, KEY[0])
+
+    def exchange(self, name: str, /, **spec: Any) -> str:
+        return self.put("SyblineExchange", name, {"name": f"shop.{name}", "onDelete": "Retain", **spec})
+
+    def binding(self, name: str, /, **spec: Any) -> str:
+        ends = {"source": "shop.events", "destination": "shop.orders", "destinationType": "queue"}
+        return self.put("SyblineBinding", name, {**ends, "onDelete": "Delete", **spec})
+
+    def policy(self, name: str, /, namespace: str = "shop", **spec: Any) -> str:
+        spec = {"pattern": ".*", "definition": {"max-length": 7}, "onDelete": "Delete", **spec}
+        return self.put("SyblinePolicy", name, spec, namespace)
+
+    def put(self, kind: str, name: str, spec: Json, namespace: str = "shop") -> str:
+        """Create or change a resource, and return its path."""
+        path = f"/apis/{API_VERSION}/namespaces/{namespace}/{plural(kind)}/{name}"
         self._created += 1
-        about = {"namespace": "shop", "name": name, "creationTimestamp": f"{self._created:04}"}
+        about = {"namespace": namespace, "name": name, "creationTimestamp": f"{self._created:04}"}
         before = self.kube.objects.get(path, {"apiVersion": API_VERSION, "kind": kind, "metadata": about})
         cluster = {"namespace": KEY[0], "name": KEY[1]}
         self.index.note(Resource(self.kube._store(path, {**before, "spec": {"cluster": cluster, **spec}})))
@@ -124,6 +138,12 @@ class World:
     def by_hand(self, command: AnyCommand) -> None:
         assert not isinstance(reply := self.api.log.apply(command), Rejected), reply
 
+    async def call(self, method: str, request: Any, vhost: str = "") -> Any:
+        """Make a call as the administrator."""
+        return await asyncio.to_thread(
+            self.brokers.connect(self.kube.objects[CLUSTER]).call, method, request, vhost=vhost
+        )
+
     def reset_access(self) -> None:
         """Do to the users what a restore does, and log the administrator in again."""
         self.by_hand(ResetAccess(self.api.admin.user, None))
@@ -131,6 +151,12 @@ class World:
 
     def publish(self, key: str) -> None:
         self.by_hand(batch(self.api.admin, (key, b"precious")))
+
+    async def assert_at_rest(self) -> None:
+        """Check that further rounds write neither to Kubernetes nor to the broker."""
+        before = self.kubernetes.writes, self.machine.applied_index
+        await self.settle()
+        assert (self.kubernetes.writes, self.machine.applied_index) == before
 
     async def settle(self) -> float | None:
         """Run two rounds, which is what an orphan needs, and return the seconds until the next reconcile."""

@@ -1,5 +1,5 @@
 {{- if .Values.crd.install }}
-# Users who may view or edit a namespace may also view or edit its clusters, queues, users and backups.
+# Users who may view or edit a namespace may also view or edit its Sybline resources.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -14,6 +14,12 @@ rules:
   - apiGroups: [sybline.io]
     resources: [syblinequeues, syblinequeues/status, syblineusers, syblineusers/status, syblinebackups, syblinebackups/status]
     verbs: [get, list, watch]
+  - apiGroups: [sybline.io]
+    resources: [syblinevhosts, syblineexchanges, syblinebindings, syblinepolicies]
+    verbs: [get, list, watch]
+  - apiGroups: [sybline.io]
+    resources: [syblinevhosts/status, syblineexchanges/status, syblinebindings/status, syblinepolicies/status]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -25,5 +31,8 @@ metadata:
 rules:
   - apiGroups: [sybline.io]
     resources: [syblineclusters, syblineclusters/scale, syblinequeues, syblineusers, syblinebackups]
+    verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [sybline.io]
+    resources: [syblinevhosts, syblineexchanges, syblinebindings, syblinepolicies]
     verbs: [create, update, patch, delete, deletecollection]
 {{- end }}

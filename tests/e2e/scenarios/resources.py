@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from sybline.client.access import Access
 from sybline.client.broker import Broker
-from sybline.v1 import accounts_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, queues_pb2, vhosts_pb2
 from tests.e2e.declared import Team, administrator, can_log_in
 from tests.e2e.images import ROOT
 from tests.e2e.kube import wait_for
@@ -33,6 +33,22 @@ def run_the_example(life: Life) -> None:
         wait_for("the queue is released", lambda: not admin.queue("invoices").owner.name, deadline_s=SETTLED_S)
         assert admin.queue("invoices").counts.ready == 1
     assert life.incarnations() == before
+
+
+def declare_a_vhost(life: Life) -> None:
+    """Apply a virtual host with everything in it, route a message there as its user, and delete it all again."""
+    team, example = Team(life, life.kube), str(ROOT / "examples/vhost.yaml")
+    life.kube.kubectl("apply", "-f", example)
+    team.wait_ready("-f", example)
+    with Broker(team.access("shipping")).blocking() as broker:
+        broker.publish("parcel.sent", b"parcel", exchange="events")
+        with broker.consume("parcels") as consumer:
+            consumer.receive(SETTLED_S).ack()
+    with administrator(life) as admin:
+        assert admin.queue("parcels") is None, "it is not in the default virtual host"
+        life.kube.kubectl("delete", "-f", example)
+        request = vhosts_pb2.ListVhostsRequest()
+        wait_for("it is deleted", lambda: len(admin.call("Vhosts.ListVhosts", request).vhosts) == 1, deadline_s=120)
 
 
 def repair_drift(life: Life) -> None:
@@ -112,6 +128,7 @@ def _keep_calling(team: Team, first: Access, stop: threading.Event) -> int:
 
 SCENARIOS = (
     Scenario("a queue, a user and a worker by kubectl apply", run_the_example, core=True, unnoticed=True),
+    Scenario("a virtual host with routing and a policy", declare_a_vhost, unnoticed=True),
     Scenario("drift and conflicts of queues and users", repair_drift, unnoticed=True),
     Scenario("rotate a password", rotate_passwords, unnoticed=True),
 )

@@ -2,7 +2,7 @@
 
 import base64
 
-from sybline_operator.cluster.broker_admin import Credentials
+from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.observe import read_credentials
 
 

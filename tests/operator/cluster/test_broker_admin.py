@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from sybline_operator.cluster.broker_admin import AdminError, Credentials, GrpcAdmin
+from sybline_operator.cluster.broker_admin import AdminError, GrpcAdmin
+from sybline_operator.cluster.broker_session import Credentials
 
 
 @pytest.mark.slow
@@ -23,7 +24,8 @@ def test_clusters_that_are_reconciled_at_once_share_one_event_loop() -> None:
     code = """
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from sybline_operator.cluster.broker_admin import Credentials, GrpcAdmin
+from sybline_operator.cluster.broker_admin import GrpcAdmin
+from sybline_operator.cluster.broker_session import Credentials
 
 together = threading.Barrier(8)
 

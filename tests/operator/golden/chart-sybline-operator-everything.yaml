@@ -521,6 +521,10 @@ rules:
   resources:
   - syblinequeues
   - syblineusers
+  - syblinevhosts
+  - syblineexchanges
+  - syblinebindings
+  - syblinepolicies
   verbs:
   - list
   - watch
@@ -536,6 +540,15 @@ rules:
   - syblineclusters/status
   - syblinequeues/status
   - syblineusers/status
+  verbs:
+  - patch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinevhosts/status
+  - syblineexchanges/status
+  - syblinebindings/status
+  - syblinepolicies/status
   verbs:
   - patch
 - apiGroups:
@@ -740,6 +753,10 @@ rules:
   resources:
   - syblinequeues
   - syblineusers
+  - syblinevhosts
+  - syblineexchanges
+  - syblinebindings
+  - syblinepolicies
   verbs:
   - list
   - watch
@@ -755,6 +772,15 @@ rules:
   - syblineclusters/status
   - syblinequeues/status
   - syblineusers/status
+  verbs:
+  - patch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinevhosts/status
+  - syblineexchanges/status
+  - syblinebindings/status
+  - syblinepolicies/status
   verbs:
   - patch
 - apiGroups:

@@ -21,6 +21,10 @@ rules:
   resources:
   - syblinequeues
   - syblineusers
+  - syblinevhosts
+  - syblineexchanges
+  - syblinebindings
+  - syblinepolicies
   verbs:
   - list
   - watch
@@ -36,6 +40,15 @@ rules:
   - syblineclusters/status
   - syblinequeues/status
   - syblineusers/status
+  verbs:
+  - patch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinevhosts/status
+  - syblineexchanges/status
+  - syblinebindings/status
+  - syblinepolicies/status
   verbs:
   - patch
 - apiGroups:
@@ -240,6 +253,19 @@ rules:
   - patch
   - delete
   - deletecollection
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinevhosts
+  - syblineexchanges
+  - syblinebindings
+  - syblinepolicies
+  verbs:
+  - create
+  - update
+  - patch
+  - delete
+  - deletecollection
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -271,6 +297,28 @@ rules:
   - syblineusers/status
   - syblinebackups
   - syblinebackups/status
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinevhosts
+  - syblineexchanges
+  - syblinebindings
+  - syblinepolicies
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - sybline.io
+  resources:
+  - syblinevhosts/status
+  - syblineexchanges/status
+  - syblinebindings/status
+  - syblinepolicies/status
   verbs:
   - get
   - list

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from sybline_operator.cluster.broker_admin import Credentials
+from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json

@@ -1,24 +1,13 @@
-"""The operator's admin client, which reads member status and reads and changes the membership.
+"""The operator's admin client, which reads member status and reads and changes the membership."""
 
-The Python client provides the connections and the session. One event loop thread serves all clusters. Every call has a
-deadline.
-"""
-
-import asyncio
-import functools
-import threading
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
-import grpc
-
-from sybline.client.access import Access, Certificates
-from sybline.client.blocking import LoopThread
-from sybline.client.connection import Connection
-from sybline.client.errors import BrokerError, LoginRefused, from_rpc
+from sybline.client.access import Certificates
+from sybline.client.errors import BrokerError, PermissionDeniedError
 from sybline.v1 import admin_pb2
 from sybline_operator import limits
+from sybline_operator.cluster.broker_session import BrokerSession, Credentials, is_login_rejected
 from sybline_operator.planning.observation import (
     ConfiguredSeen,
     IdentitySeen,
@@ -28,23 +17,13 @@ from sybline_operator.planning.observation import (
     StopVerdict,
 )
 
-_start_loop: Final = functools.cache(LoopThread)
-_starting: Final = threading.Lock()
-
-
-def shared_loop() -> LoopThread:
-    """Return the shared event loop. The lock keeps concurrent first calls from starting several."""
-    with _starting:
-        return _start_loop()
-
 
 class AdminError(Exception):
     """An admin call failed or timed out."""
 
     def __init__(self, call: str, error: BrokerError) -> None:
         super().__init__(f"{call}: {error.reason}: {error}")
-        # After too many failed logins, members throttle an account without checking the password.
-        self.is_auth_failure = isinstance(error, LoginRefused) or "failed logins" in str(error)
+        self.is_auth_failure = is_login_rejected(error) or isinstance(error, PermissionDeniedError)
 
 
 class BrokerAdmin(Protocol):
@@ -80,35 +59,18 @@ class BrokerAdmin(Protocol):
     def close(self) -> None: ...
 
 
-@dataclass(frozen=True, slots=True)
-class Credentials:
-    """The credentials of the cluster's first administrator."""
-
-    username: str
-    password: str = field(repr=False)
-
-
 class GrpcAdmin:
     """BrokerAdmin over gRPC. It uses the first member that responds, because every member serves every call."""
 
     def __init__(self, targets: Sequence[str], credentials: Credentials, tls: Certificates | None = None) -> None:
         """Connect to `targets` ("host:port", ready members first), in plaintext unless `tls` is given."""
-        access = Access(
-            tuple(targets),
-            credentials.username,
-            credentials.password,
-            tls=tls,
-            connect_s=limits.CONNECT_TIMEOUT_S,
-            is_for_administration=True,
-        )
-        self._loop = shared_loop()
-        self._connection = Connection(access, patience_s=0.0, call_s=limits.LOGIN_TIMEOUT_S, is_in_order=True)
+        self._session = BrokerSession(credentials.access(targets, tls), retry_s=0.0, is_in_order=True)
         self.is_refused = False
         self.refused_at: set[str] = set()
 
     def close(self) -> None:
-        """Log out, because sessions per account are limited, and close the connections."""
-        self._loop.run(self._connection.close)
+        """Log out."""
+        self._session.close()
 
     # --- reads ---
     def membership(self) -> MembershipSeen | None:
@@ -190,20 +152,9 @@ class GrpcAdmin:
     def _call(self, method: str, request: Any, *, at: str = "", timeout_s: float = limits.ADMIN_TIMEOUT_S) -> Any:
         """Call a method on the connected member, or on the member `at`, which needs no session."""
         try:
-            return self._loop.run(self._ask, method, request, at, timeout_s)
+            return self._session.call_once(method, request, at=at, timeout_s=timeout_s)
         except BrokerError as error:
             raise AdminError(method, error) from error
-
-    async def _ask(self, method: str, request: Any, at: str, timeout_s: float) -> Any:
-        connection = self._connection
-        if not at:
-            await connection.session()
-        elif not connection.has_own_session:
-            connection.show_password()
-        try:
-            return await connection.ask(method, request, at=at, ends_s=asyncio.get_running_loop().time() + timeout_s)
-        except grpc.aio.AioRpcError as error:
-            raise from_rpc(error) from error
 
 
 def _membership(seen: Any) -> MembershipSeen:

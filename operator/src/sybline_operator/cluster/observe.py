@@ -15,7 +15,8 @@ from typing import Final
 from sybline.addresses import join_address
 from sybline.util.text import trim
 from sybline_operator import limits
-from sybline_operator.cluster.broker_admin import BrokerAdmin, Credentials
+from sybline_operator.cluster.broker_admin import BrokerAdmin
+from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.claims import read_claims, recorded
 from sybline_operator.cluster.idempotent_apply import is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi

@@ -147,7 +147,7 @@ async def on_cluster_event(namespace: str | None, name: str | None, memo: Memo, 
 
 
 async def on_topology_event(memo: Memo, **event: Any) -> None:
-    """Handle a SyblineQueue or SyblineUser that was created, changed or deleted, or existed at the start."""
+    """Handle a resource of KINDS that was created, changed or deleted, or existed at the start."""
     if memo.topology is not None:
         memo.topology.on_resource(dict(event["body"]), is_deleted=event["type"] == "DELETED")
 

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-from sybline_operator.cluster.broker_admin import shared_loop
+from sybline_operator.cluster.broker_session import shared_loop
 from sybline_operator.scaler.backlogs import Backlogs
 from sybline_operator.scaler.service import serve
 from sybline_operator.topology.brokers import Brokers

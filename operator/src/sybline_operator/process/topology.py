@@ -1,4 +1,4 @@
-"""Schedules the reconciles of SyblineQueues and SyblineUsers. The work queue has one entry for each cluster."""
+"""Schedules the reconciles of queues, users and the other objects. The work queue has one entry for each cluster."""
 
 from collections.abc import Callable, Collection
 
@@ -38,7 +38,7 @@ class TopologyController:
             self.queue.add(body["metadata"]["namespace"], body["metadata"]["name"])
 
     def on_resource(self, body: Json, *, is_deleted: bool) -> None:
-        """Handle an event of a SyblineQueue or SyblineUser."""
+        """Handle an event of a resource that declares an object in the broker."""
         resource = Resource(body)
         if self._index.note(resource, is_deleted=is_deleted):
             self.queue.add(*resource.cluster)

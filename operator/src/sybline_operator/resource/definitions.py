@@ -8,7 +8,7 @@ import yaml
 
 from sybline_operator.json_object import Json
 from sybline_operator.names import BACKUP_KIND, GROUP, KIND, VERSION, plural
-from sybline_operator.resource import statuses, topology
+from sybline_operator.resource import claimed, statuses, topology
 from sybline_operator.resource.backup import BackupSpec
 from sybline_operator.resource.part import Part
 from sybline_operator.resource.schema import Rule, schema_of
@@ -88,6 +88,24 @@ _SAME_CLUSTER: Final = Rule(
     "the cluster cannot be changed; delete the resource and apply it again",
 )
 _UNDONE: Final = "Changes that are made in the broker by hand are undone."
+_VHOST_COLUMN: Final = _column("Vhost", ".spec.vhost", is_wide=True)
+_SAME_VHOST: Final = _unchanged("vhost", "''", "the virtual host cannot be changed; create another resource")
+_SAME_NAME: Final = _unchanged("name", "self.metadata.name", "it cannot be renamed; create another resource")
+
+
+def _claimed_kind(
+    name: str, short_name: str, noun: str, spec: type[Part], columns: Sequence[Json], rules: Sequence[Rule]
+) -> _Kind:
+    return _Kind(
+        name,
+        short_name,
+        f"Declares one {noun} of a SyblineCluster.",
+        spec=(spec, f"Desired state of the {noun}. {_UNDONE}"),
+        status=(statuses.ClaimedStatus, f"Observed state of the {noun}."),
+        columns=(_CLUSTER_COLUMN, *columns, *_READY_COLUMNS, _ON_DELETE_COLUMN, _MESSAGE_COLUMN),
+        rules=(_SAME_CLUSTER, *rules),
+    )
+
 
 _KINDS: Final = (
     _Kind(
@@ -162,11 +180,13 @@ _KINDS: Final = (
             *_READY_COLUMNS,
             _column("Backlog", ".status.backlog", "integer"),
             _column("Dead letters", ".status.deadLetters", "integer"),
+            _VHOST_COLUMN,
             _ON_DELETE_COLUMN,
             _MESSAGE_COLUMN,
         ),
         rules=(
             _SAME_CLUSTER,
+            _SAME_VHOST,
             _unchanged("name", "self.metadata.name", "a queue cannot be renamed; create another SyblineQueue"),
         ),
     ),
@@ -181,16 +201,50 @@ _KINDS: Final = (
             _column("User", ".status.username"),
             _column("Secret", ".status.secretName"),
             *_READY_COLUMNS,
+            _VHOST_COLUMN,
             _MESSAGE_COLUMN,
         ),
         rules=(
             _SAME_CLUSTER,
+            _SAME_VHOST,
             _unchanged(
                 "username",
                 f"{_IF_NAMESPACE} + '.' + self.metadata.name : ''",
                 "a user cannot be renamed; create another SyblineUser",
             ),
         ),
+    ),
+    _claimed_kind(
+        claimed.VHOST_KIND, "sybv", "virtual host", claimed.VhostSpec, [_column("Vhost", ".status.name")], [_SAME_NAME]
+    ),
+    _claimed_kind(
+        claimed.EXCHANGE_KIND,
+        "sybx",
+        "exchange",
+        claimed.ExchangeSpec,
+        [_VHOST_COLUMN, _column("Exchange", ".status.name"), _column("Type", ".spec.type")],
+        [_SAME_VHOST, _SAME_NAME],
+    ),
+    _claimed_kind(
+        claimed.BINDING_KIND,
+        "sybbind",
+        "binding",
+        claimed.BindingSpec,
+        [
+            _VHOST_COLUMN,
+            _column("Source", ".spec.source"),
+            _column("Key", ".spec.routingKey"),
+            _column("Destination", ".spec.destination"),
+        ],
+        [_SAME_VHOST],
+    ),
+    _claimed_kind(
+        claimed.POLICY_KIND,
+        "sybp",
+        "policy",
+        claimed.PolicySpec,
+        [_VHOST_COLUMN, _column("Policy", ".status.name"), _column("Pattern", ".spec.pattern")],
+        [_SAME_VHOST, _SAME_NAME],
     ),
 )
 

@@ -35,6 +35,7 @@ Int64 = Annotated[int, Schema(format="int64")]
 Positive = Annotated[int, Field(ge=1), Schema(minimum=1)]
 Time = Annotated[str, Schema(format="date-time")]
 ObjectName = Annotated[str, Schema(min_length=1, max_length=253)]
+Name = Annotated[str, Schema(max_length=255, pattern=r"^[^\x00-\x1f]+$")]  # Of an object in the broker.
 DnsLabel = Annotated[str, Schema(max_length=63, pattern="^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")]
 
 

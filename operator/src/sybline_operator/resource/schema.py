@@ -31,6 +31,7 @@ class Keywords(TypedDict, total=False):
     """The keywords of a schema, in snake case."""
 
     format: str
+    enum: list[str]
     pattern: str
     min_length: int
     max_length: int

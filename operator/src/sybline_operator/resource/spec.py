@@ -11,7 +11,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.names import AMQP_PORT_NAME, MANAGEMENT_PORT_NAME
 from sybline_operator.resource.backup import Backup, Bootstrap, JobTemplate
 from sybline_operator.resource.metadata import CommonMetadata, Entries, PodMetadata, UserEntries
-from sybline_operator.resource.part import DnsLabel, Duration, ObjectName, Part, Positive, SecretKeyRef, TimeZone
+from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, Part, Positive, SecretKeyRef, TimeZone
 from sybline_operator.resource.schema import Rule, Schema, field
 from sybline_operator.resource.sessions import SecretValue, Sessions, redis_values
 from sybline_operator.resource.shapes import Container, Peer, PullSecret, Resources, Variable, Volume
@@ -153,7 +153,7 @@ class Amqp(Part):
         "NetworkPolicy, and SYB_AMQP_URL to the Secret of each SyblineUser.",
         False,
     )
-    virtual_host: str = field("Name of the only virtual host.", "/", pattern="^[!-~]{1,255}$")
+    virtual_host: str = field("Name of the default virtual host, while AMQP is enabled.", "/", pattern="^[!-~]{1,255}$")
     max_connections: int | None = field(
         "Maximum open AMQP connections of each member. Defaults to 10000.", None, minimum=1, maximum=50_000
     )
@@ -389,9 +389,10 @@ class NetworkPolicy(Part):
 
 
 class Tenant(Part):
-    """Another namespace that may declare queues and users, within a prefix."""
+    """Another namespace that may declare objects in a virtual host, within a prefix."""
 
     namespace: DnsLabel = field("Name of the namespace.")
+    vhost: Name = field("The virtual host in which the entry applies. Defaults to the default one.", "")
     prefix: str = field(
         'Its queues, routing keys and permissions must begin with this text. End it with a separator, as in "shop.", '
         'because "shop" also matches "shopping". An empty prefix allows every name.',
@@ -486,7 +487,7 @@ class ClusterSpec(Part):
         "The web console. It is stateless, and may restart at any time.", Console(), stored_default={}
     )
     tenants: list[Tenant] = field(
-        "Other namespaces whose SyblineQueues and SyblineUsers this cluster accepts. A namespace may have several "
+        "Other namespaces whose resources this cluster accepts. A namespace may have several "
         "entries. A change restarts no member.",
         [],
         max_items=1000,

@@ -322,3 +322,9 @@ class UserStatus(DeclaredStatus):
     previous_password_until: Time | None = field(
         "Until when the previous password is accepted. It is absent if there is none.", None
     )
+
+
+class ClaimedStatus(DeclaredStatus):
+    """The status of a SyblineVhost, SyblineExchange, SyblineBinding or SyblinePolicy."""
+
+    name: str | None = field("Name of the object in the broker. A binding has none.", None)

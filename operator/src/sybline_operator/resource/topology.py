@@ -13,7 +13,7 @@ from sybline.queue_options import Duration as DurationField
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.resource.metadata import SecretMetadata
-from sybline_operator.resource.part import DnsLabel, Duration, ObjectName, Part, SecretKeyRef
+from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, Part, SecretKeyRef
 from sybline_operator.resource.schema import Rule, Schema, field
 
 QUEUE_KIND: Final = "SyblineQueue"
@@ -23,7 +23,6 @@ OnDelete = Literal["Retain", "DeleteIfEmpty", "Delete"]
 QUEUE_OPTIONS: Final = {
     to_camel(each.text_name): each for each in FIELDS if each.name not in ("exclusive", "auto_delete")
 }
-Name = Annotated[str, Schema(max_length=255, pattern=r"^[^\x00-\x1f]+$")]
 Bytes = Annotated[int | str, Schema(minimum=0, max_length=24, pattern="^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$")]
 MessageCount = Annotated[int, Schema(format="int64", minimum=1, maximum=4_294_967_295)]
 DurationText = Annotated[
@@ -56,6 +55,12 @@ class Declared(Part):
     """What the specs of all objects in the broker have."""
 
     cluster: ClusterRef = field("The SyblineCluster. It cannot be changed.")
+
+
+class InVhost(Declared):
+    """What the specs of objects in a virtual host have."""
+
+    vhost: Name = field("Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.", "")
 
 
 class SharedOptions(Part):
@@ -94,7 +99,7 @@ class DeadLetterOptions(SharedOptions):
     message_ttl: DurationText | None = field("Time until a dead letter expires. By default it never does.", None)
 
 
-class QueueSpec(SharedOptions, Declared):
+class QueueSpec(SharedOptions, InVhost):
     """The spec of a SyblineQueue. `read_options` converts its options."""
 
     name: Name | None = field(
@@ -231,7 +236,7 @@ class PasswordRef(SecretKeyRef):
     key: ObjectName = field("Key of the password.", "password")
 
 
-class UserSpec(Declared):
+class UserSpec(InVhost):
     """The spec of a SyblineUser."""
 
     username: str | None = field(
@@ -261,8 +266,9 @@ class UserSpec(Declared):
         rules=[Rule("!('ROOT' in self)", "the role ROOT cannot be assigned by a resource")],
     )
     secret_name: SecretName = field(
-        "The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA, and "
-        "SYB_AMQP_URL if the cluster has spec.amqp.enabled. Defaults to the resource's name.",
+        "The Secret that the operator writes, with the keys SYBLINE_URL, SYB_USER, SYB_PASSWORD and SYB_CA, "
+        "SYB_VHOST outside the default virtual host, and SYB_AMQP_URL "
+        "if the cluster has spec.amqp.enabled. Defaults to the resource's name.",
         "",
     )
     password_from: PasswordRef | None = field(
@@ -298,20 +304,32 @@ class UserSpec(Declared):
     )
 
 
+def default_vhost(cluster: Json) -> str:
+    """Return the name of the default virtual host of a SyblineCluster. Members get the setting only with AMQP."""
+    amqp = cluster.get("spec", {}).get("amqp", {})
+    return str(amqp.get("virtualHost", "/")) if amqp.get("enabled") else "/"
+
+
+def resolve_vhost(cluster: Json, name: str) -> str:
+    """Return "" for the default virtual host of a SyblineCluster, and the name of any other."""
+    return "" if name == default_vhost(cluster) else name
+
+
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The names that a namespace may use in a cluster."""
+    """The names that a namespace may use in a virtual host of a cluster."""
 
-    prefixes: tuple[str, ...]  # Empty if the namespace is not a tenant.
+    prefixes: tuple[str, ...]  # Empty if the namespace is not a tenant there.
     is_own: bool = False  # It is the cluster's namespace.
 
     @classmethod
-    def of(cls, cluster: Json, namespace: str) -> "Scope":
+    def of(cls, cluster: Json, namespace: str, vhost: str) -> "Scope":
         """Return the scope of a namespace in a SyblineCluster, whose other fields may be invalid."""
         if namespace == cluster["metadata"]["namespace"]:
             return cls(("",), is_own=True)
-        tenants = cluster.get("spec", {}).get("tenants", ())
-        return cls(tuple(each["prefix"] for each in tenants if each["namespace"] == namespace))
+        entries = (each for each in cluster.get("spec", {}).get("tenants", ()) if each["namespace"] == namespace)
+        here = resolve_vhost(cluster, vhost)
+        return cls(tuple(each["prefix"] for each in entries if resolve_vhost(cluster, each.get("vhost", "")) == here))
 
     def allows(self, name: str) -> bool:
         """Return whether a name is within the scope. A pattern is, if all its matches are."""

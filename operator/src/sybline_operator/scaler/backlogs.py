@@ -19,7 +19,7 @@ from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
-from sybline_operator.resource.topology import QUEUE_KIND, Scope
+from sybline_operator.resource.topology import QUEUE_KIND, Scope, resolve_vhost
 from sybline_operator.scaler.errors import ScalerError
 from sybline_operator.topology.backlog import count_backlog
 from sybline_operator.topology.brokers import Broker, Brokers, Rejected
@@ -95,11 +95,13 @@ class Backlogs:
             if isinstance(cluster.found, str):
                 raise ScalerError(StatusCode.UNAVAILABLE, cluster.found)
             body, broker = cluster.found
-            if not Scope.of(body, queue.namespace).allows(queue.target):
+            if not Scope.of(body, queue.namespace, queue.vhost).allows(queue.target):
                 text = f"spec.tenants of the cluster does not allow {queue.namespace} to use the queue {queue.target}"
                 raise ScalerError(StatusCode.PERMISSION_DENIED, text)
             request = queues_pb2.GetQueueRequest(name=queue.target)
-            return count_backlog(broker.call("Queues.GetQueue", request, timeout_s=limits.ADMIN_TIMEOUT_S).queue)
+            vhost = resolve_vhost(body, queue.vhost)
+            found = broker.call("Queues.GetQueue", request, vhost=vhost, timeout_s=limits.ADMIN_TIMEOUT_S)
+            return count_backlog(found.queue)
         except ClusterUnavailable as error:
             self._remember(cluster, str(error))
             raise ScalerError(StatusCode.UNAVAILABLE, str(error)) from error

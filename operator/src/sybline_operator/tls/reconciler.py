@@ -14,7 +14,8 @@ from typing import Final
 from sybline.client.access import Certificates
 from sybline.tls.files import TlsFileError
 from sybline_operator import limits
-from sybline_operator.cluster.broker_admin import Credentials, GrpcAdmin
+from sybline_operator.cluster.broker_admin import GrpcAdmin
+from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach

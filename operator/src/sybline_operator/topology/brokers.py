@@ -1,7 +1,8 @@
 """Sessions with clusters, which are kept between reconciles because each login costs a password hash."""
 
 import threading
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from typing import Any, Final, TypeVar
 
 import structlog
@@ -9,12 +10,10 @@ from google.protobuf.message import Message
 
 from sybline.addresses import join_address
 from sybline.client.access import Access, Certificates
-from sybline.client.connection import Connection
-from sybline.client.errors import AuthenticationError, BrokerError, ClosedError, UnavailableError
-from sybline.client.listing import list_all
+from sybline.client.errors import BrokerError, ClosedError, UnavailableError
 from sybline.tls.files import TlsFileError
 from sybline_operator import limits
-from sybline_operator.cluster.broker_admin import shared_loop
+from sybline_operator.cluster.broker_session import BrokerSession, is_login_rejected
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.cluster.observe import read_credentials
 from sybline_operator.json_object import Json
@@ -25,7 +24,10 @@ from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable,
 
 log = structlog.get_logger(__name__)
 M = TypeVar("M", bound=Message)
-_CONFLICTS: Final = ("OTHER_OWNER", "IS_DEAD_LETTER", "DEAD_LETTER_NAME_TAKEN", "USER_PROTECTED")
+_REASONS: Final = {
+    **dict.fromkeys(("OTHER_OWNER", "IS_DEAD_LETTER", "DEAD_LETTER_NAME_TAKEN", "USER_PROTECTED"), Reason.CONFLICT),
+    "VHOST_NOT_FOUND": Reason.VHOST_NOT_FOUND,
+}
 _CAUSES: Final = {"DISK_FULL": "a disk is full", "OVERLOADED": "it is overloaded"}
 
 
@@ -33,7 +35,7 @@ class Rejected(NotReady):
     """The cluster rejected a call."""
 
     def __init__(self, error: BrokerError) -> None:
-        super().__init__(Reason.CONFLICT if error.reason in _CONFLICTS else Reason.REJECTED, str(error))
+        super().__init__(_REASONS.get(error.reason, Reason.REJECTED), str(error))
         self.broker_reason = error.reason
 
 
@@ -48,27 +50,29 @@ class Broker:
     def __init__(self, names: Names, access: Access) -> None:
         self.names = names
         self.access = access
-        self._connection = Connection(access, patience_s=limits.TOPOLOGY_RETRY_S, call_s=limits.LOGIN_TIMEOUT_S)
+        self._session = BrokerSession(access, retry_s=limits.TOPOLOGY_RETRY_S)
 
-    def call(self, method: str, request: Any, *, timeout_s: float | None = None) -> Any:
-        """Make an idempotent call, such as "Queues.GetQueue".
+    def call(self, method: str, request: Any, *, vhost: str = "", timeout_s: float | None = None) -> Any:
+        """Make an idempotent call, such as "Queues.GetQueue". The virtual host "" is the default one.
 
         Raises:
             ClusterUnavailable: no member completed it in time, or the login failed.
             Rejected: the cluster rejected it.
         """
-        return self._run(lambda: self._connection.call(method, request, timeout_s=timeout_s))
+        with self._errors():
+            return self._session.call(method, request, vhost=vhost, timeout_s=timeout_s)
 
-    def list_all(self, method: str, request: Any, found: M) -> M:
+    def list_all(self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
         """Return all pages of a list, or raise as `call` does."""
-        listed: M = self._run(lambda: list_all(self._connection.call, method, request, found))
-        return listed
+        with self._errors():
+            return self._session.list_all(method, request, found, vhost=vhost)
 
-    def _run(self, work: Any) -> Any:
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
         try:
-            return shared_loop().run(work)
+            yield
         except BrokerError as error:
-            if isinstance(error, AuthenticationError) or "failed logins" in str(error):
+            if is_login_rejected(error):
                 why = f"members reject the login in the Secret {self.names.admin_secret}"
             elif isinstance(error, UnavailableError | ClosedError):
                 why = _CAUSES.get(error.reason, "no member with a leader responds")
@@ -80,7 +84,7 @@ class Broker:
 
     def close(self) -> None:
         """Log out."""
-        shared_loop().run(self._connection.close)
+        self._session.close()
 
 
 class Brokers:
@@ -151,14 +155,7 @@ class Brokers:
         login = read_credentials(self.api.get("v1", "Secret", names.namespace, names.admin_secret))
         if login is None:
             raise unreachable(names, f"the Secret {names.admin_secret} has no username and password")
-        return Access(
-            targets,
-            login.username,
-            login.password,
-            tls=self._read_tls(names) if has_tls else None,
-            connect_s=limits.CONNECT_TIMEOUT_S,
-            is_for_administration=True,
-        )
+        return login.access(targets, self._read_tls(names) if has_tls else None)
 
     def _read_tls(self, names: Names) -> Certificates:
         secret = self.api.get("v1", "Secret", names.namespace, names.tls_secret) or {}

@@ -12,9 +12,7 @@ from sybline_operator import limits
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.resource.topology import OnDelete
-from sybline_operator.topology.resources import Resource
-
-Owned = tuple[str, str]  # The name of an owner, and of its queue or user.
+from sybline_operator.topology.resources import Owned, Resource
 
 
 class _Seen(NamedTuple):
@@ -53,7 +51,7 @@ class Index:
 
     def note(self, resource: Resource, *, is_deleted: bool = False) -> bool:
         """Record a resource, and return whether its cluster needs a reconcile. A change of its status needs none."""
-        owned, uid = (resource.owner, resource.target), resource.metadata["uid"]
+        owned, uid = resource.owned, resource.metadata["uid"]
         with self._lock:
             seen, deleted = self._seen.setdefault(resource.cluster, {}), self._deleted.setdefault(resource.cluster, {})
             before = seen.get(owned)

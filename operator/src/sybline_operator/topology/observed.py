@@ -1,20 +1,30 @@
-"""The queues, users and resources of one cluster, as a reconcile has read them, and who owns what."""
+"""The objects and resources of one cluster, as a reconcile has read them, and who owns what."""
 
 import json
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Final
+from types import ModuleType
+from typing import Any, Final
 
 from sybline.definitions.model import Definitions, define
-from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
-from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete
-from sybline_operator.topology.brokers import Broker
-from sybline_operator.topology.index import Owned
-from sybline_operator.topology.resources import ClusterUnavailable, NotReady, Reason, Resource, namespace_of
+from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, default_vhost, resolve_vhost
+from sybline_operator.topology.brokers import Broker, Rejected
+from sybline_operator.topology.resources import (
+    CLAIMED_KINDS,
+    BindingKey,
+    ClusterUnavailable,
+    NotReady,
+    Owned,
+    Reason,
+    Resource,
+    namespace_of,
+)
 
 _STATE_VERSION: Final = 3  # The first with owners.
+_VHOSTS_VERSION: Final = 4  # The first with virtual hosts and claims.
 
 
 @dataclass(slots=True)
@@ -25,6 +35,65 @@ class Outcome:
     drift: list[str] = field(default_factory=list)  # The manual changes that were undone.
     adoption: list[str] = field(default_factory=list)  # What was changed in an object that the resource took over.
     events: list[tuple[str, str, str]] = field(default_factory=list)  # type, reason, message
+
+
+class Vhost:
+    """One listing of a virtual host. What has no owner of its own is listed when a resource first needs it."""
+
+    def __init__(self, broker: Broker, name: str, about: vhosts_pb2.Vhost) -> None:
+        """The name of the default virtual host is ""."""
+        self._broker = broker
+        self.name = name
+        self.about = about
+        self.queues: dict[str, queues_pb2.Queue] = {}
+        self.claims: dict[str, accounts_pb2.Owner] = {}
+        self.definitions: Definitions | None = None  # See `Topology.definitions`.
+
+    def call(self, method: str, request: Any) -> Any:
+        """Make a call in this virtual host, or raise as `Broker.call` does."""
+        return self._broker.call(method, request, vhost=self.name)
+
+    def read_owners(self, *, has_claims: bool) -> None:
+        """List the queues and the claims."""
+        self.queues = {each.name: each for each in self._list("Queues.ListQueues", queues_pb2).queues}
+        if has_claims:
+            self.claims = {each.name: each.owner for each in self._list("Vhosts.ListClaims", vhosts_pb2).claims}
+
+    @cached_property
+    def exchanges(self) -> dict[str, exchanges_pb2.Exchange]:
+        return {each.name: each for each in self._list("Exchanges.ListExchanges", exchanges_pb2).exchanges}
+
+    @cached_property
+    def bindings(self) -> set[str]:
+        """The bindings, as `BindingKey` writes them."""
+        return {str(_binding_key(each)) for each in self._list("Exchanges.ListBindings", exchanges_pb2).bindings}
+
+    @cached_property
+    def policies(self) -> dict[tuple[str, bool], vhosts_pb2.Policy]:
+        """The policies, by their name and whether they are operator policies."""
+        listed = self.call("Vhosts.ListPolicies", vhosts_pb2.ListPoliciesRequest())
+        return {(each.name, each.operator): each for each in listed.policies}
+
+    def claim(self, name: str) -> accounts_pb2.Owner:
+        """Return the owner of a claim. It has no name if there is none."""
+        return self.claims.get(name, accounts_pb2.Owner())
+
+    def set_claim(self, name: str, owner: accounts_pb2.Owner) -> None:
+        """Replace the owner that was listed. One without a name releases the claim."""
+        self.call(
+            "Vhosts.SetClaim", vhosts_pb2.SetClaimRequest(name=name, owner=owner, expected_owner=self.claim(name).name)
+        )
+        self.claims[name] = owner  # A later resource of this reconcile may name the same object.
+
+    def _list(self, method: str, messages: ModuleType) -> Any:
+        name = method.partition(".")[2]
+        request, found = getattr(messages, f"{name}Request")(), getattr(messages, f"{name}Response")()
+        return self._broker.list_all(method, request, found, vhost=self.name)
+
+
+def _binding_key(binding: exchanges_pb2.Binding) -> BindingKey:
+    destination = ("queue", binding.queue) if binding.queue else ("exchange", binding.destination_exchange)
+    return BindingKey(binding.exchange, binding.routing_key, *destination, json.loads(binding.arguments or "{}"))
 
 
 class Topology:
@@ -40,43 +109,98 @@ class Topology:
         self.broker = broker
         self._settings = broker.call("ListSettings", admin_pb2.ListSettingsRequest())
         if self._settings.state_version < _STATE_VERSION:
-            text = "every member must run Sybline 0.3.0 or newer; see status.stateVersionHeldBackBecause of the cluster"
-            raise ClusterUnavailable(Reason.MEMBERS_TOO_OLD, text)
+            raise ClusterUnavailable(Reason.MEMBERS_TOO_OLD, _too_old("0.3.0"))
         pb = accounts_pb2
-        queues = broker.list_all("Queues.ListQueues", queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse())
+        self._has_vhosts = self._settings.state_version >= _VHOSTS_VERSION
+        self.vhosts = {each.name: each for each in self._list_vhosts()}
         users = broker.list_all("Accounts.ListUsers", pb.ListUsersRequest(), pb.ListUsersResponse())
         roles = broker.list_all("Accounts.ListRoles", pb.ListRolesRequest(), pb.ListRolesResponse())
-        self.queues = {each.name: each for each in queues.queues}
-        self.users = {each.name: each for each in users.users}
+        self.users = {each.name: each for each in users.users}  # With their roles in the default virtual host.
         self.roles = {each.name: each for each in roles.roles}
         self.existing: Collection[Owned] = ()  # The resources.
         self.listed_namespaces: Collection[tuple[str, str]] = ()  # The kinds and namespaces that were listed.
 
-    @cached_property
-    def definitions(self) -> Definitions:
-        """The queues and settings, in the form that `change_queues` compares."""
-        return define(self.queues.values(), (), accounts_pb2.ListUsersResponse(), self._settings)
+    def _list_vhosts(self) -> Iterator[Vhost]:
+        listed = [vhosts_pb2.Vhost(is_default=True)]
+        if self._has_vhosts:
+            listed = self.broker.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest()).vhosts
+        for about in listed:
+            if not about.is_default and not self.resolve(about.name):
+                continue  # The default virtual host is about to take this name.
+            vhost = Vhost(self.broker, "" if about.is_default else about.name, about)
+            try:
+                vhost.read_owners(has_claims=self._has_vhosts)
+            except Rejected as error:
+                if error.reason is not Reason.VHOST_NOT_FOUND:
+                    raise
+            else:
+                yield vhost
 
-    def owned(self) -> Iterator[tuple[str, str, accounts_pb2.Owner]]:
-        """Yield kind, name and owner of each queue and user that a resource owns."""
-        for queue in self.queues.values():
-            if namespace_of(queue.owner.name) and not queue.dead_letters_of:
-                yield QUEUE_KIND, queue.name, queue.owner
-        for user in self.users.values():
-            if namespace_of(user.owner.name):
-                yield USER_KIND, user.name, user.owner
+    def resolve(self, vhost: str) -> str:
+        """Return the key in `vhosts` for a name in a spec."""
+        return resolve_vhost(self.cluster, vhost)
 
-    def is_orphan(self, kind: str, name: str, owner: str) -> bool:
-        """Return whether a successful list has shown that the resource that owns a queue or user is gone."""
-        return (kind, namespace_of(owner)) in self.listed_namespaces and (owner, name) not in self.existing
+    def require_vhosts(self) -> None:
+        """Raise NotReady unless the members have virtual hosts and claims."""
+        if not self._has_vhosts:
+            raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.4.0"))
+
+    def find_vhost(self, name: str) -> Vhost:
+        """Return the virtual host that a spec names, or raise NotReady."""
+        if (found := self.vhosts.get(self.resolve(name))) is None:
+            self.require_vhosts()
+            raise NotReady(Reason.VHOST_NOT_FOUND, f"there is no virtual host {name!r}; declare it with a SyblineVhost")
+        return found
+
+    def find_user(self, name: str, vhost: str) -> accounts_pb2.User | None:
+        """Return a user with its roles in a virtual host."""
+        return self.read_user(name, vhost) if vhost and name in self.users else self.users.get(name)
+
+    def read_user(self, name: str, vhost: str) -> accounts_pb2.User | None:
+        """Like `find_user`, but never from the listing. The first user with this prefix is the user itself."""
+        listed = self.broker.call(
+            "Accounts.ListUsers", accounts_pb2.ListUsersRequest(prefix=name, page_size=1), vhost=vhost
+        )
+        return next((each for each in listed.users if each.name == name), None)
+
+    def definitions(self, vhost: Vhost) -> Definitions:
+        """Return the queues of a virtual host and the settings, in the form that `change_queues` compares."""
+        if vhost.definitions is None:
+            vhost.definitions = define(vhost.queues.values(), (), accounts_pb2.ListUsersResponse(), self._settings)
+        return vhost.definitions
+
+    def owned(self) -> dict[Owned, accounts_pb2.Owner]:
+        """Return the objects that resources own."""
+        found = [("", user.name, user.owner) for user in self.users.values() if _is_of(user.owner, USER_KIND)]
+        for name, vhost in self.vhosts.items():
+            queues = (each for each in vhost.queues.values() if not each.dead_letters_of)
+            found += [(name, each.name, each.owner) for each in queues if _is_of(each.owner, QUEUE_KIND)]
+            found += [(name, claim, owner) for claim, owner in vhost.claims.items() if _is_of(owner, *CLAIMED_KINDS)]
+        return {Owned(owner.name, vhost, key): owner for vhost, key, owner in found}
+
+    def locate(self, resource: Resource) -> Owned:
+        """Return the object of a resource.
+
+        A virtual host that does not exist may be an earlier name of the default one, whose object is then no orphan.
+        """
+        owned = resource.owned
+        return owned._replace(vhost=self.resolve(owned.vhost) if owned.vhost in self.vhosts else "")
+
+    def spellings(self, owned: Owned) -> list[Owned]:
+        """Return an object as resources may name it: the default virtual host by its name, or not at all."""
+        return [owned] if owned.vhost else [owned, owned._replace(vhost=default_vhost(self.cluster))]
+
+    def is_orphan(self, owned: Owned) -> bool:
+        """Return whether a successful list has shown that the resource that owns an object is gone."""
+        return (owned.kind, namespace_of(owned.owner)) in self.listed_namespaces and owned not in self.existing
 
     def check_owner(self, resource: Resource, owner: str) -> None:
-        """Check that a resource may take its queue or user from this owner, which is "" if there is none.
+        """Check that a resource may take its object from this owner, which is "" if there is none.
 
         Raises:
             NotReady: it may not.
         """
-        if owner not in ("", resource.owner) and not self.is_orphan(resource.kind, resource.target, owner):
+        if owner not in ("", resource.owner) and not self.is_orphan(self.locate(resource)._replace(owner=owner)):
             raise NotReady(Reason.CONFLICT, f"{resource.target} belongs to {owner}; delete one of the two resources")
 
     # --- Owner.data ---
@@ -101,6 +225,14 @@ class Topology:
     @property
     def _incarnation(self) -> str:
         return f"{self.cluster['metadata']['uid']}/{self.cluster['status']['clusterUid']}"
+
+
+def _too_old(release: str) -> str:
+    return f"every member must run Sybline {release} or newer; see status.stateVersionHeldBackBecause of the cluster"
+
+
+def _is_of(owner: accounts_pb2.Owner, *kinds: str) -> bool:
+    return namespace_of(owner.name) is not None and owner.name.partition(" ")[0] in kinds
 
 
 def read_owner_data(owner: accounts_pb2.Owner) -> Json:

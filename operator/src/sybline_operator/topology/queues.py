@@ -12,7 +12,7 @@ from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QueueSpec, Scope, in_spec_terms, read_options
 from sybline_operator.topology.backlog import count_backlog
-from sybline_operator.topology.observed import Outcome, Topology
+from sybline_operator.topology.observed import Outcome, Topology, Vhost
 from sybline_operator.topology.resources import NotReady, Reason, Resource
 
 COUNTS = ("backlog", "ready", "unacked", "deadLetters")  # The fields of the status that follow the traffic.
@@ -29,18 +29,19 @@ def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
 
 def confine_queue(topology: Topology, resource: Resource, scope: Scope) -> None:
     """Remove the bindings and the dead-letter target that a queue's namespace may no longer use. Its messages stay."""
-    queue = topology.queues.get(resource.target)
-    if queue is None or queue.owner.name != resource.owner or not scope.allows(queue.name):
+    vhost = topology.vhosts.get(topology.resolve(resource.vhost))
+    queue = vhost.queues.get(resource.target) if vhost else None
+    if vhost is None or queue is None or queue.owner.name != resource.owner or not scope.allows(queue.name):
         return  # In the last case, the namespace's users cannot consume from it any more.
     lost = [key for key in queue.routing_keys if not scope.allows(key)]
     if len(lost) == len(queue.routing_keys):  # A queue needs one binding.
-        topology.broker.call("Queues.BindQueue", pb.BindQueueRequest(name=queue.name, routing_key=queue.name))
+        vhost.call("Queues.BindQueue", pb.BindQueueRequest(name=queue.name, routing_key=queue.name))
     for key in lost:
-        topology.broker.call("Queues.UnbindQueue", pb.UnbindQueueRequest(name=queue.name, routing_key=key))
+        vhost.call("Queues.UnbindQueue", pb.UnbindQueueRequest(name=queue.name, routing_key=key))
     target = queue.options.dead_letter_exchange or queue.options.dead_letter_routing_key
     if target and not scope.allows(target):
         cleared = pb.QueueOptions(dead_letter_exchange="", dead_letter_routing_key="")
-        topology.broker.call("Queues.ConfigureQueue", pb.ConfigureQueueRequest(name=queue.name, options=cleared))
+        vhost.call("Queues.ConfigureQueue", pb.ConfigureQueueRequest(name=queue.name, options=cleared))
 
 
 def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> None:
@@ -49,21 +50,21 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     Raises:
         NotReady: it cannot be applied.
     """
-    name, broker = resource.target, topology.broker
-    found = topology.queues.get(name)
+    name, vhost = resource.target, topology.find_vhost(resource.vhost)
+    found = vhost.queues.get(name)
     if found is not None and found.dead_letters_of:
         raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}")
     if found is not None and QueueOptions.from_queue(found).ends_with_consumers:
         raise NotReady(Reason.CONFLICT, f"{name} is an exclusive or auto-delete queue, which belongs to its consumers")
     topology.check_owner(resource, found.owner.name if found else "")
-    changes = _plan(topology, resource)
-    _check_listed(topology, resource)
+    changes = _plan(topology.definitions(vhost), resource)
+    _check_listed(topology, vhost, resource)
     is_adopting = found is not None and (
         found.owner.name != resource.owner or "appliedGeneration" not in resource.status
     )
     if found is None:
         creation = changes.pop(0)
-        found = topology.queues[name] = broker.call(creation.method, creation.request).queue
+        found = vhost.queues[name] = vhost.call(creation.method, creation.request).queue
         reach("after-queue-created")
         if "appliedGeneration" in resource.status:
             outcome.drift.append(f"queue {name} was missing and is created again; its messages are gone")
@@ -75,21 +76,21 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     owner = topology.build_owner(resource.owner, resource.on_delete)
     if found.owner != owner:
         request = pb.SetQueueOwnerRequest(name=name, owner=owner, expected_owner=found.owner.name)
-        broker.call("Queues.SetQueueOwner", request)
+        vhost.call("Queues.SetQueueOwner", request)
         reach("after-queue-claimed")
         found.owner.CopyFrom(owner)  # A later resource of this reconcile may name the same queue.
-    outcome.status |= _count(topology, found)
+    outcome.status |= _count(vhost, found)
     for change in changes:
-        broker.call(change.method, change.request)
+        vhost.call(change.method, change.request)
         if resource.was_applied:
             outcome.drift.append(change.text)
         elif is_adopting:
             outcome.adoption.append(change.text)
 
 
-def _check_listed(topology: Topology, resource: Resource) -> None:
+def _check_listed(topology: Topology, vhost: Vhost, resource: Resource) -> None:
     """Reject an access list before the queue is created. The broker would do so afterwards, and leave it open."""
-    has = topology.definitions.queues.get(resource.target, {})
+    has = topology.definitions(vhost).queues.get(resource.target, {})
     known = {
         *topology.users,
         *(ROLE_PREFIX + role for role in topology.roles),
@@ -100,8 +101,8 @@ def _check_listed(topology: Topology, resource: Resource) -> None:
             raise NotReady(Reason.REJECTED, f"spec.{side}: there is no user or role {unknown[0]!r}")
 
 
-def _plan(topology: Topology, resource: Resource) -> list[Change]:
-    name, spec, current = resource.target, QueueSpec.model_validate(resource.spec), topology.definitions
+def _plan(current: Definitions, resource: Resource) -> list[Change]:
+    name, spec = resource.target, QueueSpec.model_validate(resource.spec)
     try:
         options = read_options(resource.spec, "spec")
         letters_options = read_options(spec.dead_letter_queue, "spec.deadLetterQueue")
@@ -129,8 +130,8 @@ def _keep(definition: Definition, *keys: str) -> Definition:
     return {key: definition[key] for key in keys if key in definition}
 
 
-def _count(topology: Topology, queue: pb.Queue) -> Json:
-    letters = topology.queues.get(queue.dead_letter_queue, pb.Queue())
+def _count(vhost: Vhost, queue: pb.Queue) -> Json:
+    letters = vhost.queues.get(queue.dead_letter_queue, pb.Queue())
     dead_letters = count_messages(letters.counts) + queue.counts.waiting
     return {
         "backlog": count_backlog(queue),

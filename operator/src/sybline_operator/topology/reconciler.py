@@ -1,4 +1,4 @@
-"""Reconciles all SyblineQueues and SyblineUsers of one cluster, with one listing of the broker.
+"""Reconciles all resources that declare objects in one cluster, with one listing of the broker.
 
 New and changed resources are applied at once. The others are checked in rounds, for drift and for their counts.
 """
@@ -7,26 +7,31 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 from http import HTTPStatus
+from typing import Final
 
 import structlog
 
+from sybline.v1 import accounts_pb2
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
+from sybline_operator.resource.claimed import VHOST_KIND
 from sybline_operator.resource.spec import Amqp
-from sybline_operator.resource.topology import QUEUE_KIND, Scope
+from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, Scope
 from sybline_operator.tls.material import CA_KEY
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
-from sybline_operator.topology.index import Index, Owned
+from sybline_operator.topology.claims import apply_claimed, check_claimed_scope, confine_claimed
+from sybline_operator.topology.index import Index
 from sybline_operator.topology.observed import Outcome, Topology
-from sybline_operator.topology.orphans import collect_queue, collect_user
+from sybline_operator.topology.orphans import collect
 from sybline_operator.topology.queues import apply_queue, check_queue_scope, confine_queue
 from sybline_operator.topology.resources import (
     API_VERSION,
     KINDS,
     ClusterUnavailable,
     NotReady,
+    Owned,
     Reason,
     Resource,
     namespace_of,
@@ -37,6 +42,8 @@ from sybline_operator.topology.user_secret import Listeners
 from sybline_operator.topology.users import apply_user, check_user_scope, confine_user
 
 log = structlog.get_logger(__name__)
+_CHECKS: Final = {QUEUE_KIND: check_queue_scope, USER_KIND: check_user_scope}  # The other kinds are claims.
+_CONFINEMENTS: Final = {QUEUE_KIND: confine_queue, USER_KIND: confine_user}
 
 
 @dataclass(slots=True)
@@ -94,17 +101,17 @@ class _Reconcile:
             self._topology = Topology(cluster, self._brokers.connect(cluster))
         except NotReady as error:
             return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))
-        owned = {(owner.name, name) for _, name, owner in self._topology.owned()}
-        resources = self._list({namespace_of(owner) or "" for owner, _ in owned})
-        self._topology.existing = {(each.owner, each.target) for each in resources}
+        owned = {each for found in self._topology.owned() for each in self._topology.spellings(found)}
+        resources = self._list({namespace_of(each.owner) or "" for each in owned})
+        self._topology.existing = set(map(self._topology.locate, resources))
         self._topology.listed_namespaces = self._listed
-        self._index.prune(self._key, listed=self._topology.existing, owned=owned, before_s=self._began_s)
+        self._index.prune(self._key, listed={each.owned for each in resources}, owned=owned, before_s=self._began_s)
         if not resources and not owned:
             return None
         self._reporter = Reporter(self._api, self._now, len(resources))
         self._ends_s = self._index.clock() + limits.TOPOLOGY_RECONCILE_S
         try:
-            wanted = {each.target for each in resources if each.kind != QUEUE_KIND}
+            wanted = {each.target for each in resources if each.kind == USER_KIND}
             for name in sorted(self._topology.users.keys() - wanted):  # first, because their logins may be revoked
                 self._hold_back(name)
             return min(self._apply_due(resources), self._collect_orphans(resources))
@@ -138,7 +145,7 @@ class _Reconcile:
                 return 0.0  # The cluster may be back before all resources say that it is away.
             reporter.report(resource, Outcome(), self._check_scope(resource) or error)
         if error.reason is Reason.CLUSTER_NOT_FOUND:
-            existing = {(each.owner, each.target) for each in resources}
+            existing = {each.owned for each in resources}
             self._index.prune(self._key, listed=existing, owned=(), before_s=self._began_s)
         if error.reason is not Reason.CLUSTER_UNREACHABLE:
             return limits.TOPOLOGY_ROUND_S if resources else None
@@ -151,10 +158,14 @@ class _Reconcile:
     def _check_scope(self, resource: Resource) -> NotReady | None:
         if self._cluster is None:
             return None
-        scope, cluster = Scope.of(self._cluster, resource.namespace), "/".join(self._key)
+        scope, cluster = Scope.of(self._cluster, resource.namespace, resource.vhost), "/".join(self._key)
+        if resource.kind == VHOST_KIND and not scope.is_own:  # No entry in spec.tenants would help.
+            return NotReady(Reason.NOT_ALLOWED, "; ".join(check_claimed_scope(resource, scope)))
         if not scope.prefixes:
-            return NotReady(Reason.NOT_ALLOWED, f"cluster {cluster} does not list {resource.namespace} in spec.tenants")
-        check = check_queue_scope if resource.kind == QUEUE_KIND else check_user_scope
+            text = f"cluster {cluster} does not list {resource.namespace} in spec.tenants"
+            where = f"the virtual host {resource.vhost!r}" if resource.vhost else "the default virtual host"
+            return NotReady(Reason.NOT_ALLOWED, f"{text} for {where}")
+        check = _CHECKS.get(resource.kind, check_claimed_scope)
         problems = "; ".join(check(resource, scope))
         return NotReady(Reason.NOT_ALLOWED, f"{problems} (spec.tenants of cluster {cluster})") if problems else None
 
@@ -175,7 +186,7 @@ class _Reconcile:
             outcome = Outcome()
             problem = self._apply(resource, outcome)
             if (
-                resource.kind != QUEUE_KIND
+                resource.kind == USER_KIND
                 and isinstance(problem, NotReady)
                 and not isinstance(problem, ClusterUnavailable)
             ):
@@ -196,16 +207,18 @@ class _Reconcile:
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
         """Apply a resource, and return why it is not ready. An ApiError means that its Secret changed meanwhile."""
-        topology, is_queue = self._topology, resource.kind == QUEUE_KIND
+        topology = self._topology
         try:
             if (problem := self._check_scope(resource)) is not None:
-                confine = confine_queue if is_queue else confine_user
-                confine(topology, resource, Scope.of(topology.cluster, resource.namespace))
+                confine = _CONFINEMENTS.get(resource.kind, confine_claimed)
+                confine(topology, resource, Scope.of(topology.cluster, resource.namespace, resource.vhost))
                 return problem
-            if is_queue:
+            if resource.kind == QUEUE_KIND:
                 apply_queue(topology, resource, outcome)
-            else:
+            elif resource.kind == USER_KIND:
                 apply_user(self._api, topology, resource, outcome, self._listeners)
+            else:
+                apply_claimed(topology, resource, outcome)
         except NotReady as error:
             return error
         except ApiError as error:
@@ -249,47 +262,52 @@ class _Reconcile:
         The delay lets the watch report the final spec, and lets a resource that is replaced come back.
         """
         now_s, before = self._index.clock(), self._round.missing_since_s
-        orphans = list(self._find_orphans(resources))
-        since_s = {(owner, name): before.get((owner, name), now_s) for _, name, owner in orphans}
+        # The reverse order of creation, so that an exchange is empty once its bindings are gone.
+        orphans = sorted(self._find_orphans(resources), key=lambda each: -KINDS.index(each[0].kind))
+        since_s = {owned: before.get(owned, now_s) for owned, _ in orphans}
         self._round.missing_since_s = since_s
         again_s = limits.TOPOLOGY_ROUND_S
-        for kind, name, owner in orphans:
+        for owned, owner in orphans:
             # The resources were listed after the reconcile began, so they were still missing after the delay.
-            wait_s = since_s[owner, name] + limits.ORPHAN_DELAY_S - self._began_s
+            wait_s = since_s[owned] + limits.ORPHAN_DELAY_S - self._began_s
             if wait_s > 0:
                 again_s = min(again_s, limits.ORPHAN_DELAY_S)
             elif self._index.clock() >= self._ends_s:
                 return 0.0
             else:
                 self._may_act()
-                self._collect(kind, name, owner)
+                self._collect(owned, owner)
         return again_s
 
-    def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[str, str, str]]:
-        """Yield kind, name and owner. What another resource names, as after a rename, is left to that one."""
-        wanted = {(each.kind, each.target) for each in resources if self._check_scope(each) is None}
-        for kind, name, owner in self._topology.owned():
-            is_held_back = kind != QUEUE_KIND and self._topology.is_from_backup(owner)
-            if is_held_back and self._index.final_policy(self._key, (owner.name, name)) != "Delete":
+    def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[Owned, accounts_pb2.Owner]]:
+        """Yield the objects without a resource. What another resource names, as after a rename, is left to that one."""
+        topology = self._topology
+        located = (topology.locate(each) for each in resources if self._check_scope(each) is None)
+        wanted = {(each.kind, each.vhost, each.key) for each in located}
+        for owned, owner in topology.owned().items():
+            if owned.kind == USER_KIND and topology.is_from_backup(owner) and self._final_policy(owned) != "Delete":
                 continue  # It stays disabled, and keeps its owner for the resource that may still come.
-            if (kind, name) not in wanted and self._topology.is_orphan(kind, name, owner.name):
-                yield kind, name, owner.name
+            if (owned.kind, owned.vhost, owned.key) not in wanted and topology.is_orphan(owned):
+                yield owned, owner
 
-    def _collect(self, kind: str, name: str, owner: str) -> None:
-        topology, final = self._topology, self._index.final_policy(self._key, (owner, name))
+    def _final_policy(self, owned: Owned) -> OnDelete | None:
+        """Return the `onDelete` of the deleted resource, unless two deletions of the same object contradict."""
+        found = {self._index.final_policy(self._key, each) for each in self._topology.spellings(owned)} - {None}
+        return found.pop() if len(found) == 1 else None
+
+    def _collect(self, owned: Owned, owner: accounts_pb2.Owner) -> None:
+        topology = self._topology
         try:
-            if kind == QUEUE_KIND:
-                event = collect_queue(topology, name, topology.queues[name].owner, final)
-            else:
-                event = collect_user(topology, name, topology.users[name].owner, final)
-        except Rejected as error:
-            log.warning("orphan_not_collected", cluster="/".join(self._key), name=name, owner=owner, reason=str(error))
+            event = collect(topology, owned, owner, self._final_policy(owned))
+        except (Rejected, ValueError) as error:
+            where = {"cluster": "/".join(self._key), "vhost": owned.vhost, "name": owned.key}
+            log.warning("orphan_not_collected", **where, owner=owned.owner, reason=str(error))
             return
         if event is not None:
             self._reporter.record_event(topology.cluster, "Normal", *event)
 
 
 def _rank(resource: Resource) -> tuple[bool, int, str]:
-    """Return a sort key: changed resources first, then users before queues, then the older one, which wins a name."""
+    """Return a sort key: changed resources first, then by kind, then the older one, which wins a name."""
     is_unchanged = resource.status.get("observedGeneration") == resource.metadata["generation"]
     return is_unchanged, KINDS.index(resource.kind), resource.metadata["creationTimestamp"]

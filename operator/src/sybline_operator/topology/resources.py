@@ -1,17 +1,21 @@
-"""A SyblineQueue or SyblineUser as read from the API server, and why it may not be ready."""
+"""A resource that declares an object in the broker, as read from the API server, and why it may not be ready."""
 
+import json
 import re
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.names import GROUP, VERSION
+from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND, VHOST_KIND
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete
 
 API_VERSION: Final = f"{GROUP}/{VERSION}"
-KINDS: Final = (USER_KIND, QUEUE_KIND)  # Users come first, because access lists name them.
+# In the order in which they are applied: each may name the earlier ones, as an access list names users.
+KINDS: Final = (VHOST_KIND, USER_KIND, EXCHANGE_KIND, POLICY_KIND, QUEUE_KIND, BINDING_KIND)
+CLAIMED_KINDS: Final = (VHOST_KIND, EXCHANGE_KIND, POLICY_KIND, BINDING_KIND)  # Their owners are claims.
 _OWNER: Final = re.compile(rf"(?:{'|'.join(KINDS)}) ([a-z0-9-]{{1,63}})/[a-z0-9.-]+")
 
 
@@ -23,6 +27,7 @@ class Reason(StrEnum):
     CLUSTER_UNREACHABLE = "ClusterUnreachable"
     CLUSTER_PAUSED = "ClusterPaused"
     MEMBERS_TOO_OLD = "MembersTooOld"
+    VHOST_NOT_FOUND = "VhostNotFound"
     NOT_ALLOWED = "NotAllowed"
     CONFLICT = "Conflict"
     INVALID_SPEC = "InvalidSpec"
@@ -43,6 +48,43 @@ class NotReady(Exception):
 
 class ClusterUnavailable(NotReady):
     """No resource of a cluster can be applied, and nothing is known about its queues and users."""
+
+
+class Owned(NamedTuple):
+    """An object in the broker, and the resource that owns or wants it."""
+
+    owner: str  # As `Resource.owner`.
+    vhost: str  # Where the broker records the owner. That is "" for the default virtual host, and for a user.
+    key: str  # As `Resource.key`.
+
+    @property
+    def kind(self) -> str:
+        return self.owner.partition(" ")[0]
+
+
+class BindingKey(NamedTuple):
+    """What identifies a binding."""
+
+    source: str
+    routing_key: str
+    destination_type: str
+    destination: str
+    arguments: Json
+
+    def __str__(self) -> str:
+        return json.dumps(self, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
+
+    @classmethod
+    def parse(cls, text: str) -> "BindingKey":
+        """Return the binding that `str` has written, or raise ValueError."""
+        try:
+            parts = json.loads(text)
+        except RecursionError:
+            parts = None
+        match parts:
+            case [str(source), str(routing_key), str(kind), str(destination), dict(arguments)]:
+                return cls(source, routing_key, kind, destination, arguments)
+        raise ValueError(f"{text!r} names no binding")
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,10 +133,32 @@ class Resource:
 
     @property
     def target(self) -> str:
-        """Return the name of its queue or user in the broker."""
-        if self.kind == QUEUE_KIND:
-            return str(self.spec.get("name") or self.name)
-        return str(self.spec.get("username") or f"{self.namespace}.{self.name}")
+        """Return the name of its object in the broker."""
+        spec = self.spec
+        if self.kind == USER_KIND:
+            return str(spec.get("username") or f"{self.namespace}.{self.name}")
+        if self.kind == BINDING_KIND:
+            destination = spec["destinationType"], spec["destination"]  # The schema has a default.
+            return str(BindingKey(spec["source"], spec.get("routingKey", ""), *destination, spec.get("arguments", {})))
+        return str(spec.get("name") or self.name)
+
+    @property
+    def key(self) -> str:
+        """Return the name under which the broker records its owner: that of a queue, of a user or of a claim."""
+        if self.kind not in CLAIMED_KINDS:
+            return self.target
+        noun = "operator-policy" if self.spec.get("operator") else self.kind.removeprefix("Sybline").lower()
+        return f"{noun}/{self.target}"
+
+    @property
+    def vhost(self) -> str:
+        """Return its `spec.vhost`, or "". That may also name the default virtual host."""
+        return str(self.spec.get("vhost", ""))
+
+    @property
+    def owned(self) -> Owned:
+        """Return its object, with the virtual host as the spec names it."""
+        return Owned(self.owner, "" if self.kind == USER_KIND else self.vhost, self.key)
 
     @property
     def owner(self) -> str:

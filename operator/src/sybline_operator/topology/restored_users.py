@@ -15,6 +15,7 @@ from sybline_operator.topology.observed import Topology, read_owner_data
 DISABLED: Final = "DENY"  # The role of a disabled user.
 _HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which the user was held back.
 _DISABLED_HERE: Final = "disabled"  # In an owner's data: the operator has disabled the user, not an administrator.
+_DISABLED_IN: Final = "vhost"  # In an owner's data: where it did so, unless that is the default virtual host.
 
 
 def hold_back(topology: Topology, user: pb.User) -> bool:
@@ -22,17 +23,22 @@ def hold_back(topology: Topology, user: pb.User) -> bool:
     name, data, cluster_uid = user.name, read_owner_data(user.owner), topology.cluster["status"]["clusterUid"]
     if data.get(_HELD_IN) == cluster_uid:
         return False
-    data |= {_HELD_IN: cluster_uid, _DISABLED_HERE: DISABLED not in user.roles or data.get(_DISABLED_HERE, False)}
+    # ApplyUser assigns the user's own role, so the call must be made in the virtual host that has it already.
+    vhost = next((each for each in user.vhosts if each in topology.vhosts and own_role(name) not in user.roles), "")
+    roles = list((topology.find_user(name, vhost) or user).roles)
+    data |= {_HELD_IN: cluster_uid, _DISABLED_HERE: DISABLED not in roles or data.get(_DISABLED_HERE, False)}
+    data |= {_DISABLED_IN: vhost} if vhost else {}
     request = pb.ApplyUserRequest(
         username=name,
-        owner=pb.Owner(name=user.owner.name, data=json.dumps(data)),
+        owner=pb.Owner(name=user.owner.name, data=json.dumps(data, ensure_ascii=False)),
         expected_owner=user.owner.name,
-        rights=topology.roles.get(own_role(name), pb.Role()).rights,
-        roles=[*(role for role in user.roles if role != own_role(name)), DISABLED],
+        rights=topology.roles.get(own_role(name), pb.Role()).rights if own_role(name) in roles else (),
+        roles=[*(role for role in roles if role != own_role(name)), DISABLED],
     )
-    topology.broker.call("Accounts.ApplyUser", request)
+    topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
     user.owner.CopyFrom(request.owner)
-    user.roles.append(DISABLED)
+    if not vhost:
+        user.roles.append(DISABLED)
     return True
 
 
@@ -40,9 +46,12 @@ def let_in(topology: Topology, user: pb.User, password_version: str) -> None:
     """Undo `hold_back` for a user that has its Secret's password now, and end the sessions of an older password."""
     if user.password_version != password_version:
         topology.broker.call("Accounts.EndSessions", pb.EndSessionsRequest(username=user.name))
-    if read_owner_data(user.owner).get(_DISABLED_HERE) and DISABLED in user.roles:
+    data = read_owner_data(user.owner)
+    if data.get(_DISABLED_HERE):
+        request = pb.UnassignRoleRequest(username=user.name, role=DISABLED)
         try:
-            topology.broker.call("Accounts.UnassignRole", pb.UnassignRoleRequest(username=user.name, role=DISABLED))
+            topology.broker.call("Accounts.UnassignRole", request, vhost=data.get(_DISABLED_IN, ""))
         except Rejected as error:
-            if error.broker_reason != "ROLE_NOT_ASSIGNED":  # The broker has enabled it with the password.
+            # The broker has enabled it with the password, or the role is gone with its virtual host.
+            if error.broker_reason not in ("ROLE_NOT_ASSIGNED", "VHOST_NOT_FOUND"):
                 raise

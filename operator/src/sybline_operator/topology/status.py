@@ -1,4 +1,4 @@
-"""Writes the status of a SyblineQueue or SyblineUser, and its events, only if something has changed."""
+"""Writes the status of a resource, and its events, only if something has changed."""
 
 from collections.abc import Callable
 from http import HTTPStatus
@@ -11,7 +11,8 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.event_recorder import write_event
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import seconds_between
-from sybline_operator.resource.topology import QUEUE_KIND
+from sybline_operator.resource.claimed import BINDING_KIND
+from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND
 from sybline_operator.status import resource_conditions
 from sybline_operator.topology.observed import Outcome
 from sybline_operator.topology.queues import COUNTS
@@ -75,15 +76,12 @@ class Reporter:
             is_stalled=reason in _STALLING,
             now=self._now(),
         )
-        is_queue = resource.kind == QUEUE_KIND
-        # Counts that are not known are removed, so that nobody takes an old one for current.
-        named = {"queue": resource.target, **dict.fromkeys(COUNTS)} if is_queue else {"username": resource.target}
         is_applied = problem is None or problem.reason is Reason.DISABLED
         applied: Json = {"appliedGeneration": generation} if is_applied else {}
         if problem is not None and problem.reason is Reason.NOT_ALLOWED:
             applied["appliedGeneration"] = None  # What the operator revokes is no drift when it is allowed again.
         observed = {"ownNamespace": resource.namespace, "observedGeneration": generation, "conditions": conditions}
-        return {**named, **outcome.status, **applied, **observed}
+        return {**_names(resource), **outcome.status, **applied, **observed}
 
     def _are_counts_due(self, resource: Resource) -> bool:
         written = resource.status.get("countsChangedAt")
@@ -98,6 +96,16 @@ class Reporter:
                 raise
             return False
         return True
+
+
+def _names(resource: Resource) -> Json:
+    if (
+        resource.kind == QUEUE_KIND
+    ):  # Counts that are not known are removed, so that nobody takes an old one for current.
+        return {"queue": resource.target, **dict.fromkeys(COUNTS)}
+    if resource.kind == USER_KIND:
+        return {"username": resource.target}
+    return {} if resource.kind == BINDING_KIND else {"name": resource.target}
 
 
 def _ready(resource: Resource) -> Json:

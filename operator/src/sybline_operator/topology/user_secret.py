@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from sybline.addresses import default_amqp_port, format_amqp_url, join_address
 from sybline.client import environment
+from sybline.client.url import format_path
 from sybline.util.text import trim
 from sybline_operator.cluster.idempotent_apply import HASH_ANNOTATION, is_object_error
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
@@ -34,14 +35,14 @@ class Listeners:
 class UserSecret:
     """The Secret that the operator writes for a resource."""
 
-    def __init__(self, api: KubernetesApi, resource: Resource, spec: UserSpec) -> None:
-        """Read the Secret.
+    def __init__(self, api: KubernetesApi, resource: Resource, spec: UserSpec, vhost: str) -> None:
+        """Read the Secret. `vhost` is "" for the default virtual host.
 
         Raises:
             NotReady: the name is taken.
             ApiError: the API server does not respond.
         """
-        self._api, self._resource, self._spec = api, resource, spec
+        self._api, self._resource, self._spec, self._vhost = api, resource, spec, vhost
         self._cluster = Names(*resource.cluster)
         self.name = spec.secret_name or resource.name
         self._found = api.get("v1", "Secret", resource.namespace, self.name)
@@ -101,19 +102,22 @@ class UserSecret:
     def _amqp_url(self, password: str, listeners: Listeners) -> str:
         has_tls = bool(listeners.ca)
         address = join_address(self._cluster.client_host, default_amqp_port(has_tls=has_tls))
-        virtual_host = listeners.amqp.virtual_host
+        virtual_host = self._vhost or listeners.amqp.virtual_host
         return format_amqp_url(address, self._resource.target, password, has_tls=has_tls, virtual_host=virtual_host)
 
     def _build(self, password: str, listeners: Listeners) -> Json:
         resource, spec, ca = self._resource, self._spec, listeners.ca
         amqp = {environment.AMQP_URL_VARIABLE: self._amqp_url(password, listeners)} if listeners.amqp.enabled else {}
+        vhost = {environment.VHOST_VARIABLE: self._vhost} if self._vhost else {}
+        address = f"{self._cluster.client_host}:{CLIENT_PORT}"
         login = f"{quote(resource.target, safe='')}:{quote(password, safe='')}"
         values = {
-            environment.URL_VARIABLE: f"sybline://{login}@{self._cluster.client_host}:{CLIENT_PORT}",
+            environment.URL_VARIABLE: f"sybline://{login}@{address}{format_path(self._vhost)}",
             environment.USER_VARIABLE: resource.target,
             environment.PASSWORD_VARIABLE: password,
             **({environment.CA_VARIABLE: ca} if ca else {}),
             **amqp,
+            **vhost,
         }
         owner = {"apiVersion": API_VERSION, "kind": resource.kind, "name": resource.name, "controller": True}
         about: Json = {
@@ -128,7 +132,7 @@ class UserSecret:
         }
         about = with_user_metadata(about, spec.common_metadata)
         # It reveals entries that were removed from the spec, and a key that is no longer needed.
-        about["annotations"][HASH_ANNOTATION] = digest({**about, **dict.fromkeys(amqp)})
+        about["annotations"][HASH_ANNOTATION] = digest({**about, **dict.fromkeys(amqp | vhost)})
         data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
         return {"apiVersion": "v1", "kind": "Secret", "metadata": about, "data": data}
 

@@ -23,6 +23,8 @@ ACTIONS: Final = {  # by field of the spec
     "manage": ("PeekQueue", "PurgeQueue", "RedriveQueue"),
     "configure": ("CreateQueue", "DeleteQueue", "AddRoutingKey", "DeleteRoutingKey"),
 }
+_ROOT: Final = "ROOT"
+_MONITORING: Final = "monitoring"  # The tag with which a user may list every virtual host.
 Allowed = Mapping[str, frozenset[str]]  # Queues or routing keys, by action.
 
 
@@ -38,16 +40,53 @@ def check_user_scope(resource: Resource, scope: Scope) -> Iterator[str]:
 
 def confine_user(topology: Topology, resource: Resource, scope: Scope) -> None:
     """Revoke the permissions that a user's namespace has lost, such as all of them when it is no longer a tenant."""
-    user = topology.users.get(resource.target)
-    if user is None or user.owner.name != resource.owner:
+    listed = topology.users.get(resource.target)
+    if listed is None or listed.owner.name != resource.owner:
         return
+    vhost = topology.resolve(resource.vhost)
+    is_expelled = bool(vhost) and not scope.prefixes  # Any role would still let it connect to that virtual host.
+    _unassign(topology, listed, _roles_elsewhere(topology, listed, None if is_expelled else vhost))
+    if is_expelled or (vhost and vhost not in listed.vhosts):
+        return
+    user = topology.find_user(listed.name, vhost) or listed
     has = _read_allowed(topology, user.name)
     kept = {action: frozenset(filter(scope.allows, names)) for action, names in has.items()}
-    if kept != has or _read_roles(user):
+    if user.roles and (kept != has or _read_roles(user)):
         request = _build_request(resource, kept)
         request.owner.CopyFrom(user.owner)
         del request.roles[:]
-        topology.broker.call("Accounts.ApplyUser", request)
+        topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
+
+
+def _roles_elsewhere(topology: Topology, user: pb.User, home: str | None) -> list[tuple[str, str]]:
+    """Return the virtual host and name of each role, except DENY, that a user has outside `home`."""
+    others = sorted({"", *(name for name in user.vhosts if name in topology.vhosts)} - {home})
+    found = ((vhost, topology.find_user(user.name, vhost) or pb.User()) for vhost in others)
+    return [(vhost, role) for vhost, there in found for role in there.roles if role != DISABLED]
+
+
+def _unassign(topology: Topology, user: pb.User, roles: list[tuple[str, str]]) -> None:
+    for vhost, role in roles:
+        topology.broker.call(
+            "Accounts.UnassignRole", pb.UnassignRoleRequest(username=user.name, role=role), vhost=vhost
+        )
+
+
+def _keep_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
+    """Remove a user's roles in other virtual hosts, and describe them. Its password would reach them.
+
+    Raises:
+        NotReady: the resource may not adopt this user.
+    """
+    roles = _roles_elsewhere(topology, user, vhost)
+    if ("", _ROOT) in roles:
+        raise NotReady(Reason.CONFLICT, f"user {user.name} has the role {_ROOT}, so no resource may manage it")
+    is_tenant = not Scope.of(topology.cluster, resource.namespace, vhost).is_own
+    if is_tenant and user.owner.name != resource.owner and (roles or _MONITORING in user.tags):
+        text = f"user {user.name} has access to other virtual hosts, so a tenant cannot adopt it; choose another name"
+        raise NotReady(Reason.CONFLICT, text)
+    _unassign(topology, user, roles)
+    return [f"user {user.name} had the role {role} in another virtual host" for _, role in roles]
 
 
 def apply_user(
@@ -64,9 +103,11 @@ def apply_user(
     name, spec = resource.target, UserSpec.model_validate(resource.spec)
     if problems := list(check_metadata("spec.commonMetadata", spec.common_metadata)):
         raise NotReady(Reason.INVALID_SPEC, "; ".join(problems))
-    found = topology.users.get(name)
+    vhost, listed = topology.find_vhost(resource.vhost).name, topology.users.get(name)
+    found = topology.find_user(name, vhost)
     topology.check_owner(resource, found.owner.name if found else "")
-    secret = UserSecret(api, resource, spec)
+    secret = UserSecret(api, resource, spec, vhost)
+    elsewhere = [] if listed is None else _keep_to_vhost(topology, resource, listed, vhost)
     allowed = {action: frozenset(getattr(spec, field)) for field, actions in ACTIONS.items() for action in actions}
     owner = topology.build_owner(resource.owner, resource.on_delete)
     is_new_owner = found is not None and found.owner.name != resource.owner
@@ -79,11 +120,11 @@ def apply_user(
         request.password, request.password_version = password, version
         if restored is not None and not is_last:  # Its password may have been revoked since the backup.
             request.owner.data, request.grace_ms = restored.owner.data, 0
-        topology.broker.call("Accounts.ApplyUser", request)
+        topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
         # A later resource may name the same user.
-        topology.users[name] = pb.User(name=name, owner=request.owner, roles=found.roles if found else ())
+        topology.users[name] = pb.User(name=name, owner=request.owner, roles=listed.roles if listed else ())
 
-    drift = list(_find_drift(topology, found, resource, allowed, has_secret=bool(secret.password)))
+    drift = [*elsewhere, *_find_drift(topology, found, resource, allowed, has_secret=bool(secret.password))]
     stored, trusted = secret.password, secret.ca
     is_current = found is not None and found.owner == owner and found.password_version == secret.version
     if stored and (drift or not is_current or not resource.was_applied):
@@ -100,14 +141,20 @@ def apply_user(
         send(password, secret.version, is_last=True)
     if found is not None and is_new_owner and not resource.was_applied:
         outcome.events.append(("Normal", "Adopted", f"Adopted the existing user {name}"))
-        outcome.adoption += _find_other_permissions(topology, found, resource, allowed)
+        outcome.adoption += [*elsewhere, *_find_other_permissions(topology, found, resource, allowed)]
     if stored and password != stored:
         outcome.events.append(("Normal", "PasswordRotated", f"The Secret {secret.name} has a new password"))
     if trusted and listeners.ca and not _split_pem(trusted) & _split_pem(listeners.ca):
         text = f"The cluster has a new CA, as after a restore: restart the pods that read the Secret {secret.name}"
         outcome.events.append(("Warning", "CaReplaced", text))
     outcome.drift += drift if resource.was_applied and restored is None else ()
-    _describe(topology, found, resource, secret, outcome)
+    user = topology.users[name]
+    if user is not listed:  # It was changed.
+        user = topology.read_user(name, "") or user
+        found = topology.read_user(name, vhost) if vhost else user
+    _describe(user, secret, outcome)
+    if DISABLED in (*user.roles, *(found or user).roles):
+        raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
 
 
 def _split_pem(bundle: str) -> set[str]:
@@ -169,18 +216,10 @@ def _find_other_permissions(topology: Topology, user: pb.User, resource: Resourc
         yield f"user {name} had the roles [{', '.join(user.roles)}]"
 
 
-def _describe(
-    topology: Topology, before: pb.User | None, resource: Resource, secret: UserSecret, outcome: Outcome
-) -> None:
-    name, user = resource.target, topology.users[resource.target]
-    if user is not before:  # It was changed. The first user with this prefix is the user itself.
-        listed = topology.broker.call("Accounts.ListUsers", pb.ListUsersRequest(prefix=name, page_size=1))
-        user = next(iter(listed.users), user)
+def _describe(user: pb.User, secret: UserSecret, outcome: Outcome) -> None:
     until = datetime.fromtimestamp(user.previous_password_until_ms // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     outcome.status |= {
         "secretName": secret.name,
         "secretVersion": secret.resource_version,
         "previousPasswordUntil": until if user.previous_password_until_ms else None,
     }
-    if DISABLED in user.roles:
-        raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")

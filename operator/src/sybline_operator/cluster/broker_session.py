@@ -1,0 +1,91 @@
+"""The operator's blocking session with a cluster. One event loop thread serves all clusters."""
+
+import asyncio
+import functools
+import threading
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+import grpc
+from google.protobuf.message import Message
+
+from sybline.client.access import Access, Certificates
+from sybline.client.blocking import LoopThread
+from sybline.client.connection import Connection
+from sybline.client.errors import AuthenticationError, BrokerError, from_rpc
+from sybline.client.listing import list_all
+from sybline_operator import limits
+
+M = TypeVar("M", bound=Message)
+_start_loop: Final = functools.cache(LoopThread)
+_starting: Final = threading.Lock()
+
+
+def shared_loop() -> LoopThread:
+    """Return the shared event loop. The lock keeps concurrent first calls from starting several."""
+    with _starting:
+        return _start_loop()
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """The credentials of the cluster's first administrator."""
+
+    username: str
+    password: str = field(repr=False)
+
+    def access(self, targets: Sequence[str], tls: Certificates | None) -> Access:
+        """Return the access to the members at "host:port", in plaintext unless `tls` is given."""
+        return Access(
+            tuple(targets),
+            self.username,
+            self.password,
+            tls=tls,
+            connect_s=limits.CONNECT_TIMEOUT_S,
+            is_for_administration=True,
+        )
+
+
+def is_login_rejected(error: BrokerError) -> bool:
+    """Return whether members reject the credentials. After many failures, they do so without checking the password."""
+    return isinstance(error, AuthenticationError) or error.reason == "TOO_MANY_FAILED_LOGINS"
+
+
+class BrokerSession:
+    """A session of the Python client. Thread-safe. Every call has a deadline, and raises BrokerError."""
+
+    def __init__(self, access: Access, *, retry_s: float, is_in_order: bool = False) -> None:
+        """Calls are retried for `retry_s`. With `is_in_order`, the first address is tried first, not a random one."""
+        self._loop = shared_loop()
+        self._connection = Connection(access, timeout_s=retry_s, call_s=limits.LOGIN_TIMEOUT_S, is_in_order=is_in_order)
+
+    def call(self, method: str, request: Any, *, vhost: str = "", timeout_s: float | None = None) -> Any:
+        """Make an idempotent call, such as "Queues.GetQueue", with retries. The virtual host "" is the default one."""
+        return self._loop.run(lambda: self._connection.call(method, request, vhost=vhost, timeout_s=timeout_s))
+
+    def list_all(self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
+        """Return all pages of a list."""
+        listed: M = self._loop.run(
+            list_all, functools.partial(self._connection.call, vhost=vhost), method, request, found
+        )
+        return listed
+
+    def call_once(self, method: str, request: Any, *, at: str, timeout_s: float) -> Any:
+        """Make one attempt on the connected member, or on the member `at`, which needs no session."""
+        return self._loop.run(self._ask, method, request, at, timeout_s)
+
+    def close(self) -> None:
+        """Log out, because sessions per account are limited, and close the connections."""
+        self._loop.run(self._connection.close)
+
+    async def _ask(self, method: str, request: Any, at: str, timeout_s: float) -> Any:
+        connection = self._connection
+        if not at:
+            await connection.session()
+        elif not connection.has_own_session:
+            connection.show_password()
+        try:
+            return await connection.ask(method, request, at=at, ends_s=asyncio.get_running_loop().time() + timeout_s)
+        except grpc.aio.AioRpcError as error:
+            raise from_rpc(error) from error

@@ -1,0 +1,296 @@
+"""Virtual hosts, exchanges, bindings and policies as resources. The broker records their owners as claims."""
+
+import json
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
+from pydantic.alias_generators import to_camel
+
+from sybline.exchange_kinds import kind_from_proto, kind_to_proto
+from sybline.v1 import exchanges_pb2, vhosts_pb2
+from sybline_operator.json_object import Json
+from sybline_operator.kubernetes_values import bytes_of
+from sybline_operator.resource import claimed as specs
+from sybline_operator.resource.topology import Scope
+from sybline_operator.topology.brokers import Rejected
+from sybline_operator.topology.observed import Outcome, Topology, Vhost
+from sybline_operator.topology.resources import BindingKey, NotReady, Reason, Resource
+
+_BYTES_MAX: Final = 2**64 - 1
+_CLAIM_BYTES_MAX: Final = 1024
+_FIXED: Final = ("internal", "hash_header", "hash_property")  # Of an exchange, beside its kind.
+
+
+class Applied(NamedTuple):
+    """What applying a spec has done."""
+
+    is_created: bool
+    changes: list[str]
+
+
+class Claimed(ABC):
+    """An object in the broker. A claim's name identifies it, so it can be deleted after its resource is gone."""
+
+    # Users of a virtual host can write its claims. So an object that they may not delete is deleted only if a watch
+    # has seen its resource go.
+    is_administrative = False
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    @abstractmethod
+    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+        """Yield why a namespace may not have this object. `spec` is empty if the resource is gone."""
+
+    @abstractmethod
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+        """Make the object match a spec, or raise NotReady."""
+
+    @abstractmethod
+    def confine(self, vhost: Vhost, scope: Scope) -> None:
+        """Undo what reaches from a namespace's remaining names to those that it may no longer use."""
+
+    @abstractmethod
+    def is_in_use(self, vhost: Vhost) -> bool:
+        """Return whether DeleteIfEmpty must wait. It asks the broker, because the listing is older."""
+
+    @abstractmethod
+    def delete(self, vhost: Vhost) -> None:
+        """Delete the object, if it exists."""
+
+
+class _Vhost(Claimed):
+    is_administrative = True
+
+    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+        if not scope.is_own:
+            yield f"a {specs.VHOST_KIND} is allowed only in the cluster's own namespace, because it sets the limits"
+
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+        given, key = specs.VhostSpec.model_validate(spec), topology.resolve(self.name)
+        limits = given.limits.model_dump(exclude_none=True)
+        if given.limits.max_bytes is not None:
+            limits["max_bytes"] = min(bytes_of(str(given.limits.max_bytes)), _BYTES_MAX)
+        wanted = vhosts_pb2.PutVhostRequest(
+            name=self.name,
+            description=given.description,
+            tags=given.tags,
+            default_queue_type=given.default_queue_type,
+            limits=limits,
+        )
+        found = topology.vhosts.get(key)
+        changes = (
+            []
+            if found is None
+            else _differences(found.about, wanted, "description", "tags", "default_queue_type", "limits")
+        )
+        if found is None or changes:
+            vhost.call("Vhosts.PutVhost", wanted)
+        if found is None:
+            topology.vhosts[key] = Vhost(topology.broker, key, vhosts_pb2.Vhost(name=self.name))
+        return Applied(found is None, changes)
+
+    def confine(self, vhost: Vhost, scope: Scope) -> None:
+        """Do nothing, because no tenant has ever had one."""
+
+    def is_in_use(self, vhost: Vhost) -> bool:
+        listed = vhost.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
+        return any(each.queues or each.connections for each in listed.vhosts if each.name == self.name)
+
+    def delete(self, vhost: Vhost) -> None:
+        vhost.call("Vhosts.DeleteVhost", vhosts_pb2.DeleteVhostRequest(name=self.name))
+
+
+class _Exchange(Claimed):
+    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+        yield from scope.check("spec.name", [self.name])
+        yield from scope.check("spec.alternate", filter(None, [spec.get("alternate")]))
+
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+        given = specs.ExchangeSpec.model_validate(spec)
+        if self.name.startswith("amq."):
+            raise NotReady(Reason.INVALID_SPEC, "spec.name: names that begin with amq. are those of built-in exchanges")
+        wanted = exchanges_pb2.CreateExchangeRequest(
+            name=self.name, kind=kind_to_proto(given.type), **given.model_dump(include={"alternate", *_FIXED})
+        )
+        found = vhost.exchanges.get(self.name)
+        if found is None:
+            vhost.call("Exchanges.CreateExchange", wanted)
+            return Applied(True, [])
+        if found.auto_delete:
+            raise NotReady(Reason.CONFLICT, f"{self.name} is an auto-delete exchange, which belongs to its bindings")
+        others = {"type": kind_from_proto(found.kind)} if found.kind != wanted.kind else {}
+        others |= {
+            to_camel(each): getattr(found, each) for each in _FIXED if getattr(found, each) != getattr(wanted, each)
+        }
+        if others:
+            texts = ", ".join(f"spec.{key} must be {json.dumps(value)}" for key, value in others.items())
+            raise NotReady(Reason.INVALID_SPEC, f"{texts}, as for the existing exchange {self.name}")
+        if changes := _differences(found, wanted, "alternate"):
+            self._set_alternate(vhost, given.alternate)
+        return Applied(False, changes)
+
+    def confine(self, vhost: Vhost, scope: Scope) -> None:
+        alternate = vhost.exchanges.get(self.name, exchanges_pb2.Exchange()).alternate
+        if alternate and scope.allows(self.name) and not scope.allows(alternate):
+            self._set_alternate(vhost, "")
+
+    def is_in_use(self, vhost: Vhost) -> bool:
+        request = exchanges_pb2.ListBindingsRequest(exchange=self.name, page_size=1)
+        return bool(vhost.call("Exchanges.ListBindings", request).bindings)
+
+    def delete(self, vhost: Vhost) -> None:
+        vhost.call("Exchanges.DeleteExchange", exchanges_pb2.DeleteExchangeRequest(name=self.name))
+
+    def _set_alternate(self, vhost: Vhost, alternate: str) -> None:
+        vhost.call("Exchanges.UpdateExchange", exchanges_pb2.UpdateExchangeRequest(name=self.name, alternate=alternate))
+
+
+class _Binding(Claimed):
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        key = self._key = BindingKey.parse(name)
+        self._fields: Json = {
+            "exchange": key.source,
+            "routing_key": key.routing_key,
+            "queue" if key.destination_type == "queue" else "destination_exchange": key.destination,
+            "arguments": json.dumps(key.arguments) if key.arguments else "",
+        }
+
+    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+        """Another source would read another team's messages, and another destination would publish to it."""
+        yield from scope.check("spec.source", [self._key.source])
+        yield from scope.check("spec.destination", [self._key.destination])
+
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+        is_missing = self.name not in vhost.bindings
+        if is_missing:
+            vhost.call("Exchanges.Bind", exchanges_pb2.BindRequest(**self._fields))
+        return Applied(is_missing, [])
+
+    def confine(self, vhost: Vhost, scope: Scope) -> None:
+        if scope.allows(self._key.source) != scope.allows(self._key.destination) and self.name in vhost.bindings:
+            self.delete(vhost)
+
+    def is_in_use(self, vhost: Vhost) -> bool:
+        return False
+
+    def delete(self, vhost: Vhost) -> None:
+        try:
+            vhost.call("Exchanges.Unbind", exchanges_pb2.UnbindRequest(**self._fields))
+        except Rejected as error:
+            if error.broker_reason not in ("EXCHANGE_NOT_FOUND", "QUEUE_NOT_FOUND"):  # It went with one of its ends.
+                raise
+
+
+class _Policy(Claimed):
+    def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
+        if self.is_administrative and not scope.is_own:
+            yield "spec.operator is allowed only in the cluster's own namespace, because it sets the limits"
+        elif not scope.allows(""):
+            yield "a policy needs an empty prefix in its virtual host, because its pattern can match every name"
+
+    def apply(self, topology: Topology, vhost: Vhost, spec: Json) -> Applied:
+        given = specs.PolicySpec.model_validate(spec)
+        wanted = vhosts_pb2.Policy(
+            name=self.name,
+            definition=_normal(given.definition),
+            **given.model_dump(include={"pattern", "apply_to", "priority", "operator"}),
+        )
+        found, changes = vhost.policies.get((self.name, given.operator)), []
+        if found is not None:
+            found.definition = _normal(json.loads(found.definition))
+            changes = _differences(found, wanted, "pattern", "apply_to", "priority", "definition")
+        if found is None or changes:
+            vhost.call("Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=wanted))
+        return Applied(found is None, changes)
+
+    def confine(self, vhost: Vhost, scope: Scope) -> None:
+        """Delete the policy if the namespace now shares the virtual host: it could divert others' dead letters."""
+        if scope.prefixes and not self.is_administrative and (self.name, False) in vhost.policies:
+            self.delete(vhost)
+
+    def is_in_use(self, vhost: Vhost) -> bool:
+        return False
+
+    def delete(self, vhost: Vhost) -> None:
+        vhost.call(
+            "Vhosts.DeletePolicy", vhosts_pb2.DeletePolicyRequest(name=self.name, operator=self.is_administrative)
+        )
+
+
+class _OperatorPolicy(_Policy):
+    is_administrative = True
+
+
+_BY_NOUN: Final[dict[str, type[Claimed]]] = {
+    "vhost": _Vhost,
+    "exchange": _Exchange,
+    "binding": _Binding,
+    "policy": _Policy,
+    "operator-policy": _OperatorPolicy,
+}
+
+
+def read_claim(claim: str) -> Claimed:
+    """Return the object that a claim such as "exchange/orders" names.
+
+    Raises:
+        ValueError: the operator does not write such a claim.
+    """
+    noun, _, name = claim.partition("/")
+    if noun not in _BY_NOUN:
+        raise ValueError(f"{claim!r} is no claim of a resource")
+    return _BY_NOUN[noun](name)
+
+
+def check_claimed_scope(resource: Resource, scope: Scope) -> Iterator[str]:
+    """Yield what the namespace may not have."""
+    return read_claim(resource.key).check_scope(scope, resource.spec)
+
+
+def confine_claimed(topology: Topology, resource: Resource, scope: Scope) -> None:
+    """Undo what a resource has applied, and its namespace may no longer have."""
+    vhost = topology.vhosts.get(topology.resolve(resource.vhost))
+    if vhost is not None and vhost.claim(resource.key).name == resource.owner:
+        read_claim(resource.key).confine(vhost, scope)
+
+
+def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> None:
+    """Make an object match its resource, and then claim it: a resource that never applied must not delete it.
+
+    Raises:
+        NotReady: it cannot be applied.
+    """
+    topology.require_vhosts()
+    vhost, claim = topology.find_vhost(resource.vhost), resource.key
+    if len(claim.encode()) > _CLAIM_BYTES_MAX:
+        raise NotReady(Reason.INVALID_SPEC, f"its names, key and arguments exceed {_CLAIM_BYTES_MAX} bytes as JSON")
+    before, subject = vhost.claim(claim), claim.replace("/", " ", 1)
+    topology.check_owner(resource, before.name)
+    applied = read_claim(claim).apply(topology, vhost, resource.spec)
+    owner = topology.build_owner(resource.owner, resource.on_delete)
+    if before != owner:
+        vhost.set_claim(claim, owner)
+    if resource.was_applied:
+        outcome.drift += [f"{subject} was missing"] if applied.is_created else applied.changes
+    elif not applied.is_created and before.name != resource.owner:
+        outcome.events.append(("Normal", "Adopted", f"Adopted the existing {subject}"))
+        outcome.adoption += applied.changes
+
+
+def _differences(found: Message, wanted: Message, *fields: str) -> list[str]:
+    """Describe the fields in which two messages differ."""
+    has, gets = (MessageToDict(each, preserving_proto_field_name=True) for each in (found, wanted))
+    return [
+        f"{to_camel(each)}: {has.get(each) or 'none'} -> {gets.get(each) or 'none'}"
+        for each in fields
+        if getattr(found, each) != getattr(wanted, each)
+    ]
+
+
+def _normal(definition: Json) -> str:
+    return json.dumps(definition, sort_keys=True)
