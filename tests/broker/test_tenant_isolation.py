@@ -1,6 +1,6 @@
 """No call of any interface reads, changes or reveals anything of another virtual host (V-1).
 
-A user with every permission in `shop` makes random calls. The other virtual hosts have the same names, and further ones.
+A user with every permission in `shop` makes random calls. The other virtual hosts have the same names and more.
 Each call is made twice: with the names that exist elsewhere, and with names that exist nowhere.
 """
 
@@ -60,7 +60,7 @@ async def check(api, make_call, calls):
             responses = []
             for name in (ELSEWHERE, NOWHERE):
                 kind, text = await make_call(client, random.Random(f"{SEED}.{number}"), name)
-                assert SECRET not in text, (number, text)
+                assert not re.search(f"{SECRET}|INTERNAL", text), (number, text)
                 responses.append((kind, text))
             (kind, text), (other_kind, other) = responses
             if ELSEWHERE in text and NOWHERE not in text:  # Otherwise the first call may have changed a shared name.
@@ -101,7 +101,6 @@ async def test_grpc_reaches_nothing_of_another_tenant(api):
         try:
             return "ok", str(await send(client, *random_call(rng, name)))
         except grpc.aio.AioRpcError as error:
-            assert error.code() != grpc.StatusCode.INTERNAL, error.details()
             return "error", f"{error.code().name} {error.details()}"
 
     await check(api, make_call, 400)

@@ -10,7 +10,7 @@ from sybline.backup.encryption import EncryptionKey, load_key
 from sybline.backup.locks import LOCK_S, StoreLock
 from sybline.backup.manifest import BackedUpFile, Manifest, decode_manifest, encode_manifest
 from sybline.backup.repository import Repository
-from sybline.backup.retention import Policy, Pruned, Pruning
+from sybline.backup.retention import Pruned, Pruning, RetentionPolicy
 from sybline.backup.store import BackupError, DirectoryStore, WriteFailed
 from sybline.cli.main import main
 from sybline.clock import SystemClock
@@ -39,7 +39,7 @@ def add(
 
 
 def prune(repository: Repository, keep: int | None = None, keep_for_days: int = 0) -> Pruned:
-    return Pruning(repository, UID, print).run(Policy(keep, keep_for_days * DAY_S * 1000 or None))
+    return Pruning(repository, UID, print).run(RetentionPolicy(keep, keep_for_days * DAY_S * 1000 or None))
 
 
 def indexes(repository: Repository) -> list[int]:

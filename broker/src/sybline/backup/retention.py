@@ -17,7 +17,7 @@ _FAILURES_MAX: Final = 10  # After so many rejected deletions, the store is take
 
 
 @dataclass(frozen=True, slots=True)
-class Policy:
+class RetentionPolicy:
     """Which backups stay: those that either rule keeps, and pinned ones. Without a rule, all stay."""
 
     keep: int | None = None  # the newest ones that are neither pinned nor known to be damaged
@@ -45,11 +45,11 @@ class Pruning:
         self.marks = repository.marks(cluster_uid)
         self.result = Pruned()
 
-    def run(self, policy: Policy, *, spare: Container[str] = ()) -> Pruned:
+    def run(self, policy: RetentionPolicy, *, spare: Container[str] = ()) -> Pruned:
         """Delete the expired backups, and the unused chunks that are not in `spare`."""
         return self.delete(self.expired(policy), spare=spare)
 
-    def expired(self, policy: Policy) -> list[Listed]:
+    def expired(self, policy: RetentionPolicy) -> list[Listed]:
         """Return the backups that may go. If no remaining one is verified, this verifies them, the newest first."""
         listed = by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
         expired = self._past_policy(listed, policy)
@@ -64,11 +64,11 @@ class Pruning:
             return []
         return [each for each in self._past_policy(listed, policy) if each.key != verified.key]
 
-    def _past_policy(self, listed: Sequence[Listed], policy: Policy) -> list[Listed]:
+    def _past_policy(self, listed: Sequence[Listed], policy: RetentionPolicy) -> list[Listed]:
         unpinned = [each for each in listed if not self.marks.has(each.id, "pinned")]
         good = [each for each in unpinned if each.manifest and self.marks.health(each.manifest) != "damaged"]
         count = policy.keep or 1
-        if policy == Policy() or len(good) < count:
+        if policy == RetentionPolicy() or len(good) < count:
             return []
         older = unpinned[: unpinned.index(good[-count])]
         if policy.keep_for_ms is None:

@@ -11,7 +11,7 @@ from sybline.backup.copying import Pacer, SnapshotCopy, Uploads
 from sybline.backup.locks import LOCK_S, StoreLock
 from sybline.backup.manifest import BackedUpFile, BackupOrigin, Listed, Manifest, name_pepper_checks
 from sybline.backup.repository import Progress, Repository
-from sybline.backup.retention import Policy, Pruning
+from sybline.backup.retention import Pruning, RetentionPolicy
 from sybline.backup.source import Candidate, SnapshotReader, SourceLost, find_candidates, open_snapshot
 from sybline.backup.store import BackupError, WriteFailed
 from sybline.backup.verify import describe_damage
@@ -32,7 +32,7 @@ class BackupOptions:
     """How to take a backup."""
 
     bytes_per_s: float
-    policy: Policy
+    policy: RetentionPolicy
     is_full: bool = False  # Upload every chunk, which repairs damaged ones.
     is_pinned: bool = False
     login_s: float = 30.0

@@ -5,6 +5,7 @@ import tracemalloc
 
 import pytest
 
+from sybline.amqp_codec.declarations import write_declaration
 from sybline.state_machine import commands as c
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import Done, Moved, Reason
@@ -102,7 +103,11 @@ def test_a_redrive_stops_at_a_full_queue_that_drops_its_oldest(replicas):
 
 @pytest.mark.parametrize(
     ("declaration", "other_key", "reached"),
-    [(b"", "other", ["failures"]), (b"", "failures", ["other"]), (b"amqp", "failures", ["failures", "other"])],
+    [
+        (b"", "other", ["failures"]),
+        (b"", "failures", ["other"]),
+        (write_declaration({"durable": True}), "failures", ["failures", "other"]),
+    ],
 )
 def test_a_dead_letter_key_reaches_the_queue_of_that_name(replicas, declaration, other_key, reached):
     declare(replicas, "failures", key="shop.failures")

@@ -14,7 +14,7 @@ from sybline.backup import history
 from sybline.backup.encryption import load_key
 from sybline.backup.manifest import Listed, Manifest
 from sybline.backup.repository import Repository, open_store
-from sybline.backup.retention import Policy, Pruned, Pruning
+from sybline.backup.retention import Pruned, Pruning, RetentionPolicy
 from sybline.backup.store import BackupError
 from sybline.backup.verify import NotVerifiable, Verifier
 from sybline.cli.arguments import load_settings_or_raise
@@ -59,7 +59,7 @@ def _open_repository(arguments: Namespace) -> Repository:
 def _take(repository: Repository, arguments: Namespace) -> CommandResult:
     from sybline.backup.take import BackupOptions, BackupRun
 
-    policy = Policy(arguments.keep, arguments.keep_for)
+    policy = RetentionPolicy(arguments.keep, arguments.keep_for)
     options = BackupOptions(arguments.rate * limits.MIB, policy, arguments.full, arguments.pin, arguments.timeout)
     access = load_access(arguments)
     if arguments.server_name:
@@ -158,7 +158,7 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
     results = []
     for uid in sorted(uids):
         pruning = Pruning(repository, uid, _notify)
-        expired = pruning.expired(Policy(arguments.keep, arguments.keep_for))
+        expired = pruning.expired(RetentionPolicy(arguments.keep, arguments.keep_for))
         results.append(replace(pruning.result, deleted=expired) if arguments.dry_run else pruning.delete(expired))
     return _describe_pruned(results, is_dry_run=arguments.dry_run)
 
