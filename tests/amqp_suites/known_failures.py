@@ -12,13 +12,10 @@ class KnownFailure(NamedTuple):
 
 BOTH = ("sybline", "rabbitmq")
 _ONLY_RABBITMQ = "for any product but RabbitMQ it tests nothing, and leaves a connection open that goleak reports"
-_HEADERS_EXCHANGE = "aio_pika.patterns.RPC declares a headers exchange"
 KNOWN_FAILURES = (
     KnownFailure("go", "TestIntegrationRecoverNotImplemented", _ONLY_RABBITMQ),
     KnownFailure("go", "TestRabbitMQQueueNackMultipleRequeue", _ONLY_RABBITMQ),
     KnownFailure("go", "TestRabbitMQQueueTTLGet", _ONLY_RABBITMQ),
-    KnownFailure("aio-pika", "tests/test_rpc.py::TestCase::", _HEADERS_EXCHANGE),
-    KnownFailure("aio-pika", "tests/test_json_rpc.py::", _HEADERS_EXCHANGE),
     KnownFailure("aio-pika", "::test_big_message", "22 MB is over Sybline's 4 MiB and RabbitMQ's 16 MiB", BOTH),
     KnownFailure("aio-pika", "::test_leak_unclosed_channel", "asserts that the client frees its own objects", BOTH),
 )

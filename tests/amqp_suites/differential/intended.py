@@ -5,11 +5,8 @@ REFUSED = r"channel\.close reply_code=406 "
 # By probe: a pattern that each line must match which only Sybline's transcript has, and the reason.
 INTENDED: dict[str, tuple[str, str]] = {
     "stream_queue": (REFUSED, "Sybline has no streams"),
-    "headers_exchange": (REFUSED, "Sybline routes by key only"),
     "reject_publish_dlx": (REFUSED, "a rejected publish is not dead-lettered"),
-    "consumer_priority": (REFUSED, "Sybline has no consumer priorities"),
     "names_with_a_slash": (f"{REFUSED}.* class_id=40 ", "in permissions, a slash separates the exchange from the key"),
-    "sender_selected_routing": (REFUSED, "CC and BCC are refused, since ignoring them would lose messages"),
     "body_of_five_mebibytes": (REFUSED, "the limit is 4 MiB; RabbitMQ's is 16 MiB"),
     "exclusive_consumer": (r"channel\.close reply_code=405 ", "an exclusive consumer also keeps basic.get away"),
     "body_over_the_byte_limit": (REFUSED, "a message that exceeds the byte limit alone is rejected, not dropped"),
