@@ -4,9 +4,11 @@ import asyncio
 import base64
 from collections.abc import Callable
 from typing import Any
+from urllib.parse import quote
 
 import pika
 import pytest
+from pika.exceptions import ConnectionClosedByBroker
 
 from tests.broker.rest.rest_site import request
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
@@ -43,6 +45,10 @@ async def test_a_member_shows_the_whole_cluster(own_cluster: Callable[..., Clust
     connection = await asyncio.to_thread(consume_all, cluster.amqp_url(other))
     await wait_until(has_all_consumers, what="the idle consumers count")
     assert await get("/connections?columns=user,node") == [{"user": ADMIN, "node": f"rabbit@member-{other}"}]
-    await asyncio.to_thread(connection.close)
+    assert sorted(each["queue"]["name"] for each in await get("/consumers")) == sorted(QUEUES)
+    path = "/api/connections/" + quote((await get("/connections"))[0]["name"])
+    assert (await request(cluster[asked].management_port or 0, "DELETE", path, None, LOGIN)).status == 204
+    with pytest.raises(ConnectionClosedByBroker, match="CONNECTION_FORCED"):
+        await asyncio.to_thread(connection.sleep, 20)
     cluster[other].kill()
     await wait_until(misses_one_node, what="the killed member is not running")

@@ -43,6 +43,11 @@ class Site:
         assert response.status == 200, response.text
         return response.data
 
+    async def change(self, method: str, path: str, body: object = None, user: str = ADMIN) -> RestAnswer:
+        response = await self.ask(path, user, method, body)
+        assert response.status in (200, 201, 204), response.text
+        return response
+
     async def names(self, path: str, user: str = ADMIN) -> list[str]:
         data = await self.get(path, user)
         return [each["name"] for each in (data["items"] if isinstance(data, dict) else data)]
@@ -56,7 +61,7 @@ class Site:
 async def serving_management(api: Api, *, capacity: int = 100, needs_certificate: bool = False) -> AsyncIterator[Site]:
     resources, requests = [ResourceUse(5 << 30, 1 << 30, 80 << 20, 1 << 30)], RequestsInFlight()
     context = ManagementContext(
-        api.server.services, "0.4.0", "/", lambda: resources[-1], api.clock.monotonic_s(), (), needs_certificate
+        api.server.services, "0.4.0", lambda: resources[-1], api.clock.monotonic_s(), (), needs_certificate
     )
     rates = MessageRates(context)
     app = build_app(metrics=Metrics(), health=Health(), more=build_routes(context, rates, requests))

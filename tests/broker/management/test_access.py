@@ -23,7 +23,7 @@ async def test_a_user_sees_only_what_its_roles_allow(site: Site) -> None:
     assert await site.names("/queues", "shop") == ["shop.orders"]
     assert (await site.get("/queues?page=1", "shop"))["total_count"] == 1
     assert (await site.get("/overview", "shop"))["object_totals"]["queues"] == 1
-    assert await site.get("/whoami", "shop") == {"name": "shop", "tags": ["management"]}
+    assert await site.get("/whoami", "shop") == {"name": "shop", "tags": []}
     for path in ("/exchanges", "/bindings", "/exchanges/%2F/amq.default/bindings/source"):
         assert ("secret" in (await site.ask(path)).text, "secret" in (await site.ask(path, "shop")).text) == (1, 0)
     hidden = ("/queues/%2F/secret", "/queues/%2F/none", "/queues/%2F/secret/bindings", "/exchanges/%2F/secret-events")
@@ -61,9 +61,9 @@ async def test_a_required_certificate_and_the_connection_limit_apply(api: Api) -
 @pytest.mark.parametrize(
     ("method", "path", "status", "words"),
     [
-        ("PUT", "/policies/%2F/p", 501, "does not support PUT"),
+        ("PUT", "/parameters/shovel/%2F/s", 501, "does not support PUT"),
         ("GET", "/channels", 501, "does not support GET '/api/channels'"),
-        ("POST", "/overview", 405, "can only be read"),
+        ("POST", "/overview", 405, "takes only GET, HEAD"),
         ("GET", "/none", 404, "no route"),
         ("GET", "/queues/shop", 404, "no virtual host 'shop'"),
     ],

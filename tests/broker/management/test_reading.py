@@ -96,10 +96,10 @@ async def test_bindings_have_the_names_that_amqp_clients_use(site: Site) -> None
     site.declare("q")
     site.api.log.apply(Bind(site.api.admin, "q", "other"))
     site.api.log.apply(DeclareExchange(site.api.admin, "events", "topic", ""))
-    site.api.log.apply(AddBinding(site.api.admin, "events", "a.#", "q", False, b"digest"))
+    site.api.log.apply(AddBinding(site.api.admin, "events", "a.#", "q"))
     bindings = await site.get("/queues/%2F/q/bindings")
-    shown = [(each["source"], each["properties_key"], each.get("arguments")) for each in bindings]
-    assert shown == [("", "q", {}), ("events", "a.%23", None), ("sybline", "other", {})]
+    shown = [(each["source"], each["properties_key"]) for each in bindings]
+    assert shown == [("", "q"), ("events", "a.%23"), ("sybline", "other")]
     assert await site.get("/bindings") == bindings
 
 
@@ -129,7 +129,7 @@ async def test_lists_of_the_most_queues_do_not_pause_the_loop(site: Site) -> Non
     gc.disable()  # A full collection would also scan what earlier tests have left.
     noting = asyncio.create_task(note_turns())
     try:
-        paths = ("/queues", "/queues?sort=messages", "/overview", "/bindings")
+        paths = ("/queues", "/queues?sort=messages", "/overview", "/bindings", "/vhosts", "/consumers", "/definitions")
         responses = [await site.ask(path) for path in paths]
         await site.rates.sample()
         await asyncio.sleep(0.002)

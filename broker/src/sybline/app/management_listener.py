@@ -32,7 +32,6 @@ def build_management(
     context = ManagementContext(
         services,
         version=version("sybline"),
-        virtual_host=settings.amqp.virtual_host,
         resources=resources,
         started_s=services.parts.clock.monotonic_s(),
         listeners=tuple(

@@ -21,6 +21,8 @@ from sybline.state_machine.commands import Permission
 
 _EVERYTHING: Final = NameSet(prefixes=frozenset({""}))
 _ALL_NAMES: Final = (".+", "^.+", "^.+$")
+# A role must have an action, and a deny would override other roles. AMQP cannot declare a queue of this name.
+_NO_RIGHTS: Final = {Action.PURGE_QUEUE.value: {"allow": [BY_QUEUE_NAME]}}
 SHARED_ROLE_PREFIX: Final = "rabbitmq-"
 
 
@@ -81,7 +83,7 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
         raise ValueError(f"write must name the queues that the user publishes to, beside {BY_QUEUE_NAME}")
     permissions = (
         Permission(action, tuple(right["allow"]), tuple(right.get("deny", ())))
-        for action, right in converted.rights.items()
+        for action, right in (converted.rights or _NO_RIGHTS).items()
     )
     digest = hashlib.sha256(json.dumps(expressions).encode()).hexdigest()
     return SharedRole(SHARED_ROLE_PREFIX + digest[:32], tuple(permissions), tuple(converted.notes))

@@ -1,6 +1,6 @@
 """The routes under `/api`, and the steps that every request takes: admission, authentication, handler, error."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeAlias, cast
 
 from starlette.requests import Request
@@ -12,61 +12,85 @@ from sybline.errors import SyblineError
 from sybline.http.admission import RequestsInFlight
 from sybline.http.authorization import Authorization, AuthorizationError, read_authorization
 from sybline.http.server import has_certificate
-from sybline.management import clients, exchanges, nodes, overview
+from sybline.management import (
+    bindings,
+    clients,
+    definitions,
+    exchanges,
+    messages,
+    nodes,
+    overview,
+    permissions,
+    policies,
+    queues,
+    users,
+    vhosts,
+)
 from sybline.management.context import ManagementContext, ManagementRequest
 from sybline.management.errors import ManagementError, error_response
-from sybline.management.queues import QueueRoutes
 from sybline.management.rates import MessageRates
+from sybline.service.amqp_model.errors import AmqpError
 from sybline.service.call import Call, Context, HttpContext
 from sybline.service.error_mapping import describe
 from sybline.service.errors import CallError, Word
+from sybline.state_machine.names import DEFAULT_VHOST
 
 Handler: TypeAlias = Callable[[ManagementRequest], Awaitable[Response]]
-_NEVER_PRESENT: Final = ("policies", "operator-policies", "shovels", "federation-links")
+_NEVER_PRESENT: Final = ("shovels", "federation-links", "topic-permissions")
+_BINDINGS: Final = ("/bindings/{vhost}/e/{source}/q/{queue}", "/bindings/{vhost}/e/{source}/e/{exchange}")
 # The first segments of RabbitMQ's other routes. They get 501, because tools take 404 for an object that was deleted.
 _UNSUPPORTED: Final = frozenset(
     {
         *_NEVER_PRESENT,
-        *("all-configuration", "auth", "channels", "consumers", "definitions", "deprecated-features", "extensions"),
-        *("global-parameters", "health", "healthchecks", "parameters", "permissions", "rebalance", "reset", "stream"),
-        *("topic-permissions", "user-limits", "users", "vhost-limits", "vhosts", "queues", "connections", "nodes"),
-        *("exchanges", "bindings", "cluster-name", "feature-flags"),
+        *("auth", "bindings", "channels", "cluster-name", "connections", "deprecated-features", "exchanges"),
+        *("extensions", "feature-flags", "global-parameters", "health", "healthchecks", "nodes", "parameters"),
+        *("queues", "rebalance", "reset", "stream", "user-limits", "users", "vhosts"),
     }
 )
 
 
-def _list_handlers(rates: MessageRates) -> Mapping[str, Handler]:
-    """Return the handler of each path that can be read."""
-    queues = QueueRoutes(rates)
-    sums = overview.OverviewRoutes(queues)
+def _list_reads(rates: MessageRates) -> Mapping[str, Handler]:
+    """Return the handlers of GET. A request runs in the virtual host that the parameter `vhost` names."""
+    listed = queues.QueueRoutes(rates)
+    sums = overview.OverviewRoutes(listed)
     return {
         "/overview": sums.get_overview,
         "/cluster-name": overview.get_cluster_name,
         "/feature-flags": overview.list_feature_flags,
         "/vhosts": sums.list_vhosts,
         "/vhosts/{vhost}": sums.get_vhost,
-        "/queues": queues.list_queues,
-        "/queues/detailed": queues.list_queues,
-        "/queues/{vhost}": queues.list_queues,
-        "/queues/{vhost}/{queue}": queues.get_queue,
-        "/queues/{vhost}/{queue}/bindings": exchanges.list_bindings_to,
+        "/queues": listed.list_queues,
+        "/queues/detailed": listed.list_queues,
+        "/queues/{vhost}": listed.list_queues,
+        "/queues/{vhost}/{queue}": listed.get_queue,
+        "/queues/{vhost}/{queue}/bindings": bindings.list_bindings_to,
         "/exchanges": exchanges.list_exchanges,
         "/exchanges/{vhost}": exchanges.list_exchanges,
         "/exchanges/{vhost}/{exchange}": exchanges.get_exchange,
-        "/exchanges/{vhost}/{exchange}/bindings/source": exchanges.list_bindings_from,
-        "/exchanges/{vhost}/{exchange}/bindings/destination": exchanges.list_bindings_to,
-        "/bindings": exchanges.list_bindings,
-        "/bindings/{vhost}": exchanges.list_bindings,
-        "/bindings/{vhost}/e/{source}/q/{queue}": exchanges.list_bindings_to,
-        "/bindings/{vhost}/e/{source}/e/{exchange}": exchanges.list_bindings_to,
-        "/bindings/{vhost}/e/{source}/q/{queue}/{key}": exchanges.get_binding,
-        "/bindings/{vhost}/e/{source}/e/{exchange}/{key}": exchanges.get_binding,
+        "/exchanges/{vhost}/{exchange}/bindings/source": bindings.list_bindings_from,
+        "/exchanges/{vhost}/{exchange}/bindings/destination": bindings.list_bindings_to,
+        "/bindings": bindings.list_bindings,
+        "/bindings/{vhost}": bindings.list_bindings,
+        **dict.fromkeys(_BINDINGS, bindings.list_bindings_to),
+        **{f"{path}/{{key}}": bindings.get_binding for path in _BINDINGS},
         "/connections": clients.list_connections,
         "/connections/{connection}": clients.get_connection,
         "/vhosts/{vhost}/connections": clients.list_connections,
-        "/whoami": clients.who_am_i,
-        "/users": clients.list_users,
-        "/users/{user}": clients.get_user,
+        "/connections/username/{user}": clients.list_connections,
+        "/consumers": clients.list_consumers,
+        "/consumers/{vhost}": clients.list_consumers,
+        "/whoami": users.who_am_i,
+        "/users": users.list_users,
+        "/users/without-permissions": users.list_users_without_permissions,
+        "/users/{user}": users.get_user,
+        "/permissions": permissions.list_permissions,
+        "/permissions/{vhost}/{user}": permissions.get_permissions,
+        "/users/{user}/permissions": permissions.list_permissions,
+        "/vhosts/{vhost}/permissions": permissions.list_permissions,
+        "/vhost-limits": vhosts.list_limits,
+        "/vhost-limits/{vhost}": vhosts.list_limits,
+        "/definitions": definitions.export_definitions,
+        "/definitions/{vhost}": definitions.export_definitions,
         "/nodes": nodes.list_nodes,
         "/nodes/{node}": nodes.get_node,
         "/nodes/{node}/memory": nodes.get_memory,
@@ -76,15 +100,56 @@ def _list_handlers(rates: MessageRates) -> Mapping[str, Handler]:
         "/health/checks/alarms": nodes.check_alarms,
         "/health/checks/local-alarms": nodes.check_local_alarms,
         **{f"/{kind}{scope}": overview.list_nothing for kind in _NEVER_PRESENT for scope in ("", "/{vhost}")},
-        **{f"/{kind}/{{vhost}}/{{policy}}": overview.get_policy for kind in ("policies", "operator-policies")},
+        **{f"/{path}/topic-permissions": overview.list_nothing for path in ("users/{user}", "vhosts/{vhost}")},
+        **{f"/{kind}{scope}": policies.list_policies for kind in policies.KINDS for scope in ("", "/{vhost}")},
+        **{f"/{kind}/{{vhost}}/{{policy}}": policies.get_policy for kind in policies.KINDS},
+    }
+
+
+def _list_changes() -> Mapping[str, Mapping[str, Handler]]:
+    """Return the handlers of the other methods. With the parameter `name`, a handler finds the virtual host itself."""
+    return {
+        "PUT": {
+            "/vhosts/{name}": vhosts.put_vhost,
+            "/vhost-limits/{vhost}/{limit}": vhosts.put_limit,
+            "/users/{user}": users.put_user,
+            "/permissions/{name}/{user}": permissions.put_permissions,
+            "/queues/{vhost}/{queue}": queues.put_queue,
+            "/exchanges/{vhost}/{exchange}": exchanges.put_exchange,
+            **{f"/{kind}/{{vhost}}/{{policy}}": policies.put_policy for kind in policies.KINDS},
+        },
+        "DELETE": {
+            "/vhosts/{vhost}": vhosts.delete_vhost,
+            "/vhost-limits/{vhost}/{limit}": vhosts.delete_limit,
+            "/users/{user}": users.delete_user,
+            "/permissions/{vhost}/{user}": permissions.delete_permissions,
+            "/queues/{vhost}/{queue}": queues.delete_queue,
+            "/queues/{vhost}/{queue}/contents": queues.purge_queue,
+            "/exchanges/{vhost}/{exchange}": exchanges.delete_exchange,
+            **{f"{path}/{{key}}": bindings.delete_binding for path in _BINDINGS},
+            **{f"/{kind}/{{vhost}}/{{policy}}": policies.delete_policy for kind in policies.KINDS},
+            "/connections/{connection}": clients.close_connection,
+            "/connections/username/{user}": clients.close_connections_of_user,
+        },
+        "POST": {
+            **dict.fromkeys(_BINDINGS, bindings.post_binding),
+            "/users/bulk-delete": users.delete_users,
+            "/exchanges/{vhost}/{exchange}/publish": messages.publish,
+            "/queues/{vhost}/{queue}/get": messages.get_messages,
+            "/definitions": definitions.import_definitions,
+            "/definitions/{vhost}": definitions.import_definitions,
+        },
     }
 
 
 def build_routes(context: ManagementContext, rates: MessageRates, requests: RequestsInFlight) -> list[BaseRoute]:
     """Return the routes. The application that has them must be wrapped by `route_by_raw_path`."""
-    handlers = {f"/api{path}": handler for path, handler in _list_handlers(rates).items()}
-    routes = [Route(path, _Endpoint(context, requests, handler)) for path, handler in handlers.items()]
-    return [*routes, Route("/{path:path}", _Endpoint(context, requests, None))]
+    served = [
+        Route(f"/api{path}", _Endpoint(context, requests, handler), methods=[method])
+        for method, handlers in {"GET": _list_reads(rates), **_list_changes()}.items()
+        for path, handler in handlers.items()
+    ]
+    return [*served, Route("/{path:path}", _Endpoint(context, requests, None, served))]
 
 
 def route_by_raw_path(app: ASGIApp) -> ASGIApp:
@@ -98,9 +163,16 @@ def route_by_raw_path(app: ASGIApp) -> ASGIApp:
 
 
 class _Endpoint:
-    """Serves all methods of one path. Without a handler, it says that the path is not served."""
+    """Serves one method of one path. Without a handler, it says why none of `others` serves a request."""
 
-    def __init__(self, context: ManagementContext, requests: RequestsInFlight, handler: Handler | None) -> None:
+    def __init__(
+        self,
+        context: ManagementContext,
+        requests: RequestsInFlight,
+        handler: Handler | None,
+        others: Sequence[Route] = (),
+    ) -> None:
+        self._others = others
         self._context = context
         self._requests = requests
         self._handler = handler
@@ -110,21 +182,31 @@ class _Endpoint:
         with self._requests:
             try:
                 response = await self._serve(request)
-            except (ManagementError, CallError) as error:
+            except (ManagementError, CallError, AmqpError) as error:
                 response = error_response(request, error)
+            if response.status_code == 405:
+                response.headers["allow"] = ", ".join(self._list_methods(request))
             await response(scope, receive, send)
+
+    def _list_methods(self, request: Request) -> list[str]:
+        matching = (each for each in self._others if each.path_regex.match(request.scope["path"]))
+        return sorted({method for each in matching for method in each.methods or ()})
 
     async def _serve(self, request: Request) -> Response:
         if (obstacle := self._requests.find_obstacle(request)) is not None:
             raise obstacle
         if self._context.needs_certificate and not has_certificate(request):
             raise ManagementError(401, "a client certificate is required")
-        if self._handler is None or request.method not in ("GET", "HEAD"):
-            raise _unsupported(request, can_read=self._handler is not None)
+        if self._handler is None:
+            raise _unsupported(request, self._list_methods(request))
         call, services = self._new_call(request), self._context.services
         try:
-            call.caller = await services.gate.find_caller(call)
-            return await self._handler(ManagementRequest(self._context, request, call))
+            call.caller = (await services.gate.find_caller(call)).in_vhost(DEFAULT_VHOST)  # Only the path names one.
+            asked = ManagementRequest(self._context, request, call)
+            if "vhost" in asked.path:
+                await asked.catch_up()  # Another member may just have deleted it.
+                asked = await asked.enter(asked.path["vhost"])
+            return await self._handler(asked)
         except SyblineError as error:
             raise describe(error, call.remaining_s()) from error
 
@@ -137,15 +219,15 @@ class _Endpoint:
         return Call(cast("Context", context), clock, clock.monotonic_s())
 
 
-def _unsupported(request: Request, *, can_read: bool) -> ManagementError:
+def _unsupported(request: Request, methods: Sequence[str]) -> ManagementError:
     path = request.scope["path"]
     if not path.startswith("/api/"):
         return ManagementError(404, "this is Sybline's management API, under /api; `sybline console` has a web UI")
     if path.split("/")[2] in _UNSUPPORTED:
-        text = "Sybline does not support {} {}; its management API only reads (docs/management-api.md)"
+        text = "Sybline does not support {} {}; docs/management-api.md lists the routes"
         return ManagementError(501, text, Word(request.method), path)
-    if can_read:
-        return ManagementError(405, "{} can only be read", path)
+    if methods:
+        return ManagementError(405, "{} takes only {}", path, Word(", ".join(methods)))
     return ManagementError(404, "there is no route {}", path)
 
 

@@ -1,7 +1,8 @@
 """What all requests share, and what the handler of one request works with."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+import copy
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, Final, TypeAlias, TypeVar
@@ -9,18 +10,22 @@ from urllib.parse import unquote
 
 from starlette.requests import Request
 
-from sybline.management.errors import not_found
+from sybline.management.errors import ManagementError, not_found
 from sybline.replication.resource_watch import ResourceUse
+from sybline.service.amqp_model.actor import Actor
 from sybline.service.call import Call
-from sybline.service.errors import no_session
+from sybline.service.errors import CallError, no_session
 from sybline.service.member import MemberServices
+from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.actions import Action
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import DEFAULT_VHOST, QueueKey
 from sybline.state_machine.read_vhost import VhostReads
 
 Json: TypeAlias = dict[str, Any]
 T = TypeVar("T")
 _BATCH_ITEMS: Final = 200  # The most costly items, queues, take a few milliseconds for this many.
+_PAIRED_ITEMS: Final = 5_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +43,14 @@ class ManagementContext:
 
     services: MemberServices
     version: str
-    virtual_host: str
     resources: Callable[[], ResourceUse]
     started_s: float  # on the member's monotonic clock
     listeners: tuple[ListeningPort, ...] = ()
     needs_certificate: bool = False
+    # Each of these changes reads the state and then takes several commands, and tools send them concurrently. The
+    # deadline of a request bounds how long it holds a lock.
+    changing_vhosts: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    changing_roles: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def batches(self, items: Iterable[T], size: int = _BATCH_ITEMS) -> AsyncIterator[list[T]]:
@@ -58,23 +66,60 @@ class ManagementContext:
 
 
 class ManagementRequest:
-    """An authenticated request."""
+    """An authenticated request, in one virtual host. That is the default one until `enter` or `list_scopes`."""
 
     def __init__(self, context: ManagementContext, request: Request, call: Call) -> None:
-        """Decode the parameters of the path. It was routed as it was sent, because a name may contain `/`.
-
-        Raises:
-            ManagementError: the path names a virtual host that does not exist.
-        """
+        """Decode the parameters of the path. It was routed as it was sent, because a name may contain `/`."""
         self.context = context
+        self.http = request
         self.call = call
         self.user = call.caller.user
-        self.log = context.services.parts.log
+        self.parts, self.gate = context.services.parts, context.services.gate
+        self.log = self.parts.log
+        self.vhosts = VhostOperations(self.parts, self.gate)
         self.path: Mapping[str, str] = {name: unquote(value) for name, value in request.path_params.items()}
         self.query = request.query_params
-        self.vhost = self.path.get("vhost", context.virtual_host)
-        if self.vhost != context.virtual_host:
-            raise not_found("virtual host", self.vhost)
+        self.vhost = self.parts.default_vhost
+
+    def new_call(self) -> Call:
+        """Return the call with a new deadline, for one of many steps."""
+        call = Call(self.call.context, self.parts.clock, self.parts.clock.monotonic_s())
+        call.caller = self.call.caller
+        return call
+
+    def within(self, vhost: str, number: int) -> "ManagementRequest":
+        """Return this request in a virtual host that the user may name, with a new deadline."""
+        moved = copy.copy(self)
+        moved.vhost, moved.call = vhost, self.new_call()
+        moved.call.caller = self.call.caller.in_vhost(number)
+        return moved
+
+    async def enter(self, vhost: str) -> "ManagementRequest":
+        """Return this request in the virtual host with a name.
+
+        Raises:
+            ManagementError: 404 if it does not exist. As in RabbitMQ, only users who see all of them learn that.
+        """
+        try:
+            return self.within(vhost, (await self.gate.enter_vhost(self.new_call(), self.call.caller, vhost)).vhost)
+        except CallError as error:
+            if error.code != "NOT_FOUND":
+                raise
+            self._check_session()
+            if self.sees_cluster():
+                raise not_found("virtual host", vhost) from error
+            raise ManagementError(401, "user {} has no permissions in a virtual host {}", self.user, vhost) from error
+
+    async def list_scopes(self) -> list["ManagementRequest"]:
+        """Catch up, and return this request in the virtual host of its path, or else in each that the user may see."""
+        await self.catch_up()
+        if "vhost" in self.path:
+            return [self]
+        return [self.within(*each) for each in self.vhosts.list_visible(self.call).items()]
+
+    def sees_cluster(self) -> bool:
+        """Return whether the user may see all virtual hosts and the members."""
+        return self.names.permits(self.user, Action.MANAGE_CLUSTER) or self.names.is_monitor(self.user)
 
     @property
     def machine(self) -> StateMachine:
@@ -106,5 +151,34 @@ class ManagementRequest:
 
     def _check_session(self) -> None:
         """A user may be deleted at any await, and then has no permissions to look up."""
-        if not self.machine.has_session(self.call.caller):
+        if not self.machine.has_session(self.call.caller.in_vhost(DEFAULT_VHOST)):
             raise no_session()
+
+
+Scoped: TypeAlias = tuple[ManagementRequest, T]  # An item of a list, with its virtual host.
+
+
+async def collect(
+    scopes: Iterable[ManagementRequest], find: Callable[[ManagementRequest], Awaitable[Iterable[T]]]
+) -> list[Scoped[T]]:
+    """Return the items of several virtual hosts."""
+    found: list[Scoped[T]] = []
+    for scope in scopes:
+        async for batch in scope.context.batches(await find(scope), _PAIRED_ITEMS):
+            found += [(scope, each) for each in batch]
+    return found
+
+
+class RequestActor(Actor):
+    """A request, for the declarations that it shares with AMQP."""
+
+    def __init__(self, request: ManagementRequest) -> None:
+        super().__init__(request.parts, request.gate, request.context.services.directory)
+        self.login, self.vhost_name = request.call.caller, request.vhost
+        self._request = request
+
+    def new_call(self) -> Call:
+        return self._request.new_call()
+
+    async def outwait_owner(self, queue: QueueKey) -> None:
+        """A request never owns a queue, so it has nothing to wait for."""

@@ -6,6 +6,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from sybline.http.authorization import challenge
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.service.errors import CallError, build_text
 
 _REALM: Final = "RabbitMQ Management"  # Some clients send their password only to this realm.
@@ -14,7 +15,9 @@ _ERRORS: Final = {
     401: "not_authorized",
     404: "Object Not Found",
     405: "method_not_allowed",
+    408: "request_timeout",
     429: "too_many_requests",
+    500: "internal_server_error",
     501: "not_implemented",
     503: "service_unavailable",
 }
@@ -26,6 +29,14 @@ _STATUSES: Final = {
     "RESOURCE_EXHAUSTED": 429,
     "UNAVAILABLE": 503,
     "DEADLINE_EXCEEDED": 503,
+    "UNKNOWN": 503,
+    "INTERNAL": 500,
+}
+_AMQP_STATUSES: Final = {
+    ReplyCode.ACCESS_REFUSED: 401,
+    ReplyCode.NOT_FOUND: 404,
+    ReplyCode.CONNECTION_FORCED: 503,
+    ReplyCode.INTERNAL_ERROR: 500,
 }
 
 
@@ -44,16 +55,17 @@ def not_found(kind: str, name: str) -> ManagementError:
     return ManagementError(404, f"no {kind} {{}}", name)
 
 
-def error_response(request: Request, error: ManagementError | CallError) -> Response:
+def error_response(request: Request, error: ManagementError | CallError | AmqpError) -> Response:
     """Return the response for an error of this package or of the member's services."""
     if isinstance(error, CallError):
-        status = _STATUSES.get(error.code, 400)
+        status = 400 if error.reason == "LIMIT" else _STATUSES.get(error.code, 400)  # A retry would not help.
         name, reason = _ERRORS[status], error.text
         headers = {} if error.retry_after_s is None else {"retry-after": str(max(1, round(error.retry_after_s)))}
+    elif isinstance(error, AmqpError):
+        status = _AMQP_STATUSES.get(error.code, 400)
+        name, reason, headers = _ERRORS[status], error.text.partition(" - ")[2], {}
     else:
         status, name, reason, headers = error.status, error.name, str(error), {}
-    if status == 405:
-        headers["allow"] = "HEAD, GET"
     if status == 401:
         headers |= challenge(request, _REALM)
     if status == 503:

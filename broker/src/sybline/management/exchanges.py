@@ -1,60 +1,68 @@
-"""Exchanges and bindings, with the names that AMQP clients use (R-9)."""
+"""Exchanges, with the names that AMQP clients use (R-9)."""
 
-from collections.abc import Iterable, Iterator
-from functools import cache, partial
+from functools import partial
+from operator import itemgetter
 from typing import Final
-from urllib.parse import quote_plus, unquote_plus
 
 from starlette.responses import Response
 
+from sybline.amqp_codec import methods
 from sybline.amqp_codec.declarations import read_declaration
 from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
-from sybline.management.context import Json, ManagementRequest
+from sybline.management.bodies import Declaration, read_body, read_flag
+from sybline.management.context import Json, ManagementRequest, RequestActor, collect
 from sybline.management.errors import not_found
-from sybline.management.queues import check_visible, is_listed
-from sybline.management.responses import respond, respond_with_list
+from sybline.management.queues import show_policies
+from sybline.management.responses import respond, respond_to_change, respond_with_list
+from sybline.service.amqp_model import exchanges
 from sybline.service.error_mapping import forbidden
-from sybline.service.visibility import manages, sees_exchange
+from sybline.service.visibility import sees_exchange
 from sybline.state_machine.actions import Action
-from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
+from sybline.state_machine.queues.exchanges import ExchangeTraits
 from sybline.state_machine.read_vhost import DeclaredExchange
 
-_DEFAULTS: Final = ("", ROUTING_KEYS_ALIAS)  # Their bindings are the names and the routing keys of queues.
-_BUILT_IN: Final = frozenset({*_DEFAULTS, *PREDECLARED})
+DEFAULTS: Final = ("", ROUTING_KEYS_ALIAS)  # Their bindings are the names and the routing keys of queues.
+BUILT_IN: Final = frozenset({*DEFAULTS, *PREDECLARED})
 _DEFAULT: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 
 
-def _read_name(request: ManagementRequest, parameter: str) -> str:
+class ExchangeDeclaration(Declaration, kw_only=True):
+    """The body of a PUT."""
+
+    type: str = "direct"
+    internal: bool = False
+
+
+def read_name(request: ManagementRequest, parameter: str = "exchange") -> str:
     """Return an exchange in the path, where the default exchange has a name."""
     name = request.path[parameter]
     return "" if name == BY_QUEUE_NAME else name
 
 
 def _sees(request: ManagementRequest, name: str) -> bool:
-    return name in _BUILT_IN or sees_exchange(request.names, request.user, name)
+    return name in BUILT_IN or sees_exchange(request.names, request.user, name)
 
 
-def _list_all(request: ManagementRequest) -> list[str]:
+def list_all(request: ManagementRequest) -> list[str]:
+    """Return the names of all exchanges, sorted."""
     names = request.names.exchange_names()
-    return sorted([*names, *_BUILT_IN.difference(names)])
+    return sorted([*names, *BUILT_IN.difference(names)])
 
 
 async def list_exchange_names(request: ManagementRequest) -> list[str]:
     """Return the names of the exchanges that the user may see, sorted."""
-    return await request.select(_list_all(request), partial(_sees, request))
+    return await request.select(list_all(request), partial(_sees, request))
 
 
-# --- exchanges ---
 async def list_exchanges(request: ManagementRequest) -> Response:
     """List the exchanges that the user may see."""
-    await request.catch_up()
-    return await respond_with_list(request, await list_exchange_names(request), partial(_show, request), str)
+    found = await collect(await request.list_scopes(), list_exchange_names)
+    return await respond_with_list(request, found, lambda each: _show(*each), itemgetter(1))
 
 
 async def get_exchange(request: ManagementRequest) -> Response:
     """Return one exchange. A user who may not see it does not learn whether it exists (A-2)."""
-    name = _read_name(request, "exchange")
-    await request.catch_up()
+    name = read_name(request)
     if not _sees(request, name):
         raise forbidden(Action.CREATE_QUEUE, name)
     if (shown := _show(request, name)) is None:
@@ -63,110 +71,51 @@ async def get_exchange(request: ManagementRequest) -> Response:
 
 
 def _show(request: ManagementRequest, name: str) -> Json | None:
-    found = _DEFAULT if name in _DEFAULTS else request.names.declared_exchange(name)
+    shown = show_exchange(request, name)
+    return shown if shown is None or name in DEFAULTS else shown | show_policies(request.names.exchange_policy(name))
+
+
+def show_exchange(request: ManagementRequest, name: str) -> Json | None:
+    """Return an exchange as it was declared, or None if it does not exist."""
+    found = _DEFAULT if name in DEFAULTS else request.names.declared_exchange(name)
     if found is None:
         return None
+    arguments = read_declaration(found.traits.declaration)
+    durable = arguments.pop("durable", True)
+    arguments.pop("alternate-exchange", None)  # An administrator may have changed it.
     return {
         "name": name,
         "vhost": request.vhost,
-        "type": AMQP_TYPES[found.kind],
-        "durable": read_declaration(found.traits.declaration).get("durable", True),
+        "type": exchanges.DELAYED_TYPE if exchanges.DELAYED_KIND in arguments else AMQP_TYPES[found.kind],
+        "durable": durable,
         "auto_delete": found.traits.auto_delete,
         "internal": found.traits.is_internal,
-        "arguments": {"alternate-exchange": found.alternate} if found.alternate else {},
+        "arguments": arguments | ({"alternate-exchange": found.alternate} if found.alternate else {}),
     }
 
 
-# --- bindings ---
-async def list_bindings(request: ManagementRequest) -> Response:
-    """List the bindings that the user may see, including those of the default exchange."""
-    await request.catch_up()
-    return await _respond_with_bindings(request, _list_all(request))
+# --- changes ---
+async def declare_exchange(request: ManagementRequest, name: str, declared: ExchangeDeclaration) -> None:
+    """Create an exchange, or compare it with the existing one, as `exchange.declare` does."""
+    flags = declared.durable, declared.auto_delete, declared.internal
+    method = methods.ExchangeDeclare(0, name, declared.type, False, *flags, False, declared.table)
+    await exchanges.declare_exchange(RequestActor(request), method)
 
 
-async def list_bindings_from(request: ManagementRequest) -> Response:
-    """List the bindings whose source is one exchange."""
-    await request.catch_up()
-    return await _respond_with_bindings(request, [_read_name(request, "exchange")])
+async def put_exchange(request: ManagementRequest) -> Response:
+    """Declare an exchange."""
+    name, declared = read_name(request), await read_body(request, ExchangeDeclaration)
+    is_created = show_exchange(request, name) is None
+    await declare_exchange(request, name, declared)
+    return respond_to_change(is_created=is_created)
 
 
-async def _respond_with_bindings(request: ManagementRequest, sources: Iterable[str]) -> Response:
-    bindings = (binding for source in sources for binding in _find_bindings_from(request, source))
-    return await respond_with_list(request, await _select(request, bindings), partial(_show_binding, request))
-
-
-async def list_bindings_to(request: ManagementRequest) -> Response:
-    """List the bindings of a queue or an exchange, or only those that lead there from one source."""
-    bindings = await _find_bindings_to(request)
-    return await respond_with_list(request, bindings, partial(_show_binding, request))
-
-
-async def get_binding(request: ManagementRequest) -> Response:
-    """Return the binding between two ends that has a properties key."""
-    key = request.path["key"]
-    routing_key = "" if key == "~" else unquote_plus(key)
-    found = await request.select(await _find_bindings_to(request), lambda each: each.routing_key == routing_key)
-    if not found:
-        raise not_found("binding with the properties key", key)
-    return respond(request, _show_binding(request, found[0]))
-
-
-def _find_bindings_from(request: ManagementRequest, source: str) -> Iterator[Binding]:
-    """Yield the bindings of a source. The state may change in between."""
-    if source == "":
-        yield from (Binding("", name, name, to_exchange=False) for name in request.names.queue_names())
-    elif source == ROUTING_KEYS_ALIAS:
-        for name in request.names.queue_names():
-            yield from _find_key_bindings(request, name)
-    else:
-        yield from request.names.bindings_from(source)
-
-
-def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
-    """Return the routing keys of a queue. Its own name is left out, because the default exchange has that."""
-    keys = request.names.routing_keys_of(queue)
-    return [Binding(ROUTING_KEYS_ALIAS, key, queue, to_exchange=False) for key in keys if key != queue]
-
-
-async def _find_bindings_to(request: ManagementRequest) -> list[Binding]:
-    await request.catch_up()
-    machine = request.machine
-    if (queue := request.path.get("queue")) is None:
-        bindings = request.names.bindings_to(_read_name(request, "exchange"), to_exchange=True)
-    else:
-        check_visible(request, queue)
-        implicit = (
-            [Binding("", queue, queue, to_exchange=False)] if machine.queue_number(request.names.key(queue)) else []
-        )
-        bindings = [
-            *implicit,
-            *request.names.bindings_to(queue, to_exchange=False),
-            *_find_key_bindings(request, queue),
-        ]
-    if "source" in request.path:
-        source = _read_name(request, "source")
-        bindings = [each for each in bindings if each.exchange == source]
-    return await _select(request, bindings)
-
-
-async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[Binding]:
-    """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
-    is_managed = cache(lambda name: name not in _DEFAULTS and manages(request.names, request.user, name))
-    is_seen = cache(partial(is_listed, request))
-    return await request.select(
-        bindings,
-        lambda each: is_managed(each.exchange) or (is_managed if each.to_exchange else is_seen)(each.destination),
-    )
-
-
-def _show_binding(request: ManagementRequest, binding: Binding) -> Json:
-    """The state has only a digest of a binding's arguments, so they are left out if there are any."""
-    return {
-        "source": binding.exchange,
-        "vhost": request.vhost,
-        "destination": binding.destination,
-        "destination_type": "exchange" if binding.to_exchange else "queue",
-        "routing_key": binding.routing_key,
-        **({} if any(request.names.binding_arguments(binding)) else {"arguments": {}}),
-        "properties_key": quote_plus(binding.routing_key).replace("~", "%7E") or "~",
-    }
+async def delete_exchange(request: ManagementRequest) -> Response:
+    """Delete an exchange, subject to `if-unused`."""
+    name = read_name(request)
+    request.gate.check(request.call, Action.DELETE_QUEUE, (name,))
+    if show_exchange(request, name) is None:
+        raise not_found("exchange", name)
+    method = methods.ExchangeDelete(0, name, read_flag(request, "if-unused"), False)
+    await exchanges.delete_exchange(RequestActor(request), method)
+    return respond_to_change()

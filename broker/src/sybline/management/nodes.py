@@ -38,7 +38,8 @@ def own_node(request: ManagementRequest) -> str:
 
 
 async def _find_nodes(request: ManagementRequest) -> dict[str, MemberView]:
-    await request.admit(Action.MANAGE_CLUSTER)
+    if not request.names.is_monitor(request.user):
+        await request.admit(Action.MANAGE_CLUSTER)
     names = list_node_names(request)
     return {names[each.info.id]: each for each in request.log.membership().members}
 

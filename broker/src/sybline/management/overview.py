@@ -1,4 +1,4 @@
-"""The cluster as a whole: its overview, its name, its feature flags and its virtual host."""
+"""The cluster as a whole: its overview, its name, its feature flags and the sums of its virtual hosts."""
 
 from dataclasses import asdict
 from typing import Final
@@ -7,12 +7,12 @@ from starlette.responses import Response
 
 from sybline.exchange_kinds import AMQP_TYPES
 from sybline.management.clients import find_connections
-from sybline.management.context import Json, ManagementRequest
-from sybline.management.errors import not_found
+from sybline.management.context import Json, ManagementRequest, collect
 from sybline.management.exchanges import list_exchange_names
 from sybline.management.nodes import own_node
 from sybline.management.queues import QueueRoutes, list_queue_names
 from sybline.management.responses import respond, respond_with_list
+from sybline.management.vhosts import show_vhost
 
 COMPATIBLE_VERSION: Final = "4.2.0"  # Tools choose their requests by RabbitMQ's version.
 # NServiceBus does not start without `stream_queue`, from which it infers that quorum queues work. It uses no stream.
@@ -26,13 +26,15 @@ class OverviewRoutes:
         self._queues = queues
 
     async def get_overview(self, request: ManagementRequest) -> Response:
-        await request.catch_up()
-        context, node = request.context, own_node(request)
-        connections, exchanges = len(find_connections(request)), len(await list_exchange_names(request))
-        queues = await list_queue_names(request)
+        context, node, scopes = request.context, own_node(request), await request.list_scopes()
+        connections, exchanges = len(await find_connections(request)), len(await collect(scopes, list_exchange_names))
+        queues = await collect(scopes, list_queue_names)
         consumers = await context.services.directory.count_all_streams(request.call)
         counts, stats = await self._queues.sum_queues(request, queues)
-        consumer_sums = [sum(map(consumers, map(request.names.key, batch))) async for batch in context.batches(queues)]
+        consumer_sums = [
+            sum([consumers(scope.call.caller.key(name)) for scope, name in batch])
+            async for batch in context.batches(queues)
+        ]
         shown = {
             "product_name": "Sybline",
             "product_version": context.version,
@@ -56,16 +58,20 @@ class OverviewRoutes:
         return respond(request, shown)
 
     async def list_vhosts(self, request: ManagementRequest) -> Response:
-        shown = {request.vhost: await self._show_vhost(request)}
+        shown = {
+            each.vhost: await self._show_vhost(each)
+            async for batch in request.context.batches(await request.list_scopes(), 20)
+            for each in batch
+        }
         return await respond_with_list(request, [*shown], shown.get, str)
 
     async def get_vhost(self, request: ManagementRequest) -> Response:
+        await request.catch_up()
         return respond(request, await self._show_vhost(request))
 
     async def _show_vhost(self, request: ManagementRequest) -> Json:
-        await request.catch_up()
-        counts, stats = await self._queues.sum_queues(request, await list_queue_names(request))
-        return {"name": request.vhost, "tracing": False, **counts, "message_stats": stats}
+        counts, stats = await self._queues.sum_queues(request, await collect([request], list_queue_names))
+        return {**show_vhost(request), "tracing": False, **counts, "message_stats": stats}
 
 
 async def get_cluster_name(request: ManagementRequest) -> Response:
@@ -76,11 +82,6 @@ async def get_cluster_name(request: ManagementRequest) -> Response:
 async def list_feature_flags(request: ManagementRequest) -> Response:
     """List the flags that tools require."""
     return await respond_with_list(request, _FEATURE_FLAGS, lambda name: {"name": name, "state": "enabled"})
-
-
-async def get_policy(request: ManagementRequest) -> Response:
-    """Respond that a policy does not exist, as none does."""
-    raise not_found("policy", request.path["policy"])
 
 
 async def list_nothing(request: ManagementRequest) -> Response:

@@ -3,27 +3,32 @@
 from collections import Counter
 from collections.abc import Callable
 from functools import lru_cache
-from operator import add
+from operator import add, itemgetter
 from typing import Final
 
 from starlette.responses import Response
 
 from sybline import limits
-from sybline.amqp_codec import arguments
+from sybline.amqp_codec import arguments, methods
 from sybline.amqp_codec.declarations import read_declaration
-from sybline.management.context import Json, ManagementRequest
+from sybline.management.bodies import Declaration, read_body, read_flag
+from sybline.management.context import Json, ManagementRequest, RequestActor, Scoped, collect
 from sybline.management.errors import not_found
 from sybline.management.nodes import own_node
 from sybline.management.rates import NO_MESSAGES, MessageRates, Rates, show_message_stats
-from sybline.management.responses import respond, respond_with_list
+from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.queue_options import QueueOptions
+from sybline.service.amqp_model.names import check_not_reserved
+from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.error_mapping import forbidden
+from sybline.service.validation import check_queue_name
 from sybline.service.visibility import sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.names import QueueKey
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.queue import QueueConfig
 from sybline.state_machine.read import QueueStats, totals_of
+from sybline.state_machine.vhosts.policies import PolicyMatch
 
 _HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues for direct reply-to.
 
@@ -51,10 +56,9 @@ class QueueRoutes:
         self._rates = rates
 
     async def list_queues(self, request: ManagementRequest) -> Response:
-        await request.catch_up()
-        names, node = await list_queue_names(request), own_node(request)
+        queues, node = await collect(await request.list_scopes(), list_queue_names), own_node(request)
         consumers = await request.context.services.directory.count_all_streams(request.call)
-        return await respond_with_list(request, names, lambda name: self._show(request, name, node, consumers), str)
+        return await respond_with_list(request, queues, lambda each: self._show(*each, node, consumers), itemgetter(1))
 
     async def get_queue(self, request: ManagementRequest) -> Response:
         name = request.path["queue"]
@@ -73,13 +77,15 @@ class QueueRoutes:
         machine = request.machine
         if (queue := machine.queue(request.names.key(name))) is None:
             return None
-        config = QueueConfig(queue.size, queue.retry_limit, bool(queue.dead_letters), queue.max_bytes)
         return {
             "name": name,
             "vhost": request.vhost,
             "node": node,  # Every member has every queue.
             "state": "running",
-            **_show_options(machine.queue_declaration(queue.key), config, queue.policy),
+            **show_declaration(request, queue),
+            "delivery_limit": _show_delivery_limit(_read_config(queue)),
+            **show_policies(queue.matched),
+            "effective_policy_definition": queue.matched.definition(),
             "consumers": consumers(queue.key),
             **_count_messages(queue),
             "messages_delayed": queue.delayed + queue.scheduled,
@@ -88,13 +94,13 @@ class QueueRoutes:
             "message_stats": show_message_stats(totals_of(queue.counters), self._rates.of(queue.number)),
         }
 
-    async def sum_queues(self, request: ManagementRequest, names: list[str]) -> tuple[Json, Json]:
+    async def sum_queues(self, request: ManagementRequest, queues: list[Scoped[str]]) -> tuple[Json, Json]:
         """Return the message counts and the `message_stats` of some queues together."""
         counts = Counter(messages=0, messages_ready=0, messages_unacknowledged=0)
         totals = NO_MESSAGES
         rates: Rates | None = self._rates.of(0)  # No queue has this number.
-        async for batch in request.context.batches(names):
-            for queue in filter(None, map(request.machine.queue, map(request.names.key, batch))):
+        async for batch in request.context.batches(queues):
+            for queue in filter(None, (scope.machine.queue(scope.call.caller.key(name)) for scope, name in batch)):
                 counts.update(_count_messages(queue))
                 totals = tuple(map(add, totals, totals_of(queue.counters)))
                 own = self._rates.of(queue.number)
@@ -111,6 +117,27 @@ def _count_messages(queue: QueueStats) -> dict[str, int]:
     }
 
 
+def show_policies(matched: PolicyMatch) -> Json:
+    """Return the names of the policies of a queue or an exchange."""
+    return {field: policy.name for field, policy in zip(matched._fields, matched, strict=True) if policy}
+
+
+def show_declaration(request: ManagementRequest, queue: QueueStats) -> Json:
+    """Return the fields that a queue has without its policies."""
+    own = queue.without_policies()
+    return _show_options(request.machine.queue_declaration(queue.key), _read_config(own), own.policy)
+
+
+def _read_config(queue: QueueStats) -> QueueConfig:
+    return QueueConfig(queue.size, queue.retry_limit, bool(queue.dead_letters), queue.max_bytes)
+
+
+@lru_cache(maxsize=1_000)
+def _show_delivery_limit(config: QueueConfig) -> int | str:
+    attempts = QueueOptions.from_stored(config, dead_letters=config.dead_letter).max_attempts
+    return attempts - 1 if attempts else "unlimited"
+
+
 @lru_cache(maxsize=1_000)  # Most queues are alike.
 def _show_options(declaration: bytes, config: QueueConfig, policy: QueuePolicy) -> Json:
     """Return the fields that come from a declaration. A queue that has none shows its options as arguments."""
@@ -125,6 +152,50 @@ def _show_options(declaration: bytes, config: QueueConfig, policy: QueuePolicy) 
         "auto_delete": policy.auto_delete,
         "exclusive": policy.exclusive,
         "arguments": {name: value for name, value in declared.items() if name.startswith("x-")},
-        "delivery_limit": options.max_attempts - 1 if options.max_attempts else "unlimited",
-        "effective_policy_definition": {},
     }
+
+
+# --- changes ---
+def _exists(request: ManagementRequest, queue: str) -> bool:
+    return bool(request.machine.queue_number(request.call.caller.key(queue)))
+
+
+async def declare_queue(request: ManagementRequest, name: str, declared: Declaration) -> None:
+    """Create a queue, or compare it with the existing one, as `queue.declare` does."""
+    check_not_reserved("queue", name)
+    check_queue_name(name, field="name")
+    method = methods.QueueDeclare(0, name, False, declared.durable, False, declared.auto_delete, False, declared.table)
+    await QueueMethods(RequestActor(request)).declare(method)
+
+
+async def put_queue(request: ManagementRequest) -> Response:
+    """Declare a queue."""
+    name, declared = request.path["queue"], await read_body(request, Declaration)
+    await request.catch_up()
+    is_created = not _exists(request, name)
+    await declare_queue(request, name, declared)
+    return respond_to_change(is_created=is_created)
+
+
+async def _find_queue(request: ManagementRequest, action: Action) -> str:
+    name = request.path["queue"]
+    await request.catch_up()
+    request.gate.check(request.call, action, (name,))
+    if not _exists(request, name):
+        raise not_found("queue", name)
+    return name
+
+
+async def delete_queue(request: ManagementRequest) -> Response:
+    """Delete a queue, subject to `if-unused` and `if-empty`."""
+    name = await _find_queue(request, Action.DELETE_QUEUE)
+    method = methods.QueueDelete(0, name, read_flag(request, "if-unused"), read_flag(request, "if-empty"), False)
+    await QueueMethods(RequestActor(request)).delete(method)
+    return respond_to_change()
+
+
+async def purge_queue(request: ManagementRequest) -> Response:
+    """Remove the messages that are not leased."""
+    name = await _find_queue(request, Action.PURGE_QUEUE)
+    await QueueMethods(RequestActor(request)).purge(methods.QueuePurge(0, name, False))
+    return respond_to_change()

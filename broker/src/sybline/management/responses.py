@@ -5,7 +5,7 @@ neither pauses the loop nor stays in memory.
 """
 
 import re
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from operator import itemgetter
 from typing import Any, Final, TypeVar
 
@@ -30,6 +30,29 @@ _NUMBER: Final = re.compile(r"-?[0-9]{1,9}")
 def respond(request: ManagementRequest, shown: Json, status: int = 200) -> Response:
     """Return the response with one object."""
     return Response(json.encode(_pick(shown, _read_columns(request))), status, _HEADERS, _JSON)
+
+
+def respond_to_change(*, is_created: bool = False) -> Response:
+    """Return the response to a PUT or a DELETE."""
+    return Response(status_code=201 if is_created else 204)
+
+
+async def respond_with_items(request: ManagementRequest, items: Sequence[Json]) -> Response:
+    """Return the response with a short list that is already built."""
+    return await respond_with_list(request, items, dict)
+
+
+def respond_with_sections(request: ManagementRequest, head: Json, lists: Mapping[str, Iterable[Json]]) -> Response:
+    """Return the response with one object that has long lists. Their items are built while they are sent."""
+
+    async def encode() -> AsyncIterator[bytes]:
+        yield json.encode(head)[:-1]
+        for name, items in lists.items():
+            async for chunk in _encode(request, items, dict, b',"%b":[' % name.encode(), b"]"):
+                yield chunk
+        yield b"}"
+
+    return StreamingResponse(encode(), 200, _HEADERS, _JSON)
 
 
 async def respond_with_list(
@@ -61,7 +84,7 @@ async def respond_with_list(
 
 
 async def _encode(
-    request: ManagementRequest, keys: Sequence[K], show: Callable[[K], Json | None], opening: bytes, closing: bytes
+    request: ManagementRequest, keys: Iterable[K], show: Callable[[K], Json | None], opening: bytes, closing: bytes
 ) -> AsyncIterator[bytes]:
     columns, separator = _read_columns(request), b""
     yield opening

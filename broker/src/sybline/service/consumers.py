@@ -208,6 +208,28 @@ class ConsumerDirectory:
         reported = read_response(await self._ask_leader(query_note(queue, b""), call.remaining_s()))
         return [each for each in reported if each.is_counted and each.member != self._log.status().member]
 
+    def group_streams(self) -> dict[QueueKey, list[ConsumerInfo]]:
+        """Return the consumers of this member that do not poll, by queue."""
+        grouped: dict[QueueKey, list[ConsumerInfo]] = {}
+        for key in self._streams:
+            grouped.setdefault(key[0], []).append(self._current(key))
+        return grouped
+
+    async def list_other_streams(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
+        """Return the consumers of a queue that other members have reported, and that do not poll."""
+        reported, own = await self._list_reported(call, queue), self._log.status().member
+        return [each for each in reported.values() if each.is_stream and not each.is_closed and each.member != own]
+
+    async def _list_reported(self, call: Call, queue: QueueKey) -> dict[bytes, ConsumerInfo]:
+        known: dict[bytes, ConsumerInfo] = {}
+        after = b""
+        while len(known) < LISTED_MAX and (
+            batch := read_response(await self._ask_leader(query_note(queue, after), call.remaining_s()))
+        ):
+            known.update((each.consumer, each) for each in batch)
+            after = batch[-1].consumer
+        return known
+
     async def list_consumers(self, call: Call, queue: QueueKey) -> list[pb.Consumer]:
         """Return up to LISTED_MAX consumers of a queue, those with the oldest unacked messages first.
 
@@ -216,13 +238,7 @@ class ConsumerDirectory:
         Raises:
             NoLeader: No leader responded in time.
         """
-        known: dict[bytes, ConsumerInfo] = {}
-        after = b""
-        while len(known) < LISTED_MAX and (
-            batch := read_response(await self._ask_leader(query_note(queue, after), call.remaining_s()))
-        ):
-            known.update((each.consumer, each) for each in batch)
-            after = batch[-1].consumer
+        known = await self._list_reported(call, queue)
         known.update((each.consumer, each) for each in (*self._local().values(), *self._closed) if each.queue == queue)
 
         machine, now_ms = self._machine(), self._log.now_ms()

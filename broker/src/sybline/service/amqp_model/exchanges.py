@@ -19,6 +19,8 @@ from sybline.state_machine.queues.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.read_vhost import DeclaredExchange
 from sybline.state_machine.replies import Done, Reason, Rejected
 
+DELAYED_TYPE: Final = "x-delayed-message"
+DELAYED_KIND: Final = "x-delayed-type"
 _MANAGING: Final = (Action.CREATE_QUEUE, Action.ADD_ROUTING_KEY)
 _DEFAULTS: Final = ("", BY_QUEUE_NAME, ROUTING_KEYS_ALIAS)
 _ROUTING_KEYS: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
@@ -83,7 +85,10 @@ def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> comman
     check_binding_key(hashed.get(arguments.HASH_HEADER, ""), field=arguments.HASH_HEADER)
     if alternate:
         check_exchange_name(alternate, field="alternate-exchange", what="alternate-exchange")
-    declaration = write_declaration({"durable": method.durable, "alternate-exchange": alternate or None, **hashed})
+    delayed = AMQP_TYPES[kind] if method.exchange_type == DELAYED_TYPE else None  # Only listings read it.
+    declaration = write_declaration(
+        {"durable": method.durable, "alternate-exchange": alternate or None, DELAYED_KIND: delayed, **hashed}
+    )
     return commands.DeclareExchange(
         client.login, name, kind, alternate, method.auto_delete, method.internal, declaration
     )

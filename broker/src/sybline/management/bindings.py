@@ -1,0 +1,183 @@
+"""Bindings. Between two ends, a properties key identifies one by its routing key and its arguments."""
+
+import hashlib
+from collections.abc import Iterable, Iterator
+from functools import cache, partial
+from typing import Final, NamedTuple
+from urllib.parse import quote, quote_plus, unquote_plus
+
+import msgspec
+from starlette.responses import Response
+
+from sybline.amqp_codec import methods
+from sybline.amqp_codec.binding_arguments import read_arguments, write_arguments
+from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
+from sybline.management.bodies import Table, read_body, read_table
+from sybline.management.context import Json, ManagementRequest, RequestActor, collect
+from sybline.management.errors import not_found
+from sybline.management.exchanges import DEFAULTS, list_all, read_name
+from sybline.management.queues import check_visible, is_listed
+from sybline.management.responses import respond, respond_to_change, respond_with_list
+from sybline.service.amqp_model.exchanges import bind_exchange, unbind_exchange
+from sybline.service.amqp_model.queues import QueueMethods
+from sybline.service.validation import check_queue_name
+from sybline.service.visibility import manages
+from sybline.state_machine.queues.exchanges import Binding
+
+_DIGEST_CHARACTERS: Final = 12
+
+
+class BindingBody(msgspec.Struct, kw_only=True):
+    """The body of a POST."""
+
+    routing_key: str = ""
+    arguments: Table = None
+
+
+class Variant(NamedTuple):
+    """A binding with one of the arguments that it was made with."""
+
+    binding: Binding
+    arguments: bytes
+
+    @property
+    def digest(self) -> str:
+        return hashlib.sha256(self.arguments).hexdigest()[:_DIGEST_CHARACTERS] if self.arguments else ""
+
+    @property
+    def properties_key(self) -> str:
+        key = quote_plus(self.binding.routing_key).replace("~", "%7E")
+        return f"{key}~{self.digest}" if self.arguments or not key else key
+
+
+# --- reading ---
+async def list_bindings(request: ManagementRequest) -> Response:
+    """List the bindings that the user may see, including those of the default exchange."""
+    found = await collect(await request.list_scopes(), lambda scope: find_bindings_from(scope, list_all(scope)))
+    return await respond_with_list(request, found, lambda each: show_binding(*each))
+
+
+async def list_bindings_from(request: ManagementRequest) -> Response:
+    """List the bindings whose source is one exchange."""
+    found = await find_bindings_from(request, [read_name(request)])
+    return await respond_with_list(request, found, partial(show_binding, request))
+
+
+async def list_bindings_to(request: ManagementRequest) -> Response:
+    """List the bindings of a queue or an exchange, or only those that lead there from one source."""
+    return await respond_with_list(request, await _find_bindings_to(request), partial(show_binding, request))
+
+
+async def get_binding(request: ManagementRequest) -> Response:
+    """Return the binding between two ends that has a properties key."""
+    return respond(request, show_binding(request, await _find_by_key(request)))
+
+
+async def _find_by_key(request: ManagementRequest) -> Variant:
+    key, _, digest = request.path["key"].partition("~")
+    wanted = unquote_plus(key), digest
+    between = await _find_bindings_to(request)
+    if found := await request.select(between, lambda each: (each.binding.routing_key, each.digest) == wanted):
+        return found[0]
+    raise not_found("binding with the properties key", request.path["key"])
+
+
+async def find_bindings_from(request: ManagementRequest, sources: Iterable[str]) -> list[Variant]:
+    """Return the bindings of some exchanges that the user may see."""
+    found: list[Variant] = []
+    async for batch in request.context.batches(sources):  # Many exchanges may have no binding at all.
+        found += await _select(request, (each for source in batch for each in _iterate_from(request, source)))
+    return found
+
+
+def _iterate_from(request: ManagementRequest, source: str) -> Iterator[Binding]:
+    """Yield the bindings of a source. The state may change in between."""
+    if source == "":
+        yield from (Binding("", name, name, to_exchange=False) for name in request.names.queue_names())
+    elif source == ROUTING_KEYS_ALIAS:
+        for name in request.names.queue_names():
+            yield from _find_key_bindings(request, name)
+    else:
+        yield from request.names.bindings_from(source)
+
+
+def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:
+    """Return the routing keys of a queue. Its own name is left out, because the default exchange has that."""
+    keys = request.names.routing_keys_of(queue)
+    return [Binding(ROUTING_KEYS_ALIAS, key, queue, to_exchange=False) for key in keys if key != queue]
+
+
+async def _find_bindings_to(request: ManagementRequest) -> list[Variant]:
+    names = request.names
+    if (queue := request.path.get("queue")) is None:
+        bindings = names.bindings_to(read_name(request), to_exchange=True)
+    else:
+        check_visible(request, queue)
+        exists = request.machine.queue_number(names.key(queue))
+        implicit = [Binding("", queue, queue, to_exchange=False)] if exists else []
+        bindings = [*implicit, *names.bindings_to(queue, to_exchange=False), *_find_key_bindings(request, queue)]
+    if "source" in request.path:
+        source = read_name(request, "source")
+        bindings = [each for each in bindings if each.exchange == source]
+    return await _select(request, bindings)
+
+
+async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[Variant]:
+    """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
+    is_managed = cache(lambda name: name not in DEFAULTS and manages(request.names, request.user, name))
+    is_seen = cache(partial(is_listed, request))
+
+    def is_wanted(variant: Variant) -> bool:
+        each = variant.binding
+        return is_managed(each.exchange) or (is_managed if each.to_exchange else is_seen)(each.destination)
+
+    variants = (Variant(each, one) for each in bindings for one in request.names.binding_arguments(each) or (b"",))
+    return await request.select(variants, is_wanted)
+
+
+def show_binding(request: ManagementRequest, variant: Variant) -> Json:
+    """Return the fields of a binding."""
+    binding = variant.binding
+    return {
+        "source": binding.exchange,
+        "vhost": request.vhost,
+        "destination": binding.destination,
+        "destination_type": "exchange" if binding.to_exchange else "queue",
+        "routing_key": binding.routing_key,
+        "arguments": read_arguments(variant.arguments),
+        "properties_key": variant.properties_key,
+    }
+
+
+# --- changes ---
+async def bind(request: ManagementRequest, binding: Binding, arguments: Table) -> None:
+    """Add a binding, as `queue.bind` and `exchange.bind` do."""
+    actor, table = RequestActor(request), read_table(arguments, "arguments")
+    fields = 0, binding.destination, binding.exchange, binding.routing_key, False, table
+    if binding.to_exchange:
+        await bind_exchange(actor, methods.ExchangeBind(*fields))
+    else:
+        check_queue_name(binding.destination, field="destination")
+        await QueueMethods(actor).bind(methods.QueueBind(*fields))
+
+
+async def post_binding(request: ManagementRequest) -> Response:
+    """Add a binding. Clients read its properties key from the header `location`."""
+    body, to_exchange = await read_body(request, BindingBody), "exchange" in request.path
+    destination = read_name(request) if to_exchange else request.path["queue"]
+    binding = Binding(read_name(request, "source"), body.routing_key, destination, to_exchange)
+    await bind(request, binding, body.arguments)
+    key = Variant(binding, write_arguments(body.arguments or {})).properties_key
+    return Response(status_code=201, headers={"location": f"{quote(destination, safe='')}/{quote(key, safe='')}"})
+
+
+async def delete_binding(request: ManagementRequest) -> Response:
+    """Remove the binding between two ends that has a properties key."""
+    binding, stored = await _find_by_key(request)
+    actor, table = RequestActor(request), read_arguments(stored)
+    fields = 0, binding.destination, binding.exchange, binding.routing_key
+    if binding.to_exchange:
+        await unbind_exchange(actor, methods.ExchangeUnbind(*fields, False, table))
+    else:
+        await QueueMethods(actor).unbind(methods.QueueUnbind(*fields, table))
+    return respond_to_change()

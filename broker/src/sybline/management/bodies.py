@@ -1,0 +1,83 @@
+"""Reads the JSON body of a request, within a size and a time. As in RabbitMQ, unknown fields are ignored."""
+
+import asyncio
+from typing import Any, Final, TypeAlias, TypeVar
+
+import msgspec
+from starlette.requests import ClientDisconnect
+
+from sybline import limits
+from sybline.amqp_codec.fields import FieldTable, decode_table, encode_table
+from sybline.management.context import ManagementRequest
+from sybline.management.errors import ManagementError
+from sybline.service.errors import Word, escape
+
+BODY_BYTES_MAX: Final = 128 * 1024
+_BODY_S_MAX: Final = 30.0
+_B = TypeVar("_B")
+Table: TypeAlias = dict[str, Any] | tuple[()] | None  # Erlang writes an empty one as a list, and Go as null.
+Tags: TypeAlias = list[str] | str | None  # A text has commas between them.
+
+
+class Declaration(msgspec.Struct, kw_only=True):
+    """What queues and exchanges are declared with."""
+
+    durable: bool = False
+    auto_delete: bool = False
+    arguments: Table = None
+
+    @property
+    def table(self) -> FieldTable:
+        return read_table(self.arguments, "arguments")
+
+
+async def read_body(request: ManagementRequest, kind: type[_B], bytes_max: int = BODY_BYTES_MAX) -> _B:
+    """Return the body. An empty one is an empty object.
+
+    Raises:
+        ManagementError: it is too large, too slow, or not of this kind.
+    """
+    body = bytearray()
+    try:
+        async with asyncio.timeout(_BODY_S_MAX):
+            async for chunk in request.http.stream():
+                body += chunk
+                if len(body) > bytes_max:
+                    raise ManagementError(400, "the body exceeds the limit of {} bytes", bytes_max)
+    except (TimeoutError, ClientDisconnect) as error:
+        raise ManagementError(408, "the body did not arrive within {} s", int(_BODY_S_MAX)) from error
+    request.call = request.new_call()  # The upload does not count toward the deadline.
+    return decode(body or b"{}", kind, "the body")
+
+
+def decode(text: bytes | bytearray | msgspec.Raw, kind: type[_B], what: str) -> _B:
+    """Parse JSON. As in RabbitMQ, a flag or a number may be a string."""
+    try:
+        return msgspec.json.decode(text, type=kind, strict=False)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise ManagementError(
+            400, "{} is invalid: {}", Word(what), Word(" ".join(map(escape, str(error).split())))
+        ) from error
+
+
+def read_table(table: Table, what: str) -> FieldTable:
+    """Return arguments or headers, if an AMQP client could have sent them."""
+    try:
+        encoded = encode_table(table or {})
+        if len(encoded) > limits.HEADERS_BYTES_MAX:
+            raise ManagementError(400, "{} exceed the limit of {} bytes", Word(what), limits.HEADERS_BYTES_MAX)
+        return decode_table(encoded)
+    except (ValueError, OverflowError, RecursionError) as error:
+        text = "{} have a name above 255 bytes, a number above 64 bits, or too many levels"
+        raise ManagementError(400, text, Word(what)) from error
+
+
+def read_tags(tags: Tags) -> tuple[str, ...]:
+    """Return distinct tags in their order."""
+    listed = tags.split(",") if isinstance(tags, str) else tags or ()
+    return tuple(dict.fromkeys(filter(None, map(str.strip, listed))))
+
+
+def read_flag(request: ManagementRequest, name: str) -> bool:
+    """Return a flag in the query."""
+    return request.query.get(name) == "true"

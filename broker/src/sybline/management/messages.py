@@ -1,0 +1,240 @@
+"""Publishes one message, and gets a few. Both are for people and scripts, not for throughput."""
+
+import base64
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack, suppress
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from starlette.responses import Response
+
+from sybline.amqp_codec.fields import decode_table, encode_table, to_json
+from sybline.amqp_codec.methods import BasicPublish
+from sybline.amqp_codec.properties import join_properties, split_properties
+from sybline.delivery.bodies import MemoryClaim
+from sybline.delivery.consumer import LEASE_BYTES
+from sybline.delivery.fetch import Fetch
+from sybline.delivery.frames import build_frame
+from sybline.delivery.rows import Row, Rows
+from sybline.management.bodies import BODY_BYTES_MAX, Table, read_body, read_table
+from sybline.management.context import Json, ManagementRequest, RequestActor
+from sybline.management.errors import ManagementError, not_found
+from sybline.management.exchanges import read_name
+from sybline.management.responses import respond
+from sybline.service.amqp_model import messages
+from sybline.service.amqp_model.exchanges import check_destination
+from sybline.service.amqp_model.names import stored_exchange
+from sybline.service.error_mapping import forbidden
+from sybline.service.errors import Word
+from sybline.service.header_sets import amqp_header_set
+from sybline.service.validation import check_body_size
+from sybline.service.visibility import uses_messages
+from sybline.service.wall_time import wall_time
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import NO_MARKS, Ack, Checkout, Discard, EnqueueRun, Nack, PositionRange
+from sybline.state_machine.queues.publishing import WITHOUT_ROOM
+from sybline.state_machine.replies import Delivery, PartlyEnqueued, Reason, Rejected
+
+_GET_MESSAGES_MAX: Final = 1_000
+_GET_HEADER_BYTES_MAX: Final = 256 * 1024  # A lease bounds only the bodies.
+_SHORT_STRING_BYTES_MAX: Final = 255
+_NUMBER_BYTES: Final = {"delivery-mode": 1, "priority": 1, "timestamp": 8}
+_TEXTS: Final = (
+    *("content-type", "content-encoding", "correlation-id", "reply-to", "expiration", "message-id", "type"),
+    *("user-id", "app-id", "cluster-id"),
+)
+
+
+class _PublishBody(msgspec.Struct):
+    routing_key: str
+    properties: Table
+    payload: str
+    payload_encoding: Literal["string", "base64"]
+
+
+class _GetBody(msgspec.Struct):
+    count: Annotated[int, msgspec.Meta(ge=0)]
+    ackmode: Literal["ack_requeue_true", "ack_requeue_false", "reject_requeue_true", "reject_requeue_false"]
+    encoding: Literal["auto", "base64"]
+    truncate: Annotated[int, msgspec.Meta(ge=0)] | None = None
+
+
+# --- publish ---
+async def publish(request: ManagementRequest) -> Response:
+    """Publish a message, and respond once it is committed."""
+    actor, bytes_max = RequestActor(request), request.parts.body_bytes_max
+    if not uses_messages(request.names, request.user):  # Before it may send a large body.
+        raise forbidden(Action.SUBMIT_BATCHED_MESSAGES, "")
+    asked = await read_body(request, _PublishBody, bytes_max * 4 // 3 + BODY_BYTES_MAX)
+    exchange, key, body = read_name(request), _encode_text("routing_key", asked.routing_key).decode(), _decode(asked)
+    await check_destination(actor, BasicPublish(0, exchange, key, True, False))
+    values = _encode_properties(asked.properties or {})
+    messages.check_user_id(values, request.user)
+    headers = decode_table(values.get("headers", b""))
+    has_copies = ("CC" in headers or "BCC" in headers) and messages.check_copies(request.machine.version, headers)
+    stored, marks = (
+        amqp_header_set(join_properties(values), has_copies=has_copies),
+        messages.read_marks(values, headers),
+    )
+    check_body_size(len(body) + len(stored), bytes_max, allows_empty=True)
+    command = build_frame(
+        actor.login,
+        (key,),
+        (EnqueueRun(0, 1, len(body)),),
+        memoryview(body),
+        exchanges=(stored_exchange(exchange),),
+        headers=(stored,),
+        marks=() if marks is NO_MARKS else (marks,),
+    )
+    call = request.call
+    with await request.gate.publisher.memory.reserve(call.caller.consumer, len(body), within_s=call.wait_s()):
+        reply = await request.gate.execute(call, command)
+    for rejected in (each.refused for each in reply.keys) if isinstance(reply, PartlyEnqueued) else ():
+        if rejected.reason in (Reason.UNROUTABLE, Reason.KEY_NOT_FOUND):
+            return respond(request, {"routed": False})
+        if rejected.reason is Reason.SKIPPED or rejected.reason in WITHOUT_ROOM:
+            raise ManagementError(400, "the message was rejected, because {} is full", rejected.subject)
+        raise actor.error(rejected)
+    return respond(request, {"routed": True})
+
+
+def _decode(asked: _PublishBody) -> bytes:
+    if asked.payload_encoding == "string":
+        return asked.payload.encode()
+    try:
+        return base64.b64decode("".join(asked.payload.split()), validate=True)
+    except ValueError as error:
+        raise ManagementError(400, "the payload is not base64") from error
+
+
+def _encode_text(name: str, value: object) -> bytes:
+    if not isinstance(value, str) or len(value.encode()) > _SHORT_STRING_BYTES_MAX:
+        raise ManagementError(400, "{} must be a string of at most {} bytes", Word(name), _SHORT_STRING_BYTES_MAX)
+    return value.encode()
+
+
+def _encode_properties(given: dict[str, Any]) -> dict[str, bytes]:
+    values: dict[str, bytes] = {}
+    for field, value in given.items():
+        name = field.replace("_", "-")
+        if name in _TEXTS:
+            values[name] = _encode_text(field, value)
+        elif size := _NUMBER_BYTES.get(name):
+            if type(value) is not int or not 0 <= value < 1 << 8 * size:
+                raise ManagementError(400, "{} must be a number from 0 to {}", Word(field), (1 << 8 * size) - 1)
+            values[name] = value.to_bytes(size)
+        elif name == "headers":
+            if not (isinstance(value, dict) or value in (None, [])):
+                raise ManagementError(400, "headers must be an object")
+            values[name] = encode_table(read_table(value or None, "headers"))
+    return values
+
+
+# --- get ---
+async def get_messages(request: ManagementRequest) -> Response:
+    """Lease messages, and then ack, reject or requeue them. A requeue counts no failed attempt."""
+    asked, queue = await read_body(request, _GetBody), request.path["queue"]
+    call, key = request.call, request.call.caller.key(queue)
+    _check_access(request, queue)
+    if not asked.count or not request.machine.has_work(key, b"", request.log.now_ms()):
+        return _respond_with_messages([])
+    amount = min(asked.count, _GET_MESSAGES_MAX)
+    lease = Checkout(call.caller, queue, amount, LEASE_BYTES, request.parts.settings.lease_ms())
+    fetch = Fetch(request.gate.multiplexer, lease)
+    fetch.submit(call.remaining_s())
+    try:
+        deliveries = await fetch.result()
+        if isinstance(deliveries, Rejected):
+            raise RequestActor(request).error(deliveries)
+        shown = await _read(request, queue, deliveries, asked)
+    except BaseException:
+        fetch.abandon()
+        raise
+    leased = (each.position + number for each in deliveries for number in range(each.count))
+    kept = () if asked.ackmode.endswith("true") else shown.keys()
+    if requeued := _list_ranges(each for each in leased if each not in kept):
+        await request.gate.execute(call, Nack(call.caller, queue, requeued, batch=True, undelivered=True))
+    if kept and asked.ackmode == "ack_requeue_false":
+        await request.gate.execute(call, Ack(call.caller, queue, _list_ranges(kept), batch=True))
+    elif kept:
+        await request.gate.execute(call, Discard(call.caller, queue, _list_ranges(kept)))
+    return _respond_with_messages(list(shown.values()))
+
+
+def _respond_with_messages(shown: list[Json]) -> Response:
+    return Response(msgspec.json.encode(shown), media_type="application/json")
+
+
+def _list_ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
+    return tuple(PositionRange(each, 1) for each in sorted(positions))
+
+
+def _check_access(request: ManagementRequest, queue: str) -> None:
+    machine, actor, key = request.machine, RequestActor(request), request.call.caller.key(queue)
+    for action in (Action.GET_MESSAGES, Action.BATCH_ACK):
+        actor.check_permission(action, queue)
+    if not machine.queue_number(key):
+        raise not_found("queue", queue)
+    actor.check_not_foreign(queue)
+    if not machine.may_consume(key, request.user):
+        raise forbidden(Action.GET_MESSAGES, queue)
+    if (rejected := machine.check_fetch(key)) is not None:
+        raise actor.error(rejected)
+
+
+async def _read(
+    request: ManagementRequest, queue: str, deliveries: Sequence[Delivery], asked: _GetBody
+) -> dict[int, Json]:
+    """Return the first messages of a lease that fit into a response, by position."""
+    call, key = request.call, request.call.caller.key(queue)
+    left = (request.machine.ready_messages(key) or 0) + sum([each.count for each in deliveries])
+    shown: dict[int, Json] = {}
+    header_bytes = 0
+    with ExitStack() as held:
+        claim = MemoryClaim(call.caller.consumer, call.wait_s(), held.callback)
+        read = [
+            each async for each in request.context.services.bodies.read(key, deliveries, claim, within_s=call.wait_s())
+        ]
+        for rows in read:
+            for row in rows.rows:
+                fields = _show_row(request, rows, row)
+                for number in range(row.count):
+                    body = bytes(row.bodies[number * row.size : (number + 1) * row.size])
+                    left -= 1
+                    shown[row.position + number] = fields | {"message_count": left} | _show_body(body, asked)
+                    header_bytes += len(row.headers)
+                    if header_bytes > _GET_HEADER_BYTES_MAX:
+                        return shown
+    return shown
+
+
+def _show_row(request: ManagementRequest, rows: Rows, row: Row) -> Json:
+    label, facts = row.label, rows.facts.get(row.delivery.position)
+    route = label.exchange, label.routing_key
+    stored = messages.delivered_properties(row.headers)
+    properties = messages.amend_properties(stored, label.priority, 0, facts, route, wall_time(request.parts))
+    exchange, routing_key = (facts is not None and facts.route) or route
+    return {
+        "payload_bytes": row.size,
+        "redelivered": row.delivery.acquired_count > 1,
+        "exchange": messages.shown_exchange(exchange),
+        "routing_key": routing_key,
+        "properties": {
+            name.replace("-", "_"): _show_property(name, raw) for name, raw in split_properties(properties).items()
+        },
+    }
+
+
+def _show_property(name: str, raw: bytes) -> object:
+    if name == "headers":  # A name in a table need not be UTF-8.
+        return json.loads(json.dumps(to_json(decode_table(raw)), ensure_ascii=False).encode(errors="replace"))
+    return int.from_bytes(raw) if name in _NUMBER_BYTES else to_json(raw)
+
+
+def _show_body(body: bytes, asked: _GetBody) -> Json:
+    body = body[: asked.truncate]
+    if asked.encoding == "auto":
+        with suppress(UnicodeDecodeError):
+            return {"payload": body.decode(), "payload_encoding": "string"}
+    return {"payload": base64.b64encode(body).decode(), "payload_encoding": "base64"}

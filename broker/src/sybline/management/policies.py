@@ -1,0 +1,87 @@
+"""Policies and operator policies."""
+
+import json
+from typing import Annotated, Final
+
+import msgspec
+from starlette.responses import Response
+
+from sybline.management.bodies import Table, read_body, read_table
+from sybline.management.context import Json, ManagementRequest, collect
+from sybline.management.errors import not_found
+from sybline.management.responses import respond, respond_to_change, respond_with_list
+from sybline.service.visibility import sees_policies
+from sybline.state_machine.commands import Policy
+
+KINDS: Final = ("policies", "operator-policies")  # The first segment of the path.
+
+
+class PolicyBody(msgspec.Struct, kw_only=True):
+    """The body of a PUT."""
+
+    pattern: str
+    definition: Table
+    priority: Annotated[int, msgspec.Meta(ge=-(1 << 31), lt=1 << 31)] = 0
+    apply_to: str = msgspec.field(default="all", name="apply-to")
+
+    def build(self, name: str, *, is_operator: bool) -> Policy:
+        """Return the policy."""
+        definition = json.dumps(read_table(self.definition, "the keys of the definition"))
+        return Policy(name, self.pattern, definition, self.apply_to or "all", self.priority, is_operator)
+
+
+def _is_operator(request: ManagementRequest) -> bool:
+    return bool(request.http.scope["path"].startswith(f"/api/{KINDS[1]}"))
+
+
+def show_policy(request: ManagementRequest, policy: Policy) -> Json:
+    """Return the fields of a policy."""
+    return {
+        "vhost": request.vhost,
+        "name": policy.name,
+        "pattern": policy.pattern,
+        "apply-to": policy.apply_to,
+        "definition": json.loads(policy.definition),
+        "priority": policy.priority,
+    }
+
+
+async def find_policies(request: ManagementRequest, *, is_operator: bool) -> list[Policy]:
+    """Return the policies of one kind, if the user may see them."""
+    found = await request.select(request.names.policies(), lambda each: each.is_operator == is_operator)
+    return found if sees_policies(request.names, request.user) else []
+
+
+async def list_policies(request: ManagementRequest) -> Response:
+    """List the policies of one kind."""
+    is_operator = _is_operator(request)
+    found = await collect(await request.list_scopes(), lambda scope: find_policies(scope, is_operator=is_operator))
+    return await respond_with_list(request, found, lambda each: show_policy(*each))
+
+
+async def _find_named(request: ManagementRequest) -> Policy:
+    wanted = request.path["policy"], _is_operator(request)
+    for policy in await request.vhosts.list_policies(request.call):
+        if (policy.name, policy.is_operator) == wanted:
+            return policy
+    raise not_found("policy", request.path["policy"])
+
+
+async def get_policy(request: ManagementRequest) -> Response:
+    """Return one policy."""
+    return respond(request, show_policy(request, await _find_named(request)))
+
+
+async def put_policy(request: ManagementRequest) -> Response:
+    """Create or replace a policy."""
+    policy = (await read_body(request, PolicyBody)).build(request.path["policy"], is_operator=_is_operator(request))
+    is_created = request.names.policy(policy.name, is_operator=policy.is_operator) is None
+    await request.vhosts.put_policy(request.call, policy)
+    return respond_to_change(is_created=is_created)
+
+
+async def delete_policy(request: ManagementRequest) -> Response:
+    """Delete a policy."""
+    policy = await _find_named(request)
+    await request.vhosts.delete_policy(request.call, policy.name, is_operator=policy.is_operator)
+    return respond_to_change()

@@ -1,0 +1,115 @@
+"""The settings and the limits of virtual hosts."""
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from starlette.responses import Response
+
+from sybline import limits
+from sybline.management.bodies import Tags, read_body, read_tags
+from sybline.management.context import Json, ManagementRequest
+from sybline.management.errors import ManagementError
+from sybline.management.permissions import delete_unused_roles
+from sybline.management.responses import respond_to_change, respond_with_items
+from sybline.service.errors import Word
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import VhostSettings
+
+_LIMITS: Final = {"max-connections": "max_connections", "max-queues": "max_queues"}
+
+
+class VhostBody(msgspec.Struct, kw_only=True):
+    """The body of a PUT. As in RabbitMQ, it replaces these fields, and keeps the limits."""
+
+    description: str | None = None
+    tags: Tags = None
+    default_queue_type: str | None = None
+    tracing: bool = False
+
+
+class _LimitBody(msgspec.Struct):
+    value: int
+
+
+def show_vhost(request: ManagementRequest) -> Json:
+    """Return the settings of the request's virtual host."""
+    settings = request.names.settings
+    metadata = {
+        "description": settings.description,
+        "tags": settings.tags,
+        "default_queue_type": settings.default_queue_type or "classic",
+    }
+    return {"name": request.vhost, **metadata, "metadata": metadata}
+
+
+async def set_vhost(request: ManagementRequest, name: str, body: VhostBody) -> bool:
+    """Create a virtual host or change its settings, and return whether it is new."""
+    if body.tracing:
+        raise ManagementError(400, "Sybline does not trace messages; set tracing to false")
+    await request.admit(Action.MANAGE_CLUSTER)
+    async with request.context.changing_vhosts:
+        await request.catch_up()
+        number = request.parts.find_vhost(name) if name else None
+        settings = msgspec.structs.replace(
+            VhostSettings() if number is None else request.machine.vhost(number).settings,
+            description=body.description or "",
+            tags=read_tags(body.tags),
+            default_queue_type="" if body.default_queue_type == "undefined" else body.default_queue_type or "",
+        )
+        await request.vhosts.put_vhost(request.call, name, settings)
+    return number is None
+
+
+async def put_vhost(request: ManagementRequest) -> Response:
+    """Create or change a virtual host."""
+    body = await read_body(request, VhostBody)
+    return respond_to_change(is_created=await set_vhost(request, request.path["name"], body))
+
+
+async def delete_vhost(request: ManagementRequest) -> Response:
+    """Delete a virtual host with everything in it."""
+    await request.vhosts.delete_vhost(request.call, request.vhost)
+    await delete_unused_roles(request)
+    return respond_to_change()
+
+
+# --- limits ---
+def show_limits(request: ManagementRequest) -> dict[str, int]:
+    """Return the limits of the request's virtual host that are set."""
+    settings = request.names.settings
+    return {name: value for name, field in _LIMITS.items() if (value := getattr(settings, field)) is not None}
+
+
+async def list_limits(request: ManagementRequest) -> Response:
+    """List the virtual hosts that have limits."""
+    shown = [{"vhost": each.vhost, "value": show_limits(each)} for each in await request.list_scopes()]
+    return await respond_with_items(request, [each for each in shown if each["value"]])
+
+
+async def set_limits(request: ManagementRequest, values: Mapping[str, int]) -> None:
+    """Change some limits. A negative value removes one."""
+    for name, value in values.items():
+        if name not in _LIMITS:
+            raise ManagementError(400, "there is no limit {}; there are {}", name, Word(" and ".join(_LIMITS)))
+        if value > limits.QUEUE_NUMBER_MAX:
+            raise ManagementError(400, "{} must be at most {}", Word(name), limits.QUEUE_NUMBER_MAX)
+    await request.admit(Action.MANAGE_CLUSTER)
+    changes = {_LIMITS[name]: None if value < 0 else value for name, value in values.items()}
+    async with request.context.changing_vhosts:
+        await request.catch_up()
+        request = await request.enter(request.vhost)  # Otherwise this would create one that was just deleted.
+        settings = msgspec.structs.replace(request.names.settings, **changes)
+        await request.vhosts.put_vhost(request.call, request.vhost, settings)
+
+
+async def put_limit(request: ManagementRequest) -> Response:
+    """Set one limit."""
+    await set_limits(request, {request.path["limit"]: (await read_body(request, _LimitBody)).value})
+    return respond_to_change()
+
+
+async def delete_limit(request: ManagementRequest) -> Response:
+    """Remove one limit."""
+    await set_limits(request, {request.path["limit"]: -1})
+    return respond_to_change()

@@ -1,0 +1,213 @@
+"""Changes through the management API. The statuses are those of RabbitMQ 4.2."""
+
+import asyncio
+import base64
+import hashlib
+import json
+from typing import Any
+
+import pytest
+
+from sybline.management.bodies import BODY_BYTES_MAX
+from tests.broker.management.management_site import Site
+from tests.support.cluster import ADMIN
+
+ALL = {"configure": ".*", "write": ".*", "read": ".*"}
+APP = dict.fromkeys(ALL, r"^app\..*")
+
+
+def message(key: str, payload: str = "hello", **properties: object) -> dict[str, object]:
+    return {"routing_key": key, "payload": payload, "payload_encoding": "string", "properties": properties}
+
+
+def getting(ackmode: str, count: int = 10) -> dict[str, object]:
+    return {"count": count, "ackmode": ackmode, "encoding": "auto"}
+
+
+@pytest.fixture
+async def tenants(site: Site) -> None:
+    """The virtual hosts "a" and "b", each with a queue of its name and a policy, and the user "ann" in "a"."""
+    for vhost in "ab":
+        await site.change("PUT", f"/vhosts/{vhost}")
+        await site.change("PUT", f"/queues/{vhost}/queue-{vhost}", {"durable": True})
+        await site.change("PUT", f"/policies/{vhost}/policy-{vhost}", {"pattern": "q", "definition": {"max-length": 5}})
+    await site.change("PUT", "/users/ann", {"password": "ann", "tags": "management"})
+    await site.change("PUT", "/permissions/a/ann", ALL)
+
+
+@pytest.mark.usefixtures("tenants")
+async def test_a_tenant_neither_sees_nor_changes_another(site: Site) -> None:
+    assert await site.names("/queues") == ["queue-a", "queue-b"]
+    assert (await site.names("/queues", "ann"), await site.names("/vhosts", "ann")) == (["queue-a"], ["a"])
+    assert await site.names("/policies", "ann") == ["policy-a"]
+    assert {each["vhost"] for path in ("/exchanges", "/bindings") for each in await site.get(path, "ann")} == {"a"}
+    for method, path, body in (
+        ("GET", "/queues/b", None),
+        ("GET", "/queues/none", None),
+        ("GET", "/definitions", None),
+        ("GET", "/permissions", None),
+        ("DELETE", "/queues/b/queue-b", None),
+        ("DELETE", "/vhosts/a", None),
+        ("PUT", "/vhost-limits/a/max-queues", {"value": 9}),
+        ("PUT", "/operator-policies/a/p", {"pattern": "q", "definition": {"max-length": 9}}),
+        ("PUT", "/permissions/b/ann", ALL),
+        ("PUT", "/users/ann", {"tags": "administrator"}),
+        ("POST", "/definitions/b", {}),
+    ):
+        assert (await site.ask(path, "ann", method, body)).status == 401, path
+    await site.change("POST", "/definitions/a", {"queues": [{"name": "new", "vhost": "b"}]}, "ann")
+    assert await site.names("/queues/a") == ["new", "queue-a"]
+
+
+@pytest.mark.usefixtures("tenants")
+async def test_a_monitor_lists_everything_and_gets_no_message(site: Site) -> None:
+    await site.change("PUT", "/users/eye", {"password": "eye", "tags": ["monitoring"]})
+    assert (await site.names("/queues", "eye"), len(await site.get("/nodes", "eye")) > 0) == (
+        ["queue-a", "queue-b"],
+        True,
+    )
+    assert (await site.ask("/queues/a/queue-a/get", "eye", "POST", getting("ack_requeue_true"))).status == 401
+
+
+@pytest.mark.usefixtures("tenants")
+async def test_a_queue_shows_its_policies_beside_its_own_arguments(site: Site) -> None:
+    await site.change("PUT", "/operator-policies/a/cap", {"pattern": "", "definition": {"max-length": 3}})
+    queue = await site.get("/queues/a/queue-a")
+    assert (queue["policy"], queue["operator_policy"]) == ("policy-a", "cap")
+    assert (queue["effective_policy_definition"], queue["arguments"]) == (
+        {"max-length": 3},
+        {"x-queue-type": "classic"},
+    )
+
+
+async def test_concurrent_changes_of_a_virtual_host_all_stay(site: Site) -> None:
+    assert [(await site.change("PUT", "/vhosts/v")).status for _ in range(2)] == [201, 204]
+    await asyncio.gather(
+        site.change("PUT", "/vhost-limits/v/max-queues", {"value": 0}),
+        site.change("PUT", "/vhost-limits/v/max-connections", {"value": 7}),
+        site.change("PUT", "/vhosts/v", {"tags": "x, y"}),
+    )
+    assert await site.get("/vhost-limits") == [{"vhost": "v", "value": {"max-queues": 0, "max-connections": 7}}]
+    assert (await site.get("/vhosts/v"))["tags"] == ["x", "y"]
+    assert (await site.ask("/queues/v/q", method="PUT")).status == 400
+
+
+async def test_a_repeated_user_writes_nothing_and_a_hash_logs_in(site: Site) -> None:
+    salted = base64.b64encode(b"salt" + hashlib.sha256(b"saltsecret").digest()).decode()
+    await site.change("PUT", "/users/bob", {"password": "bob", "tags": "administrator,x"})
+    index = site.api.log.machine.applied_index
+    await site.change("PUT", "/users/bob", {"password": "bob", "tags": "administrator,x"})
+    assert site.api.log.machine.applied_index == index
+    await site.change("PUT", "/vhosts/by-bob", user="bob")
+    await site.change("PUT", "/users/bob", {"password_hash": salted, "tags": ""})
+    assert await site.get("/whoami", "bob:secret") == {"name": "bob", "tags": []}
+    assert [(await site.ask(*each)).status for each in (("/whoami", "bob"), ("/users", "bob:secret"))] == [401, 401]
+
+
+async def test_only_an_administrator_writes_one(site: Site) -> None:
+    await site.api.add_user("deputy", "ADMIN")
+    await site.change("PUT", "/users/new", {"password": "new", "tags": ""}, "deputy")
+    for name, tags in (("other", "administrator"), (ADMIN, "")):
+        assert (await site.ask(f"/users/{name}", "deputy", "PUT", {"password": "x", "tags": tags})).status == 401
+    assert "other" not in await site.names("/users")
+
+
+@pytest.mark.usefixtures("tenants")
+async def test_equal_permissions_share_a_role_that_ends_with_its_last_user(site: Site) -> None:
+    def count_roles() -> int:
+        return sum(bool(each.expressions) for each in site.api.log.machine.roles())
+
+    statuses = [(await site.change("PUT", f"/permissions/{vhost}/ann", APP)).status for vhost in "ab"]
+    assert (statuses, count_roles()) == ([204, 201], 1)
+    assert await site.get("/users/ann/permissions") == [{"user": "ann", "vhost": vhost, **APP} for vhost in "ab"]
+    await site.change("PUT", "/exchanges/a/app.events", user="ann")
+    await site.change("PUT", "/queues/a/app.jobs", user="ann")
+    await site.change("POST", "/bindings/a/e/app.events/q/app.jobs", user="ann")
+    assert (await site.change("POST", "/exchanges/a/app.events/publish", message(""), "ann")).data == {"routed": True}
+    assert (await site.ask("/queues/a/other", "ann", "PUT")).status == 401
+    assert (await site.ask("/exchanges/a/amq.default/publish", "ann", "POST", message("queue-a"))).status == 401
+    await site.change("PUT", "/permissions/a/ann", dict.fromkeys(ALL, "^$"))
+    assert await site.names("/queues/a", "ann") == []
+    await site.change("DELETE", "/permissions/a/ann")
+    await site.change("DELETE", "/vhosts/b")
+    assert (await site.get("/permissions"), count_roles()) == ([], 0)
+
+
+async def test_a_binding_is_deleted_at_its_location(site: Site) -> None:
+    site.declare("q")
+    path = "/bindings/%2F/e/amq.headers/q"
+    made = [await site.change("POST", f"{path}/q", {"routing_key": "a/~", "arguments": {"n": n}}) for n in (1, 2)]
+    await site.change("DELETE", f"{path}/{made[0].headers['location']}")
+    assert [(each["routing_key"], each["arguments"]) for each in await site.get(f"{path}/q")] == [("a/~", {"n": 2})]
+
+
+async def test_a_get_requeues_acks_or_dead_letters(site: Site) -> None:
+    async def get(queue: str, ackmode: str, count: int = 10) -> Any:
+        return (await site.change("POST", f"/queues/%2F/{queue}/get", getting(ackmode, count))).data
+
+    arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
+    await site.change("PUT", "/queues/%2F/q", {"arguments": arguments})
+    await site.change("PUT", "/queues/%2F/dead")
+    for payload in "123":
+        await site.change("POST", "/exchanges/%2F/amq.default/publish", message("q", payload, headers={"a": [1]}))
+    peeked = await get("q", "ack_requeue_true")
+    assert [(each["payload"], each["message_count"]) for each in peeked] == [("1", 2), ("2", 1), ("3", 0)]
+    assert peeked[0]["properties"] == {"headers": {"a": [1]}}
+    await get("q", "ack_requeue_false", 1)
+    await get("q", "reject_requeue_false", 1)
+    (dead,), (left,) = await get("dead", "ack_requeue_false"), await get("q", "ack_requeue_false")
+    assert (dead["payload"], dead["properties"]["headers"]["x-first-death-queue"], left["payload"]) == ("2", "q", "3")
+    assert [each["messages"] for each in await site.get("/queues")] == [0, 0]
+
+
+@pytest.mark.usefixtures("tenants")
+async def test_an_export_restores_what_was_deleted(site: Site) -> None:
+    delayed = {"type": "x-delayed-message", "arguments": {"x-delayed-type": "topic"}}
+    await site.change("PUT", "/exchanges/a/later", delayed)
+    await site.change("POST", "/bindings/a/e/later/q/queue-a", {"routing_key": "#", "arguments": {"a": 1}})
+    await site.change("PUT", "/vhost-limits/a/max-queues", {"value": 1})
+    await site.change("PUT", "/operator-policies/a/cap", {"pattern": "", "definition": {"max-length": 3}})
+    exported = await site.get("/definitions")
+    assert (exported["exchanges"][0].items() >= delayed.items(), "password" in json.dumps(exported)) == (True, False)
+    for path in ("/vhosts/a", "/vhosts/b", "/users/ann"):
+        await site.change("DELETE", path)
+    guest = {"name": "guest", "password": "guest", "tags": ["administrator"]}
+    for _ in range(2):
+        await site.change("POST", "/definitions", exported | {"users": [*exported["users"], guest]})
+        assert await site.get("/definitions") == exported
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body", "cause"),
+    [
+        ("PUT", "/queues/%2F/q", b"{", "the body is invalid"),
+        ("PUT", "/queues/%2F/q", b" " * (BODY_BYTES_MAX + 1), "exceeds the limit"),
+        ("PUT", "/queues/%2F/q", b'{"arguments": {"a": ' + b"[" * 500 + b"]" * 500 + b"}}", "too many levels"),
+        ("PUT", "/queues/%2F/q", {"durable": 3}, "$.durable"),
+        ("PUT", "/queues/%2F/q", {"arguments": {"x-max-length": "a"}}, "x-max-length"),
+        ("PUT", "/users/u", {"password": "p"}, "`tags`"),
+        ("PUT", "/users/u", {"password_hash": "?", "tags": ""}, "not base64"),
+        ("PUT", f"/permissions/%2F/{ADMIN}", ALL | {"read": "log.*"}, "read must be a list of names and prefixes"),
+        ("PUT", f"/permissions/%2F/{ADMIN}", ALL | {"write": r"^amq\.default$"}, "write must name the queues"),
+        ("PUT", "/permissions/%2F/none", ALL, "no user 'none'"),
+        ("PUT", "/policies/%2F/p", {"pattern": "", "definition": {"federation-upstream": "a"}}, "federation-upstream"),
+        ("PUT", "/vhost-limits/%2F/none", {"value": 1}, "no limit 'none'"),
+        ("POST", "/exchanges/%2F/amq.direct/publish", message("", priority=256), "priority must be"),
+        ("POST", "/exchanges/%2F/amq.direct/publish", message("", user_id="other"), "user_id"),
+        ("POST", "/definitions", {"vhosts": [{"name": "v"}], "queues": [{}]}, "queues[0]"),
+        (
+            "POST",
+            "/definitions",
+            {"vhosts": [{"name": "v"}], "parameters": [{"name": "s", "component": "shovel"}]},
+            "shovel",
+        ),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+async def test_bad_input_gets_its_cause_and_changes_nothing(
+    site: Site, method: str, path: str, body: object, cause: str
+) -> None:
+    index = site.api.log.machine.applied_index
+    response = await site.ask(path, method=method, body=body)
+    assert (response.status, cause in response.data["reason"]) == (400, True), response.text
+    assert site.api.log.machine.applied_index == index
