@@ -29,7 +29,6 @@ from tests.bench.report import Report
 VHOST = "bench/other"
 OLD, DEFAULT, OTHER = SIDES = ("commit", "default vhost", "other vhost")
 FLEET = ("-publishers=60", "-consumers=15")  # Three of these are about one usual fleet.
-RUNS = 2  # of each load on the same clusters
 CALL_S = 30.0
 Figures = Mapping[str, Mapping[str, float]]  # of one run, by side
 
@@ -85,7 +84,7 @@ async def measure(arguments: argparse.Namespace, directory: Path) -> dict[str, l
                 await _create_vhost(brokers[OTHER])
                 for load, rate in ((f"{arguments.rate:,}/s offered", arguments.rate), ("saturated", 0)):
                     tell(f"series {series + 1}: {protocol}, {load}")
-                    results[f"{protocol}, {load}"] += [await _run_all(brokers, setup, rate) for _ in range(RUNS)]
+                    results[f"{protocol}, {load}"].append(await _run_all(brokers, setup, rate))
                 await _check_vhost_was_used(brokers[OTHER])
     return results
 
@@ -108,7 +107,7 @@ def main() -> int:
     )
     parser.add_argument("commit", type=commit)
     parser.add_argument("--rate", type=whole_number(1), default=100, help="messages/s of a cluster (default: 100)")
-    parser.add_argument("--seconds", type=seconds, default=4.0, help="of each run (default: 4)")
+    parser.add_argument("--seconds", type=seconds, default=7.0, help="of each run (default: 7)")
     parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=3, help="new clusters (default: 3)")
     arguments = parser.parse_args()
     prepare_process()
