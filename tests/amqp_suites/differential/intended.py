@@ -10,9 +10,5 @@ INTENDED: dict[str, tuple[str, str]] = {
     "body_of_five_mebibytes": (REFUSED, "the limit is 4 MiB; RabbitMQ's is 16 MiB"),
     "exclusive_consumer": (r"channel\.close reply_code=405 ", "an exclusive consumer also keeps basic.get away"),
     "body_over_the_byte_limit": (REFUSED, "a message that exceeds the byte limit alone is rejected, not dropped"),
-    "length_limit_of_zero": (
-        rf"{REFUSED}|reply_code=404 |message_count=0 |MISSING",
-        "a queue holds at least one message",
-    ),
     "requeue_into_a_full_queue": (r"declareok|basic\.get|MISSING", "a requeue drops nothing; later publishes do"),
 }
