@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all docs clockless check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help sync run test quick test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-peers examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -45,24 +45,34 @@ run: $(RUNS)  ## three members on loopback: shows a publish, a killed leader and
 test: lint proto-check  ## lint, types and the quick tests: under 3 minutes on 2 cores, with only Python and make
 	@$(MAKE) --no-print-directory -j2 quick types imports
 
+QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker tests/features tests/operator \
+  tests/simulation tests/release/test_inputs.py)
 quick: sync
-	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" tests/integration/test_smoke.py tests/test_*.py \
-	  tests/broker tests/operator tests/simulation tests/release/test_inputs.py
+	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" --durations=10 $(QUICK)
 
-test-all: lint imports proto-check  ## all tests but those on Kubernetes; CONTRIBUTING.md lists the tools that they need
-	@$(MAKE) --no-print-directory -j2 integration clockless
-	@$(MAKE) --no-print-directory unit WORKERS=$$(($(WORKERS) + 1)) TESTS="$(CLOCKLESS:%=--ignore=%)"
-	@$(MAKE) --no-print-directory test-grpcio TESTS="$(PORTABLE_TESTS)"
+test-all:  ## all tests but those on Kubernetes; CONTRIBUTING.md lists the tools that they need
+	@$(MAKE) --no-print-directory test
+	@$(MAKE) --no-print-directory -j2 slow-timed slow-beside
 
 # The API tests that depend most on the gRPC engine. Those in tests/broker/api/engines always run on both.
 PORTABLE_TESTS := -m 'not slow' $(patsubst %,tests/broker/api/test_%.py,server preauth publish_streams consume_streams)
 test-grpcio: sync  ## tests on the portable gRPC engine; TESTS=… instead of tests/broker/api
 	TESTS_GRPC_ENGINE=grpcio $(BIN)/pytest -q -n $(WORKERS) $(or $(TESTS),tests/broker/api)
 
-# Integration tests wait for processes a third of their time. Tests that never look at a clock run in that time.
-CLOCKLESS := tests/simulation tests/broker/state_machine $(wildcard tests/broker/storage/test_journal_*.py)
-clockless:
-	@set -o pipefail; nice -n 10 $(MAKE) --no-print-directory types unit TESTS="$(CLOCKLESS)" 2>&1 | sed -u 's/^/beside | /'
+# What `test` leaves out, in two parts. The first often waits for processes and timers. The second never looks at a
+# clock, so it can run in those pauses, with a low priority.
+AFTER_QUICK := $(QUICK:%=--except-quick=%)
+CLOCKLESS := tests/simulation tests/conservation tests/broker/state_machine $(wildcard tests/broker/storage/test_journal_*.py)
+slow-timed:
+	@$(MAKE) --no-print-directory integration TESTS="$(AFTER_QUICK)"
+	@$(MAKE) --no-print-directory unit WORKERS=$$(($(WORKERS) + 1)) TESTS="--dist worksteal $(AFTER_QUICK) $(CLOCKLESS:%=--ignore=%)"
+	@$(MAKE) --no-print-directory test-grpcio TESTS="$(PORTABLE_TESTS)"
+
+slow-clockless:
+	@$(MAKE) --no-print-directory unit TESTS="--dist worksteal --timeout=1800 $(AFTER_QUICK) $(CLOCKLESS)"
+
+slow-beside:
+	@set -o pipefail; nice -n 10 $(MAKE) --no-print-directory slow-clockless 2>&1 | sed -u 's/^/beside | /'
 
 check: lint types imports proto-check  ## formatting, lint, types, import contracts, generated code
 
@@ -147,9 +157,10 @@ fuzz-grpc: sync .venv-tools/.synced  ## fuzz whole connections of the nghttp2 en
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
 	PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.grpc_fuzz -max_total_time=$(or $(SECONDS),180)
 
-# One worker more than there are cores, because these tests wait for processes. `test` does the same with quick tests.
+# One worker more than there are cores, because these tests wait for processes.
 integration: sync  ## tests with real processes on loopback
-	$(BIN)/pytest -n $$(($(WORKERS) + 1)) --dist loadfile --no-loadscope-reorder -m integration --durations=10 tests/integration tests/support
+	$(BIN)/pytest -n $$(($(WORKERS) + 1)) --dist loadfile --no-loadscope-reorder -m integration --durations=10 \
+	  $(TESTS) tests/integration tests/support
 
 explore: sync  ## property tests with new random examples, ten times as many
 	$(BIN)/pytest -n $(WORKERS) -m "hypothesis and not integration" --hypothesis-profile=explore --durations=5 $(TESTS)
@@ -173,7 +184,7 @@ power: sync  ## as chaos, and a killed member loses all writes that it had not s
 bench: sync  ## throughput, latency, failover and memory beside raw limits of the same run
 	$(BIN)/python -m tests.bench
 
-bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 20 minutes; PLAN=headline: 7, PLAN=all: 45; ONLY="names", RELEASE=commit, SECONDS=n
+bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 20 minutes; PLAN=headline: 7, PLAN=tls: 8, PLAN=all: 45; ONLY="names", RELEASE=commit, SECONDS=n
 	$(BIN)/python -m tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) \
 	  $(if $(SECONDS),--seconds $(SECONDS)) $(if $(ONLY),--only $(ONLY))
 

@@ -22,10 +22,35 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_collection_finish() -> None:
-    """Let later collections pass over what importing the tests made: it stays, and some tests collect themselves."""
-    gc.collect()
-    gc.freeze()
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--except-quick",
+        action="append",
+        default=[],
+        metavar="PATH",
+        help="below this path, run only tests that are marked slow, because `make test` has run the others",
+    )
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect the tests that --except-quick names."""
+    if paths := {config.rootpath / path for path in config.getoption("except_quick")}:
+        done = {path for path in {item.path for item in items} if paths.intersection((path, *path.parents))}
+        quick = {item for item in items if item.path in done and not item.get_closest_marker("slow")}
+        config.hook.pytest_deselected(items=list(quick))
+        items[:] = [item for item in items if item not in quick]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Keep the garbage collector away from what importing the tests makes: it stays, and visiting it takes seconds."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -17,7 +17,9 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          - test-amqp N=2000
+          - test-amqp ONLY="sequences differential py-amqp go kombu aio-pika programs" N=2000
+          - test-amqp ONLY=management
+          - test-amqp ONLY=migration
           - test-celery
           - fuzz-amqp fuzz-grpc SECONDS=1200
           - sim N=5000 JOBS=4
@@ -34,10 +36,10 @@ jobs:
           python-version: "3.11"
           cache: pip
           cache-dependency-path: requirements/dev.txt
-      - name: Install Redis, the Nagios checks, and a libnghttp2 with the fixes that the gRPC engine requires
+      - name: Install Redis, jq, the Nagios checks, and a libnghttp2 with the fixes that the gRPC engine requires
         run: |
           sudo apt-get update -qq
-          sudo apt-get install -qq --no-install-recommends redis-server nagios-plugins-rabbitmq libnghttp2-14
+          sudo apt-get install -qq --no-install-recommends redis-server jq nagios-plugins-rabbitmq libnghttp2-14
           echo "$CONDA/condabin" >>"$GITHUB_PATH"  # installs RabbitMQ
       - name: make ${{ matrix.target }}
         env:

@@ -14,7 +14,8 @@ import signal
 import socket
 import sys
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
@@ -172,13 +173,33 @@ class Local:
 
     text = "../shared/cluster"
 
-    def up(self) -> Environment:
-        """Start it, and the engine that builds the images, unless they run."""
+    def prepare(self) -> None:
+        """Build Kubernetes and the archive of the images, which `up` would otherwise do. Nothing keeps running.
+
+        The engine works in memory: on a slow disk, writing and deleting its many small files takes minutes.
+        """
+        self._build_kubernetes()
+        images = wanted_images()
+        if _archive(images).exists() or _is_listening(_state("engine") / "engine" / "docker.sock"):
+            return
+        with _in_memory() as memory:
+            # The scripts inherit these variables.
+            os.environ.update(TMPDIR=str(memory), SYBLINE_ENGINE_STATE=str(memory / "state"))
+            try:
+                self._save(images, deadline_s=COLD_START_S)
+            finally:
+                self._stop_engine()
+
+    def _build_kubernetes(self) -> None:
         if self._is_cold():
             print(
                 "e2e: Kubernetes is built first: 4 minutes on two cores with micromamba, otherwise 20, once", flush=True
             )
             stream([str(LOCAL / "build")], deadline_s=COLD_START_S)
+
+    def up(self) -> Environment:
+        """Start it, and the engine that builds the images, unless they run."""
+        self._build_kubernetes()
         kubeconfig = _last_line(self.start())
         programs = _last_line(stream([str(LOCAL / "build")], deadline_s=START_S))
         # For the commands here; the test run gets its own copy.
@@ -206,23 +227,34 @@ class Local:
         return stream(start, deadline_s=START_S)
 
     def _bring(self, images: Images) -> None:
-        stream([str(LOCAL / "base-image"), "3.12"], deadline_s=START_S)
+        if not _archive(images).exists():
+            self._save(images, deadline_s=START_S)
+        stream([str(LOCAL / "load-image"), str(_archive(images))], deadline_s=LOAD_S)
+
+    def _save(self, images: Images, *, deadline_s: float) -> None:
+        """Build the images into their archive, which replaces those of other trees."""
+        stream([str(LOCAL / "base-image"), "3.12"], deadline_s=deadline_s)
         if not _is_listening(_state("engine") / "engine" / "docker.sock"):
             _remember("engine")
         engine = [str(LOCAL / "engine"), "start"]
-        os.environ["DOCKER_HOST"] = _last_line(stream(engine, deadline_s=START_S))
+        os.environ["DOCKER_HOST"] = _last_line(stream(engine, deadline_s=deadline_s))
         build(images, network="host")
-        with tempfile.TemporaryDirectory(prefix="sybline-e2e-") as directory:
-            archive = str(Path(directory) / "images.tar")
-            names = (*images.both, *images.released)
-            stream(["docker", "save", "-o", archive, *names], deadline_s=LOAD_S)
-            stream([str(LOCAL / "load-image"), archive], deadline_s=LOAD_S)
+        archive = _archive(images)
+        if archive.parent.exists():
+            shutil.rmtree(archive.parent)
+        archive.parent.mkdir(parents=True)
+        partial = archive.with_suffix(".partial")
+        stream(["docker", "save", "-o", str(partial), *images.both, *images.released], deadline_s=LOAD_S)
+        partial.rename(archive)
 
-    def down(self) -> None:
-        """End the cluster if it was started here. Its programs stay in its cache."""
+    def _stop_engine(self) -> None:
         if "engine" in _remembered():
             stream([str(LOCAL / "engine"), "stop"], deadline_s=STOP_S)
             _forget("engine")
+
+    def down(self) -> None:
+        """End the cluster if it was started here. Its programs stay in its cache."""
+        self._stop_engine()
         if "cluster" in _remembered():
             stream([str(LOCAL / "down")], deadline_s=STOP_S)
             _forget("cluster")
@@ -243,6 +275,21 @@ def find() -> Source | None:
     if (LOCAL / "up").exists():
         return Local()
     return None
+
+
+def _archive(images: Images) -> Path:
+    return STATE / "images" / f"{images.broker.partition(':')[2]}.tar"
+
+
+@contextmanager
+def _in_memory() -> Iterator[Path]:
+    """Yield a directory in a tmpfs that can take a quarter of the machine's memory."""
+    with tempfile.TemporaryDirectory(prefix="sybline-e2e-") as directory:
+        run(["mount", "-t", "tmpfs", "-o", "size=25%,nr_inodes=0", "tmpfs", directory], deadline_s=PROBE_S)
+        try:
+            yield Path(directory)
+        finally:
+            run(["umount", "--lazy", directory], deadline_s=STOP_S)
 
 
 def _lacking(programs: Iterable[str]) -> list[str]:
@@ -349,6 +396,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.e2e.cluster", allow_abbrev=False)
     actions = parser.add_subparsers(dest="action", required=True)
     actions.add_parser("find", help="say which cluster it would be")
+    actions.add_parser("prepare", help="build ahead what `run` needs for ../shared/cluster")
     actions.add_parser("down", help="end what an earlier run left")
     command = actions.add_parser("run", help="run a command with a cluster, and end what was started")
     command.add_argument("--keep", action="store_true", help="leave it running, for `down`")
@@ -368,6 +416,8 @@ def main() -> int:
             return NOTHING_STATUS
         if arguments.action == "run":
             return _run(source, arguments)
+        if arguments.action == "prepare" and isinstance(source, Local):
+            source.prepare()
         print(source.text)
     except Failed as error:
         print(f"e2e: {error}", file=sys.stderr)
