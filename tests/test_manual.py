@@ -14,6 +14,7 @@ RUN_S: Final = 240.0
 WORDS_MAX: Final = 35_000
 NOT_USER_PAGES: Final = ("internals", "adr", "releases")
 MODEL_PAGES: Final = ("queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md")
+PAGES_WITHOUT_PYTHON: Final = ("virtual-hosts.md", "policies.md")
 FEATURE_PAGES: Final = (
     "ttl.md",
     "delayed-messages.md",
@@ -44,7 +45,8 @@ def test_the_user_pages_stay_within_their_word_limit() -> None:
 
 def test_each_feature_page_has_a_file_of_example_tests() -> None:
     tested = {path.stem.removeprefix("test_").replace("_", "-") for path in (DOCS.parent / "tests/features").iterdir()}
-    assert [page for page in MODEL_PAGES + FEATURE_PAGES if page.removesuffix(".md") not in tested] == []
+    pages = MODEL_PAGES + FEATURE_PAGES + PAGES_WITHOUT_PYTHON
+    assert [page for page in pages if page.removesuffix(".md") not in tested] == []
 
 
 @pytest.mark.parametrize("page", MODEL_PAGES)
