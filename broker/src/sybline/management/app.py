@@ -14,6 +14,7 @@ from sybline.http.authorization import Authorization, AuthorizationError, read_a
 from sybline.http.server import has_certificate
 from sybline.management import (
     bindings,
+    channels,
     clients,
     definitions,
     exchanges,
@@ -77,6 +78,10 @@ def _list_reads(rates: MessageRates) -> Mapping[str, Handler]:
         "/connections/{connection}": clients.get_connection,
         "/vhosts/{vhost}/connections": clients.list_connections,
         "/connections/username/{user}": clients.list_connections,
+        "/channels": channels.list_channels,
+        "/channels/{channel}": channels.get_channel,
+        "/connections/{connection}/channels": channels.list_channels,
+        "/vhosts/{vhost}/channels": channels.list_channels,
         "/consumers": clients.list_consumers,
         "/consumers/{vhost}": clients.list_consumers,
         "/whoami": users.who_am_i,

@@ -37,14 +37,14 @@ async def find_connections(request: ManagementRequest) -> list[bytes]:
 async def list_connections(request: ManagementRequest) -> Response:
     """List the connections of all members."""
     nodes = list_node_names(request)
-    show, name_of = partial(_show_connection, request, nodes), partial(_name_connection, request, nodes)
+    show, name_of = partial(show_connection, request, nodes), partial(_name_connection, request, nodes)
     return await respond_with_list(request, await find_connections(request), show, name_of)
 
 
 async def _find_named(request: ManagementRequest) -> tuple[bytes, Json]:
     sessions, name, nodes = await find_connections(request), request.path["connection"], list_node_names(request)
     found = await request.select(sessions, lambda each: _name_connection(request, nodes, each) == name)
-    if not found or (shown := _show_connection(request, nodes, found[0])) is None:
+    if not found or (shown := show_connection(request, nodes, found[0])) is None:
         raise not_found("connection", name)
     return found[0], shown
 
@@ -77,7 +77,8 @@ def _name_connection(request: ManagementRequest, nodes: dict[int, str], session:
     return "" if connection is None else f"{connection.info.address} -> {node_of(nodes, connection.info.member)}"
 
 
-def _show_connection(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> Json | None:
+def show_connection(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> Json | None:
+    """Return a connection, or None if it has closed."""
     if (connection := request.machine.connection_of(session)) is None:
         return None
     info = connection.info
