@@ -7,19 +7,26 @@ Each call is made twice: with the names that exist elsewhere, and with names tha
 import os
 import random
 import re
+from base64 import b64encode
+from urllib.parse import quote
 
 import grpc
-from google.protobuf import message_factory
+import pytest
+from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor import FieldDescriptor
 from msgspec import msgpack
 
+from sybline.management import app
 from sybline.state_machine import commands as c
 from sybline.state_machine.names import queue_key
 from sybline.state_machine.policy import QueuePolicy
+from tests.broker.management.management_site import serving_management
+from tests.broker.rest.rest_site import request, serving_rest_of
 from tests.support.amqp import serving_amqp
 from tests.support.replicas import frame
 from tests.support.tenants import METHODS, add_tenant, add_vhost, send
 
+pytestmark = pytest.mark.slow
 SEED = int(os.environ.get("SEED", "1"))
 ELSEWHERE, NOWHERE, SECRET = "elsewh", "nowher", "classified"
 VICTIMS = (0, 1)  # The default virtual host, and `bank`.
@@ -92,8 +99,8 @@ def random_fields(rng, descriptor, name):
 
 def random_call(rng, name):
     method = rng.choice([each for each in METHODS if each.name not in SPARED])
-    request = message_factory.GetMessageClass(method.input_type)(**random_fields(rng, method.input_type, name))
-    return rng.choice(("shop",) * 6 + ("", "/", name)), method, request
+    message = message_factory.GetMessageClass(method.input_type)(**random_fields(rng, method.input_type, name))
+    return rng.choice(("shop",) * 6 + ("", "/", name)), method, message
 
 
 async def test_grpc_reaches_nothing_of_another_tenant(api):
@@ -141,3 +148,50 @@ async def test_amqp_reaches_nothing_of_another_tenant():
             return "ok", repr([reply, *channel.inbox])
 
         await check(amqp.api, make_call, 150)
+
+
+def outcome(response):
+    assert response.status != 500, response.text
+    return "error" if response.status >= 400 else "ok", f"{response.status} {response.text}"
+
+
+def fill_path(rng, path, name, vhost):
+    path = re.sub(r"\{vhost}|(?<=vhosts/)\{name}|(?<=permissions/)\{name}", quote(vhost, safe=""), path)
+    return re.sub(r"\{\w+}", lambda _: quote(rng.choice(NAMES).format(name), safe=""), path)
+
+
+async def test_rest_reaches_nothing_of_another_tenant(api):
+    async with serving_rest_of(api) as site:
+        described = (await site.ask("GET", "/openapi.json")).data["paths"]
+        routes = [(verb.upper(), path) for path, verbs in described.items() for verb in verbs if verb != "parameters"]
+        by_name = [each for each in routes if "{" in each[1] or "definitions" in each[1].lower()]
+
+        async def make_call(_, rng, name):
+            vhost, method, fields = random_call(rng, name)
+            verb, path = "POST", f"/api/v1/{method.containing_service.name}/{method.name}"
+            body = json_format.MessageToDict(fields)
+            if rng.random() < 0.5 or (verb, path) not in routes:
+                verb, path = rng.choice(by_name)
+                body = rng.choice((None, b"body"))
+            headers = {"authorization": f"Basic {b64encode(b'ann:ann').decode()}", "syb-vhost": quote(vhost, safe="")}
+            return outcome(await request(site.port, verb, fill_path(rng, path, name, vhost), body, headers))
+
+        await check(api, make_call, 150)
+
+
+async def test_the_management_api_reaches_nothing_of_another_tenant(api):
+    async with serving_management(api) as site:
+        routes = [("GET", path) for path in app._list_reads(site.rates)]
+        routes += [(verb, path) for verb, paths in app._list_changes().items() for path in paths]
+
+        async def make_call(_, rng, name):
+            verb, path = rng.choice(routes)
+            first, vhost = rng.choice(NAMES).format(name), rng.choice(("shop",) * 4 + ("/", name))
+            body = {"type": "fanout", "pattern": "", "definition": {"max-length": 9}, "value": 5}
+            body |= {"routing_key": first, "payload": "1", "payload_encoding": "string", "properties": {}}
+            body |= {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
+            body |= {"queues": [{"name": first, "vhost": vhost}]} if "definitions" in path else {}
+            sent = body if verb in ("PUT", "POST") else None
+            return outcome(await site.ask(fill_path(rng, path, name, vhost), "ann", verb, sent))
+
+        await check(api, make_call, 300)

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 from tests.amqp_suites.brokers import GUEST
 from tests.amqp_suites.differential import frames
@@ -46,6 +46,7 @@ class Probe:
 
     def __init__(self, url: str) -> None:
         self.port = urlsplit(url).port
+        self.virtual_host = unquote(urlsplit(url).path[1:]) or "/"
         self.lines: list[str] = []
         self.shows_bytes = False  # properties in hexadecimal
         self.shows_delivery_count = False  # RabbitMQ sends x-delivery-count only from quorum queues
@@ -110,7 +111,7 @@ class Connection:
         probe: Probe,
         *,
         password: str = GUEST,
-        virtual_host: str = "/",
+        virtual_host: str | None = None,
         frame_max: int = FRAME_MAX,
         capabilities: dict[str, bool] = CAPABILITIES,
         product: str = "probe",
@@ -118,7 +119,7 @@ class Connection:
         self._probe = probe
         properties = {"capabilities": capabilities, "product": product}
         self._login = {"response": f"\0{GUEST}\0{password}", "client_properties": properties}
-        self._virtual_host = virtual_host
+        self._virtual_host = probe.virtual_host if virtual_host is None else virtual_host
         self.frame_max = frame_max
         self.socket: socket.socket | None = None
         self.control = Channel(probe, self, number=0)

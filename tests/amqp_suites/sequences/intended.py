@@ -23,21 +23,18 @@ def _both_close(rabbitmq: int, sybline: int) -> str:
     return rf"{_rabbitmq_closes(rabbitmq)}[\s\S]*^\+\S+ replies: channel\.close reply_code={sybline}"
 
 
-_LIMIT = "'x-max-length"
+_LIMIT = "'(x-)?max-length"
 _OTHER_MESSAGES = r"^[-+](queue|. consumer|. returns)"
 _NO_COMMIT = r"(?:(?!\1 tx\.).*\n)*"
 _CHANGE_BEFORE_COMMIT = rf"^(.) publish.*\n{_NO_COMMIT}. (queue\.|exchange\.|disconnect).*\n{_NO_COMMIT}\1 tx\.commit\Z"
-_OVERSIZED = r"'x-max-length-bytes'[\s\S]*body_bytes=(9|140000) .*(\Z|[\s\S]*(tx\.commit|nack|reject).*\Z)"
-_MAY_PARK = r"\A(?=[\s\S]*'reject-publish')(?=[\s\S]*'x-dead-letter-exchange')"
-_CONSUMED_LENGTH_0 = r"'x-max-length(-bytes)?': 0[\s\S]*basic\.consume"
+_OVERSIZED = r"'(x-)?max-length-bytes'[\s\S]*body_bytes=(9|140000) .*(\Z|[\s\S]*(tx\.commit|nack|reject).*\Z)"
+_MAY_PARK = r"\A(?=[\s\S]*'reject-publish')(?=[\s\S]*'(x-)?dead-letter-exchange')"
+_CONSUMED_LENGTH_0 = r"'(x-)?max-length(-bytes)?': 0[\s\S]*basic\.consume"
 _SINGLE = "'x-single-active-consumer': True"
 
 # Sybline closes the channel and changes nothing. RabbitMQ then does not get the step, and the sequence goes on.
 REFUSALS = (
-    Intended("The exchange types", "exchange type 'headers' is not supported", "exchange_type='headers'"),
-    Intended("The headers `CC`", "CC and BCC are not supported", "'B?CC': "),
     Intended("`x-overflow: reject-publish-dlx`", "'reject-publish-dlx' is not supported"),
-    Intended("Consumer priorities", "invalid arg 'x-priority'", r"^. basic\.consume"),
     Intended("Names and binding keys", "must not contain control characters", r"\\t|routing.key.{1,3}'[^']*\\n"),
     Intended("Names and binding keys", "must not contain '/'", r"(exchange|source|destination).{1,3}'a/b'"),
     Intended("Topic patterns", "more than 2 '#'", "#.*#.*#"),
@@ -56,11 +53,11 @@ BEHAVIOURS = (
     Intended("Length limits", r"^-. consumer .*basic\.deliver", r"publish.* count=[24]|tx\.commit", _LIMIT),
     Intended("Length limits", r"^ . consumer .*basic\.deliver[\s\S]*^\+queue", "publish.* count=[24]", _LIMIT),
     Intended("Length limits", r"^\+.*basic\.(getok|deliver)", earlier=f"{_LIMIT}.*'x-max-priority"),
-    Intended("Length limits", _OTHER_MESSAGES, earlier=r"'x-max-length-bytes': 0[\s\S]*body_bytes=0"),
+    Intended("Length limits", _OTHER_MESSAGES, earlier=r"'(x-)?max-length-bytes': 0[\s\S]*body_bytes=0"),
     Intended("Length limits", r"^-.*reason=S:maxlen[\s\S]*^\+.*reason=S:expired", earlier=_CONSUMED_LENGTH_0),
     Intended("Full dead-letter queue", r"^!.*queue is full", earlier=_MAY_PARK),
     Intended("Dead-letter order", r"^\+.*x-death", earlier=r"requeue=True[\s\S]*nack .*multiple=True$"),
-    Intended("Dead-letter order", r"^\+.*x-death=.*count=l:([2-9]|\d\d)", earlier="x-dead-letter-routing-key"),
+    Intended("Dead-letter order", r"^\+.*x-death=.*count=l:([2-9]|\d\d)", earlier="dead-letter-routing-key"),
     Intended("Full dead-letter queue", r"^\+queue", r"basic\.(nack|reject)|tx\.commit", _MAY_PARK),
     Intended(
         "Dead-letter order",
@@ -69,7 +66,7 @@ BEHAVIOURS = (
         "'x-max-priority'",
     ),
     Intended("Expiry", rf"{_OTHER_MESSAGES}|^[-+].*getok|^[-+]. confirms", earlier="'expiration': '-?0'"),
-    Intended("Short times", r"^\+.*getok", r"then=\('basic\.get'", "'x-message-ttl': 0"),
+    Intended("Short times", r"^\+.*getok", r"then=\('basic\.get'", "message-ttl': 0"),
     Intended("Prefetch", r"^[-+]D consumer .*basic\.deliver", earlier=r"^D basic\.consume[\s\S]*^D basic\.qos"),
     Intended(
         "Prefetch", r"^\+. consumer .*basic\.deliver", earlier=r"^(.) basic\.get[\s\S]*^\1 basic\.qos global_=True"

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, initialize, multiple, rule, run_state_machine_as_test
 
 from tests.amqp_suites.sequences import values as v
-from tests.amqp_suites.sequences.steps import CLOSE, Call, Cancel, Disconnect, Login, Publish, Settle, Step
+from tests.amqp_suites.sequences.steps import CLOSE, Call, Cancel, Disconnect, Login, Publish, SetPolicy, Settle, Step
 
 STEPS = 30  # rules of a sequence
 _picks = st.sampled_from(range(6))
@@ -89,6 +89,14 @@ _oddities = st.one_of(
     _calls("connection.updatesecret", new_secret=st.just(v.GUEST), reason=st.just("renewed")),
     st.builds(Login, v.logins),
 )
+_policies = st.builds(
+    SetPolicy,
+    st.sampled_from("pq"),
+    st.one_of(v.policy_definitions, v.policy_definitions.map(dict), st.none()),
+    v.policy_patterns,
+    v.policy_targets,
+    v.rarely(5),
+)
 _endings = st.one_of(
     _calls("channel.close", st.just(CLOSE)),
     st.builds(Disconnect, v.channels, v.mostly(["close", "drop"], ["unknown frame", "stray content"], 5)),
@@ -114,7 +122,11 @@ class Sequences(RuleBasedStateMachine):
         target=declarations,
         queues=_first(_calls("queue.declare", v.queue_flags, arguments=v.usual_queue_arguments), "queue", v.QUEUES),
         exchanges=_first(
-            _calls("exchange.declare", v.exchange_flags, exchange_type=st.sampled_from(["topic", "fanout", "direct"])),
+            _calls(
+                "exchange.declare",
+                v.exchange_flags,
+                exchange_type=st.sampled_from(["topic", "fanout", "direct", "headers"]),
+            ),
             "exchange",
             v.EXCHANGES,
         ),
@@ -182,6 +194,14 @@ class Sequences(RuleBasedStateMachine):
 
     @rule(step=_publishes(st.just(""), v.queues))
     def publish_to_queue(self, step: Step) -> None:
+        self._steps.append(step)
+
+    @initialize(policies=st.lists(_policies, max_size=1))
+    def set_policy_first(self, policies: list[Step]) -> None:
+        self._opening += policies
+
+    @rule(step=_policies)
+    def set_policy(self, step: Step) -> None:
         self._steps.append(step)
 
     @rule(step=_gets)

@@ -8,7 +8,9 @@ import difflib
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
+from tests.amqp_suites.sequences.endpoint import Endpoint
 from tests.amqp_suites.sequences.intended import Intended, find_intended, find_refusal
 from tests.amqp_suites.sequences.side import Observation, Side, covered
 from tests.amqp_suites.sequences.steps import (
@@ -19,6 +21,7 @@ from tests.amqp_suites.sequences.steps import (
     Disconnect,
     Login,
     Publish,
+    SetPolicy,
     Settle,
     Step,
     describe,
@@ -27,7 +30,7 @@ from tests.amqp_suites.sequences.steps import (
 SETTLE_S = 1.0  # A difference must last this long.
 _FIRST_PAUSE_S = 0.001
 _INTENDED_AFTER_S = 0.1  # Longer than the shortest TTL.
-_Sent = Call | Publish | Disconnect | Login
+_Sent = Call | Publish | Disconnect | Login | SetPolicy
 
 
 @dataclass
@@ -46,10 +49,12 @@ class Result:
         return self.steps[-1]
 
 
-def play(steps: Sequence[Step], urls: tuple[str, str], *, pause_s: float = 0, settle_s: float = SETTLE_S) -> Result:
-    """Play the steps, and then consume what is left. The first URL is the reference's. `pause_s` follows each step."""
+def play(
+    steps: Sequence[Step], endpoints: tuple[Endpoint, Endpoint], *, pause_s: float = 0, settle_s: float = SETTLE_S
+) -> Result:
+    """Play the steps, and then consume what is left. The reference is first. `pause_s` follows each step."""
     result = Result()
-    with Side(urls[0]) as reference, Side(urls[1]) as other:
+    with Side(endpoints[0]) as reference, Side(endpoints[1]) as other:
         for step in _with_ending(steps, reference, result):
             if (pair := _resolve(step, (reference, other))) is None:
                 continue
@@ -153,7 +158,7 @@ def _resolve_settle(step: Settle, sides: tuple[Side, Side]) -> tuple[Call, Call]
 
 
 def _is_left_open(call: Call, reference: Side) -> bool:
-    """Return whether consumers would compete for a queue's messages or for a channel's prefetch."""
+    """Return whether equal consumers would compete for a queue's messages or for a channel's prefetch."""
     state = reference.states[call.channel]
     if call.method == "basic.qos":
         return bool(call.fields.get("global_")) and len(state.consumers) > 1
@@ -170,4 +175,9 @@ def _is_left_open(call: Call, reference: Side) -> bool:
     others = [
         each for state in reference.states.values() for each in state.consumers.values() if each["queue"] == queue
     ]
-    return bool(others) and not any(each["exclusive"] for each in (call.fields, *others))
+    are_equals = any(_priority(each) == _priority(call.fields) for each in others)
+    return are_equals and not any(each["exclusive"] for each in (call.fields, *others))
+
+
+def _priority(consume: dict[str, Any]) -> object:
+    return consume.get("arguments", {}).get("x-priority", 0)

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 
 from tests.amqp_suites.differential import frames
 from tests.amqp_suites.differential.client import EVENTS, MISSING, REPLY_S, Channel, Connection, Probe, Received
-from tests.amqp_suites.sequences.steps import CHANNELS, CLOSE, GENERATED, Call, Disconnect, Login, Publish
+from tests.amqp_suites.sequences.endpoint import Endpoint
+from tests.amqp_suites.sequences.steps import CHANNELS, CLOSE, GENERATED, Call, Disconnect, Login, Publish, SetPolicy
 
 # What a step has caused. Lines are ordered within a stream, such as a channel's replies or a consumer's deliveries.
 # AMQP promises no order between streams.
@@ -42,8 +43,10 @@ class ChannelState:
 class Side:
     """The connections to one broker."""
 
-    def __init__(self, url: str) -> None:
-        self._probe = probe = Probe(url)
+    def __init__(self, endpoint: Endpoint) -> None:
+        self._endpoint = endpoint
+        self._policies: set[tuple[str, str]] = set()
+        self._probe = probe = Probe(endpoint.url)
         self._inspector = probe.channel()
         self._inspectors = {each: probe.channel(product=each) for each in dict.fromkeys(CHANNELS.values())}
         self._channels = {name: probe.channel(self._inspectors[each]) for name, each in CHANNELS.items()}
@@ -69,10 +72,13 @@ class Side:
                 connection.drop()
 
     # --- sending ---
-    def send(self, step: Call | Publish | Disconnect | Login, number: int) -> None:
+    def send(self, step: Call | Publish | Disconnect | Login | SetPolicy, number: int) -> None:
         """Send a step, and wait until the broker has handled it. Its messages have `number` in their bodies."""
         if isinstance(step, Login):
             self._log_in(step)
+            return
+        if isinstance(step, SetPolicy):
+            self._set_policy(step)
             return
         channel = self._channels[step.channel]
         channel.ensure_open()
@@ -126,6 +132,17 @@ class Side:
             self._received["login"].append(Received("end of stream"))
         finally:
             connection.drop()
+
+    def _set_policy(self, step: SetPolicy) -> None:
+        """The priority follows from the name, because RabbitMQ chooses any of two equal ones."""
+        policy = "operator-policies" if step.is_operator else "policies", step.name
+        self._policies.add(policy)
+        if step.definition is None:
+            status = self._endpoint.request("DELETE", *policy)
+        else:
+            body = {"pattern": step.pattern, "definition": step.definition, "apply-to": step.apply_to}
+            status = self._endpoint.request("PUT", *policy, body | {"priority": ord(step.name)})
+        self._received["http"].append(Received("status", {"code": status}))
 
     def _disconnect(self, channel: Channel, how: str) -> None:
         connection = channel.connection
@@ -329,6 +346,8 @@ class Side:
             if each.connection.socket is not None:
                 with contextlib.suppress(OSError):
                     each.connection.close()
+        for policy in self._policies:
+            self._endpoint.request("DELETE", *policy)
         end_s = time.monotonic() + REPLY_S
         for kind, name in sorted(self._declared, reverse=True):
             while name and self._delete(kind, name) == 405:  # An exclusive queue outlives its connection for a moment.

@@ -68,10 +68,21 @@ class Login:
     options: dict[str, Any]
 
 
-Step: TypeAlias = Call | Publish | Settle | Cancel | Disconnect | Login
+@dataclass(frozen=True)
+class SetPolicy:
+    """A request to the management API that sets a policy, or deletes it if there is no definition."""
+
+    name: str
+    definition: dict[str, Any] | None
+    pattern: str = ""
+    apply_to: str = "all"
+    is_operator: bool = False
 
 
-def describe(step: Call | Publish | Disconnect | Login) -> str:
+Step: TypeAlias = Call | Publish | Settle | Cancel | Disconnect | Login | SetPolicy
+
+
+def describe(step: Call | Publish | Disconnect | Login | SetPolicy) -> str:
     """Return a step as a line that begins with its channel and its method. Flags that are not set are left out."""
     fields = dict(vars(step))
     words = [fields.pop("channel", "-"), fields.pop("method", type(step).__name__.lower())]

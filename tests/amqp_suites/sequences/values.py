@@ -54,19 +54,22 @@ queues = mostly(QUEUES, [*ODD_NAMES, GENERATED, GENERATED, "", "q1\n", "missing"
 exchanges = mostly(EXCHANGES, [*ODD_NAMES, "x1\n", "missing"])
 new_queues = mostly(QUEUES, [*ODD_NAMES, "", "", "q1\n", DIRECT_REPLY_TO], 2)
 new_exchanges = mostly(EXCHANGES, [*ODD_NAMES, "x1\n", "amq.direct"], 2)
-sources = st.one_of(exchanges, exchanges, st.sampled_from(["amq.direct", "amq.fanout", "amq.topic"]))
+sources = st.one_of(exchanges, exchanges, st.sampled_from(["amq.direct", "amq.fanout", "amq.topic", "amq.headers"]))
 routing_keys = mostly(["a", "a.b", "b", ""], [*ODD_NAMES, "a..b", ".", "a.b.c", "a.", "q1"], 6)
 binding_keys = mostly(
-    ["a", "a.b", "#", "a.*", "*.b", "a.#", ""], [*ODD_NAMES, "#.#", "*.#.*", "#.a.#.b.#", "a*", "."], 6
+    ["a", "a.b", "#", "a.*", "*.b", "a.#", "", "1"], [*ODD_NAMES, "#.#", "*.#.*", "#.a.#.b.#", "a*", "."], 6
 )
 
 # --- declarations ---
-exchange_types = mostly(["direct", "fanout", "topic"], ["headers", "unknown", "", "Direct"], 30)
+exchange_types = mostly(["direct", "fanout", "topic", "headers", "x-consistent-hash"], ["unknown", "", "Direct"], 30)
 exchange_arguments = mostly(
     [{}, {}, {}, *each_of("alternate-exchange", "x2", "amq.fanout")],
     [*each_of("alternate-exchange", "", "x1", "missing", "*", "a/b", 5, None), {"x-priority": 1}, {"own": 1}],
 )
-binding_arguments = st.sampled_from([{}, {}, {}, {"a": 1}, {"a": 2}, {"a": 1, "b": "c"}, {"x-match": "any"}])
+binding_arguments = merged(
+    mostly([{}, {}, {"a": 1}, {"a": 2}, {"a": 1, "b": "c"}], [*each_of("a", None, "1", 1.0, True), {"x-a": 1}], 5),
+    mostly([{}, {}, {"x-match": "any"}], each_of("x-match", "all", "all-with-x", "any-with-x", "some", 1), 6),
+)
 _LIMITS = [
     limit | overflow
     for limit in (*each_of("x-max-length", 0, 1, 2, 2, 3, 3), *each_of("x-max-length-bytes", 0, 8, 10))
@@ -122,13 +125,15 @@ properties = merged(
     mostly([{}], each_of("priority", 0, 1, 3, 9, 255), 2),
     mostly([{}], [{"delivery_mode": 2}, {"expiration": str(HOUR_MS)}, {"message_id": "m", "content_type": "a/b"}], 4),
     mostly([{}], each_of("headers", {"text": "ü", "n": -1, "list": [True, 1.5], "table": {"a": None}}), 6),
+    mostly([{}], each_of("headers", {"a": 1}, {"a": 2, "b": "c"}, {"a": 1, "b": "c", "x-a": 1}), 3),
+    mostly([{}], each_of("headers", {"CC": ["q2", "a"]}, {"BCC": ["q1", "a.b", 1], "a": 1}), 8),
     mostly([{}], _ODD_PROPERTIES, 10),
 )
 body_bytes = mostly([4], [0, 0, 9, 140_000], 16)
 header_bytes = mostly([0], [100_000], 50)
 consumer_tags = mostly(["", "", "", "c1", "c2"], ["t" * 255, "a,b\n", "amq.ctag-mine"])
 consumer_arguments = mostly(
-    [{}],
+    [{}, {}, {}, *each_of("x-priority", 1, -1)],
     [
         *each_of("x-priority", 0, 5, "high"),
         {"x-cancel-on-ha-failover": True},
@@ -137,6 +142,17 @@ consumer_arguments = mostly(
     ],
     20,
 )
+
+# --- policies ---
+_POLICY_LIMITS = [{name.removeprefix("x-"): value for name, value in each.items()} for each in _LIMITS]
+policy_definitions = merged(
+    st.sampled_from([*_POLICY_LIMITS[3:], *each_of("message-ttl", 0, HOUR_MS), *each_of("expires", HOUR_MS)]),
+    mostly([{}], [{name.removeprefix("x-"): value for name, value in each.items()} for each in _DEAD_LETTERS], 2),
+    mostly([{}], each_of("alternate-exchange", "x2", "amq.fanout", "missing"), 4),
+    mostly([{}], [*each_of("max-length", -1, "2"), {"unknown": 1}, {"delivery-limit": 1}, {"queue-mode": "lazy"}]),
+)
+policy_patterns = mostly(["^q1$", "^q", "", "1", "^(?!dead|q2)", "^x"], ["(", "^(q1|x1)$", r"\d"])
+policy_targets = mostly(["all", "queues"], ["exchanges", "classic_queues", "quorum_queues", "unknown"], 4)
 logins = st.fixed_dictionaries(
     {},
     optional={

@@ -78,7 +78,7 @@ class RabbitMQNodes(Processes):
             configuration += TLS.format(port=self.tls_ports[-1], files=tls)
         if name in self.management_ports:
             configuration += MANAGEMENT.format(port=self.management_ports[name])
-            (directory / "plugins").write_text("[rabbitmq_management].\n")
+            (directory / "plugins").write_text("[rabbitmq_management,rabbitmq_consistent_hash_exchange].\n")
         (directory / f"{name}.conf").write_text(configuration)
         settings = {
             "RABBITMQ_NODENAME": f"{name}@localhost",
