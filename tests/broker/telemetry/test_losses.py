@@ -10,7 +10,7 @@ from sybline.telemetry.losses import LOSS_LINES_MAX, log_losses, write_losses
 
 def test_a_failed_message_is_a_warning_and_names_its_queue_the_reason_and_where_it_is_now() -> None:
     with capture_logs() as lines:
-        write_losses({Loss("orders", "delivery_limit", "orders-dlq"): 3, Loss("orders", "purged"): 2})
+        write_losses({Loss("orders", "delivery_limit", "orders-dlq"): 3, Loss("orders", "purged"): 2}, {})
     event = {"event": "messages_left_without_ack", "queue": "orders"}
     assert lines == [
         {**event, "log_level": "warning", "reason": "delivery_limit", "messages": 3, "moved_to": "orders-dlq"},
@@ -18,10 +18,16 @@ def test_a_failed_message_is_a_warning_and_names_its_queue_the_reason_and_where_
     ]
 
 
+def test_a_loss_outside_the_default_virtual_host_names_its_own() -> None:
+    with capture_logs() as lines:
+        write_losses({Loss("orders", "purged", vhost=number): 9 - number for number in range(3)}, {0: "", 1: "shop"})
+    assert [line.get("vhost") for line in lines] == [None, "shop", "(deleted)"]
+
+
 def test_many_queues_that_lose_messages_at_once_share_a_line() -> None:
     losses = {Loss(f"q{number}", "delivery_limit"): number + 1 for number in range(LOSS_LINES_MAX + 5)}
     with capture_logs() as lines:
-        write_losses(losses)
+        write_losses(losses, {})
     assert len(lines) == LOSS_LINES_MAX + 1
     assert lines[-1]["messages"] == 1 + 2 + 3 + 4 + 5
     assert sum(line["messages"] for line in lines) == sum(losses.values())
@@ -34,11 +40,11 @@ async def test_expiry_and_overflow_are_added_up_while_failures_are_logged_at_onc
     monkeypatch.setattr(losses_module, "ROUTINE_LOG_S", 0.003)
     rounds = [{Loss("q", "expired"): 2, Loss("q", "delivery_limit"): 1}] * 4  # the first is dropped
     with capture_logs() as lines, pytest.raises(IndexError):
-        await log_losses(rounds.pop)
+        await log_losses(rounds.pop, dict)
     assert [(line["reason"], line["messages"]) for line in lines] == [*[("delivery_limit", 1)] * 3, ("expired", 6)]
 
 
 def test_an_unroutable_dead_letter_is_a_warning() -> None:
     with capture_logs() as lines:
-        write_losses({Loss("retries", "unroutable"): 1})
+        write_losses({Loss("retries", "unroutable"): 1}, {})
     assert [(line["log_level"], line["reason"]) for line in lines] == [("warning", "unroutable")]

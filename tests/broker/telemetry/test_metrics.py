@@ -14,8 +14,10 @@ from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.interface import Membership, MemberView, PeerStatus, ReplicationStatus
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import ResourceUse
+from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.telemetry.metrics import Metrics
 from tests.support.cluster import parse_metrics
 from tests.support.manual_clock import ManualClock
@@ -70,6 +72,12 @@ class Machine:
 
     def queue_stats(self) -> Iterator[QueueStats]:
         return iter(self._queues)
+
+    def vhost_names(self) -> dict[int, str]:
+        return {0: ""}
+
+    def vhost(self, number: int) -> VhostReads:
+        return StateMachine().vhost(number)
 
     def take_deleted_queues(self) -> dict[int, QueueCounters]:
         return {}

@@ -1,16 +1,25 @@
 """The metrics of queues that use delivery features."""
 
-from sybline.state_machine.commands import DeclareQueue
+from msgspec.structs import replace
+
+from sybline.state_machine.commands import DeclareQueue, PutVhost, VhostSettings
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.queue_metrics import QueueTable
+from sybline.telemetry.vhost_metrics import write_vhosts
 from tests.broker.telemetry.test_metrics import queue
 from tests.support.replicas import Replicas
 
+VHOSTS = {0: "", 1: "shop"}
+
 
 def scrape(*queues: QueueStats, table: QueueTable | None = None, now_ms=0, deleted=None) -> dict[str, float]:
-    lines = (table or QueueTable()).write(queues, now_ms=now_ms, deleted=deleted or {}).splitlines()
+    return samples((table or QueueTable()).write(queues, now_ms=now_ms, deleted=deleted or {}, vhosts=VHOSTS))
+
+
+def samples(page: str) -> dict[str, float]:
+    lines = page.splitlines()
     return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines if not line.startswith("#"))}
 
 
@@ -104,4 +113,43 @@ def test_what_temporary_queues_remove_between_two_scrapes_is_counted() -> None:
     assert removals(scrape_state()) == {
         'queue="_other",reason="overflow"}': 2,
         'queue="_other",reason="queue_expired"}': 4,
+    }
+
+
+def test_equal_names_in_two_virtual_hosts_differ_by_a_label_that_the_default_one_lacks() -> None:
+    default, shop = replace(queue("q", ready=3), number=1), replace(queue("q", ready=5), number=2, vhost=1)
+    page = scrape(default, shop)
+    assert page.items() >= scrape(default).items()
+    assert page['sybline_queue_backlog{queue="q",vhost="shop"}'] == 5
+    own = [name.replace(',vhost="shop"', "") for name in page if "vhost" in name]
+    assert own == [name for name in scrape(default) if 'queue="q"' in name]
+
+
+def test_the_removals_of_a_deleted_queue_stay_apart_from_its_namesake() -> None:
+    default, shop, table = replace(queue("q"), number=1), replace(queue("q"), number=2, vhost=1), QueueTable()
+    scrape(default, shop, table=table)
+    page = scrape(default, table=table, deleted={2: QueueCounters(removed={"queue_deleted": 4})})
+    removed = {name: value for name, value in page.items() if "queue_deleted" in name}
+    assert removed == {'sybline_messages_removed_total{queue="q",vhost="shop",reason="queue_deleted"}': 4}
+
+
+def test_the_queues_of_a_deleted_virtual_host_count_as_other() -> None:
+    page = scrape(replace(queue("q", ready=5), vhost=7))
+    assert {name: n for name, n in page.items() if "backlog" in name} == {'sybline_queue_backlog{queue="_other"}': 5}
+
+
+def test_a_virtual_host_has_series_for_its_usage_and_for_the_limits_that_are_set() -> None:
+    replicas = Replicas()
+    machine = replicas.machine
+    replicas.apply(PutVhost(replicas.root, "shop", VhostSettings(max_queues=3, max_connections=0)))
+    replicas.apply(DeclareQueue(replicas.root.in_vhost(machine.vhost_number("shop")), "q", "q", 10, 1, True))
+    assert samples(write_vhosts(map(machine.vhost, machine.vhost_names()))) == {
+        "sybline_vhost_connections": 0,
+        "sybline_vhost_queues": 0,
+        "sybline_vhost_bytes": 0,
+        'sybline_vhost_connections{vhost="shop"}': 0,
+        'sybline_vhost_queues{vhost="shop"}': 2,
+        'sybline_vhost_bytes{vhost="shop"}': 0,
+        'sybline_vhost_max_connections{vhost="shop"}': 0,
+        'sybline_vhost_max_queues{vhost="shop"}': 3,
     }

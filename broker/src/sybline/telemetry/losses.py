@@ -10,6 +10,7 @@ from typing import Final
 import structlog
 
 from sybline.state_machine.losses import Loss, Losses
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.queues.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
 
@@ -21,8 +22,8 @@ _ROUTINE_REASONS: Final = (EXPIRED, OVERFLOW, CYCLE)
 log = structlog.get_logger(__name__)
 
 
-async def log_losses(take: Callable[[], Mapping[Loss, int]]) -> None:
-    """Log new losses periodically, forever. `take` returns the losses since its last call.
+async def log_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[], Mapping[int, str]]) -> None:
+    """Log new losses periodically, forever. `take` returns the losses since its last call, and `vhosts` the names.
 
     The first result is dropped: a member that starts applies a part of the log again, and had written these lines
     before.
@@ -38,11 +39,11 @@ async def log_losses(take: Callable[[], Mapping[Loss, int]]) -> None:
                     routine.add(loss, messages)
                 else:
                     urgent[loss] = messages
-            write_losses(urgent)
-        write_losses(routine.take())
+            write_losses(urgent, vhosts())
+        write_losses(routine.take(), vhosts())
 
 
-def write_losses(losses: Mapping[Loss, int]) -> None:
+def write_losses(losses: Mapping[Loss, int], vhosts: Mapping[int, str]) -> None:
     """Write a line for each queue and reason; if there are too many, the queues with most messages, and a sum."""
     ordered = sorted(losses.items(), key=lambda item: item[1], reverse=True)
     for loss, messages in ordered[:LOSS_LINES_MAX]:
@@ -50,6 +51,8 @@ def write_losses(losses: Mapping[Loss, int]) -> None:
         # and so do a missing route and a queue that expires with messages.
         write = log.warning if loss.reason in (DELIVERY_LIMIT, UNROUTABLE, QUEUE_EXPIRED) else log.info
         fields = {"moved_to": loss.moved_to} if loss.moved_to else {}
+        if loss.vhost != DEFAULT_VHOST:
+            fields["vhost"] = vhosts.get(loss.vhost, "(deleted)")
         write("messages_left_without_ack", queue=loss.queue, reason=loss.reason, messages=messages, **fields)
     rest = ordered[LOSS_LINES_MAX:]
     if rest:

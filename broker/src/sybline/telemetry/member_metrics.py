@@ -9,6 +9,7 @@ from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import OPEN_FILES, ResourceUse
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
+from sybline.state_machine.read_vhost import VhostReads
 from sybline.telemetry.exposition import Family, label_text, write_family
 
 
@@ -17,6 +18,12 @@ class MachineReads(Protocol):
 
     def queue_stats(self) -> Iterator[QueueStats]:
         """All queues in the order of their creation."""
+
+    def vhost_names(self) -> Mapping[int, str]:
+        """The stored name of each virtual host, by number."""
+
+    def vhost(self, number: int) -> VhostReads:
+        """The queries of a virtual host."""
 
     def session_count(self) -> int:
         """Live sessions."""

@@ -22,6 +22,7 @@ from sybline.telemetry.member_metrics import MetricsSource, write_clients, write
 from sybline.telemetry.queue_metrics import QueueTable
 from sybline.telemetry.settings_metrics import SettingsSource, write_settings
 from sybline.telemetry.tls_metrics import TlsSource, write_tls
+from sybline.telemetry.vhost_metrics import write_vhosts
 from sybline.v1 import (
     accounts_pb2,
     admin_pb2,
@@ -31,6 +32,7 @@ from sybline.v1 import (
     mq_pb2,
     queues_pb2,
     streams_pb2,
+    vhosts_pb2,
 )
 
 _FSYNC_BOUNDS_S: Final = (
@@ -181,17 +183,28 @@ class Metrics:
             # The state is older than the last scrape of the previous process. Its counters would fall and rise again.
             return [write_member(member)]
         machine = member.machine
-        queues = list(machine.queue_stats())
+        queues, vhosts = list(machine.queue_stats()), machine.vhost_names()
         return [
             write_member(member),
             write_clients(machine, queues),
-            self._queues.write(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues()),
+            self._queues.write(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
+            write_vhosts(map(machine.vhost, vhosts)),
         ]
 
 
 def _list_methods() -> Iterator[tuple[str, str, bool]]:
     """Yield service and name of each gRPC method, and whether it streams in both directions."""
-    for file in (mq_pb2, streams_pb2, messaging_pb2, admin_pb2, queues_pb2, exchanges_pb2, accounts_pb2, backups_pb2):
+    for file in (
+        mq_pb2,
+        streams_pb2,
+        messaging_pb2,
+        admin_pb2,
+        queues_pb2,
+        exchanges_pb2,
+        vhosts_pb2,
+        accounts_pb2,
+        backups_pb2,
+    ):
         for service in file.DESCRIPTOR.services_by_name.values():
             for name, method in service.methods_by_name.items():
                 yield service.full_name, name, bool(method.client_streaming and method.server_streaming)

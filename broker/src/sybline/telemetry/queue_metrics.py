@@ -4,6 +4,8 @@ The number of series is limited: the QUEUE_METRIC_SERIES_MAX oldest queues have 
 all others, including all temporary queues, whose names may never repeat. A counter may fall only to 0, when its queue
 is created again or the process starts. Prometheus takes every fall for such a start, so after a fall from 5,007 to
 5,000 it would report 5,000 new messages.
+
+Queues outside the default virtual host have the label `vhost`. `_other` has none, and sums those of all virtual hosts.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -20,9 +22,12 @@ from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.exposition import Family, label_text, write_family
+from sybline.telemetry.vhost_metrics import vhost_label
 
 OTHER: Final = "_other"
+_OTHER_LABELS: Final = label_text(queue=OTHER)
 
+_Rows = list[tuple[str, QueueStats]]  # Each queue with its labels.
 _ByReason = Callable[[QueueStats], Mapping[str, int]]
 _MESSAGES: Final = Family("sybline_queue_messages", "gauge", "Messages in the queue, by state.")
 _AGE: Final = Family(
@@ -118,27 +123,35 @@ class QueueTable:
 
     def __init__(self) -> None:
         self._others = _OtherCounters()
-        self._names: dict[int, str] = {}  # Of the queues that had series at the last scrape, by number.
-        self._deleted: dict[str, tuple[int, dict[str, int]]] = {}  # Until when to show the removals of each.
+        self._labels: dict[int, str] = {}  # Of the queues that had series at the last scrape, by number.
+        self._deleted: dict[str, tuple[int, dict[str, int]]] = {}  # By labels: until when to show its removals.
 
-    def write(self, queues: Iterable[QueueStats], *, now_ms: int, deleted: Mapping[int, QueueCounters]) -> str:
+    def write(
+        self,
+        queues: Iterable[QueueStats],
+        *,
+        now_ms: int,
+        deleted: Mapping[int, QueueCounters],
+        vhosts: Mapping[int, str],
+    ) -> str:
         """Return the queue metrics in the text format.
 
         Args:
             queues: All queues, in the order of their creation.
             now_ms: The log time.
             deleted: The final counters of the queues that were deleted since the last call, by number.
+            vhosts: The stored name of each virtual host, by number.
         """
-        shown, others = _capped(queues)
-        counters = self._others.count(shown, others, self._keep_deleted(shown, deleted, now_ms))
-        removed = {each.name: _expected_removals(each) | each.counters.removed for each in shown}
-        removed |= {name: reasons for name, (_, reasons) in self._deleted.items()}
-        removed[OTHER] = _NO_REMOVALS | counters.removed  # It never vanishes, as temporary queues come and go.
-        fills = [sample for queue in shown for sample in _fill_samples(queue.name, [queue])]
+        shown, others = _capped(queues, vhosts)
+        rows = [(_queue_labels(queue.name, vhosts[queue.vhost]), queue) for queue in shown]
+        counters = self._others.count(shown, others, self._keep_deleted(rows, deleted, now_ms))
+        removed = {labels: _expected_removals(each) | each.counters.removed for labels, each in rows}
+        removed |= {labels: reasons for labels, (_, reasons) in self._deleted.items()}
+        removed[_OTHER_LABELS] = _NO_REMOVALS | counters.removed  # It never vanishes, as temporary queues come and go.
+        fills = [sample for labels, queue in rows for sample in _fill_samples(labels, [queue])]
         if others:
-            shown.append(_sum(others, counters))
-            fills += _fill_samples(OTHER, others)
-        rows = [(label_text(queue=queue.name), queue) for queue in shown]
+            rows.append((_OTHER_LABELS, _sum(others, counters)))
+            fills += _fill_samples(_OTHER_LABELS, others)
         parts = [write_family(_MESSAGES, _state_samples(rows))]
         for family, value_of in _PLAIN:
             parts.append(write_family(family, [(labels, value_of(queue)) for labels, queue in rows]))
@@ -148,15 +161,15 @@ class QueueTable:
         parts += [write_family(_UNACKED_AGE, unacked_ages), write_family(_FILL, fills)]
         for family, reasons_of in _BY_REASON:
             parts.append(write_family(family, _reason_samples(rows, reasons_of)))
-        samples = ((label_text(queue=name, reason=why), n) for name, each in removed.items() for why, n in each.items())
+        samples = (
+            (f"{labels},{label_text(reason=why)}", n) for labels, each in removed.items() for why, n in each.items()
+        )
         return "".join([*parts, write_family(_REMOVED, samples)])
 
-    def _keep_deleted(
-        self, shown: list[QueueStats], deleted: Mapping[int, QueueCounters], now_ms: int
-    ) -> dict[int, QueueCounters]:
+    def _keep_deleted(self, rows: _Rows, deleted: Mapping[int, QueueCounters], now_ms: int) -> dict[int, QueueCounters]:
         """Keep the removals of deleted queues under their names if possible, and return the counters of the others."""
-        names, self._names = self._names, {queue.number: queue.name for queue in shown}
-        taken, others = set(self._names.values()), {}
+        names, self._labels = self._labels, {queue.number: labels for labels, queue in rows}
+        taken, others = set(self._labels.values()), {}
         self._deleted = {name: each for name, each in self._deleted.items() if each[0] > now_ms and name not in taken}
         for number, counters in deleted.items():
             name = names.get(number)
@@ -167,7 +180,8 @@ class QueueTable:
         return others
 
 
-_Rows = list[tuple[str, QueueStats]]
+def _queue_labels(name: str, vhost: str) -> str:
+    return f"{label_text(queue=name)},{vhost_label(vhost)}" if vhost else label_text(queue=name)
 
 
 def _state_samples(rows: _Rows) -> Iterator[tuple[str, int]]:
@@ -207,7 +221,7 @@ def _age_s(at_ms: int | None, now_ms: int) -> float:
     return 0.0 if at_ms is None else max(0, now_ms - at_ms) / 1000
 
 
-def _fill_samples(name: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:
+def _fill_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:
     """Yield the highest ratios of the queues. A limit that none of them has gets no sample."""
     highest: dict[tuple[str, str], float] = {}
     for queue in queues:
@@ -218,18 +232,19 @@ def _fill_samples(name: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str
             key = limit, queue.policy.overflow
             highest[key] = max(ratio, highest.get(key, 0.0))
     for (limit, overflow), ratio in highest.items():
-        labels = {} if overflow == "reject" else {"overflow": overflow}  # Released series keep their labels.
-        yield label_text(queue=name, limit=limit, **labels), ratio
+        more = {} if overflow == "reject" else {"overflow": overflow}  # Released series keep their labels.
+        yield f"{labels},{label_text(limit=limit, **more)}", ratio
 
 
 # --- the cap ---
-def _capped(queues: Iterable[QueueStats]) -> tuple[list[QueueStats], list[QueueStats]]:
+def _capped(queues: Iterable[QueueStats], vhosts: Collection[int]) -> tuple[list[QueueStats], list[QueueStats]]:
     """Return the queues with series of their own, at most QUEUE_METRIC_SERIES_MAX, and the others."""
     shown: list[QueueStats] = []
     others: list[QueueStats] = []
     for queue in queues:
         has_room = len(shown) < limits.QUEUE_METRIC_SERIES_MAX
-        has_own_series = has_room and queue.name != OTHER and not queue.policy.is_temporary
+        has_name = queue.name != OTHER and queue.vhost in vhosts  # A deleted virtual host loses its name first.
+        has_own_series = has_room and has_name and not queue.policy.is_temporary
         (shown if has_own_series else others).append(queue)
     return shown, others
 

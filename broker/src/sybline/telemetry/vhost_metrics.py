@@ -1,0 +1,40 @@
+"""The usage and limits of virtual hosts, and the label that names one.
+
+The default virtual host has no label, so its series are those of earlier releases. In a query, `vhost=""` selects it.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from sybline.state_machine.read_vhost import VhostReads
+from sybline.telemetry.exposition import Family, label_text, write_family
+
+# By the attribute of VhostUsage, and by that of VhostSettings.
+_USAGE: Final = {
+    "connections": Family("sybline_vhost_connections", "gauge", "AMQP connections to the virtual host."),
+    "queues": Family("sybline_vhost_queues", "gauge", "Queues in the virtual host, dead-letter queues included."),
+    "body_bytes": Family("sybline_vhost_bytes", "gauge", "Size of the bodies in all queues of the virtual host."),
+}
+_LIMITS: Final = {
+    "max_connections": Family("sybline_vhost_max_connections", "gauge", "The limit on connections, if it has one."),
+    "max_queues": Family("sybline_vhost_max_queues", "gauge", "The limit on queues, if it has one."),
+    "max_bytes": Family("sybline_vhost_max_bytes", "gauge", "The limit on the size of bodies, if it has one."),
+}
+
+
+def vhost_label(name: str) -> str:
+    """Return the label for the stored name of a virtual host, or "" for the default one."""
+    return label_text(vhost=name) if name else ""
+
+
+def write_vhosts(vhosts: Iterable[VhostReads]) -> str:
+    """Return the metrics of virtual hosts in the text format."""
+    rows = [(vhost_label(each.name), each.usage(), each.settings) for each in vhosts]
+    parts = [
+        write_family(family, [(labels, getattr(usage, name)) for labels, usage, _ in rows])
+        for name, family in _USAGE.items()
+    ]
+    for name, family in _LIMITS.items():
+        limits = ((labels, getattr(settings, name)) for labels, _, settings in rows)
+        parts.append(write_family(family, [(labels, limit) for labels, limit in limits if limit is not None]))
+    return "".join(parts)
