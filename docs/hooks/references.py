@@ -110,7 +110,7 @@ def _settings() -> Iterator[str]:
             ("key", "default", "allowed", "live", "meaning"),
             (
                 (
-                    f"`{key.path}`",
+                    f"`{key.name}`",
                     "required" if key.is_required else key.default and f"`{key.default}`",
                     key.allowed,
                     "cluster" if key.is_common else "yes" if key.is_live else "",
@@ -170,7 +170,9 @@ def _range_of(option: QueueField) -> str:
 
 def _default_of(option: QueueField) -> str:
     if isinstance(option, Limit):
-        return f"the setting `{option.setting}`, initially {f'{option.default:,}' if option.default else 'no limit'}"
+        return (
+            f"the setting `{option.setting_name}`, initially {f'{option.default:,}' if option.default else 'no limit'}"
+        )
     return option.show(option.default) or "none"
 
 

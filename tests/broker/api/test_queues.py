@@ -28,10 +28,10 @@ async def test_a_request_of_the_first_release_has_no_limit_and_no_dead_letters(a
 async def test_a_repeated_creation_is_ok_and_a_different_one_says_how(client: Client) -> None:
     for _ in range(2):
         await client.create_queue("q", size=7)
-    text = "failed to create new queue: 'q' exists with size 7, asked for 8"
+    text = "failed to create new queue: 'q' has max_messages 7; you asked for 8"
     with refused("ALREADY_EXISTS", text):
         await client.create_queue("q", size=8)
-    text = "failed to create new queue: 'q' exists with routingKey 'q', asked for 'k'"
+    text = "failed to create new queue: 'q' has the routing key 'q'; you asked for 'k'"
     with refused("ALREADY_EXISTS", text):
         await client.create_queue("q", key="k", size=7)
 

@@ -174,9 +174,9 @@ async def test_programs_keep_declaring_queues_that_the_old_client_created(
             await broker.create_queue("plain", **options)
             await broker.create_queue("resized", **options)
             await broker.create_queue("letters", dead_letters=True, **options)
-        with pytest.raises(sybline.BrokerError, match="exists with size 100000, asked for 8"):
+        with pytest.raises(sybline.BrokerError, match="has max_messages 100000; you asked for 8"):
             await broker.create_queue("plain", max_messages=8)
-        with pytest.raises(sybline.BrokerError, match="exists with retryLimit"):
+        with pytest.raises(sybline.BrokerError, match=r"max_attempts.*; you asked for"):
             await broker.create_queue("letters", max_attempts=0, dead_letters=True)
         await broker.create_queue("new", dead_letters=True, **old)
     assert options_of(api, "new").max_attempts == 1

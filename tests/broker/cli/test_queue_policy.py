@@ -52,9 +52,9 @@ async def test_a_declaration_matches_what_it_specifies_now_or_at_creation(api: A
     matching: list[dict[str, Any]] = [{}, {"max_priority": 2}, {"message_ttl_ms": 1_000}, {"message_ttl_ms": 2_000}]
     for options in matching:
         await broker.create_queue("q", **options)
-    with pytest.raises(sybline.BrokerError, match="exists with message_ttl_ms 2000, asked for 0"):
+    with pytest.raises(sybline.BrokerError, match="has message_ttl_ms 2000; you asked for 0"):
         await broker.create_queue("q", message_ttl_ms=0)
-    with pytest.raises(sybline.BrokerError, match="exists with exclusive false, asked for true"):
+    with pytest.raises(sybline.BrokerError, match="has exclusive false; you asked for true"):
         await broker.create_queue("q", exclusive=True)
     assert policy_of(api, "q") == QueuePolicy(message_ttl_ms=2_000, max_priority=2)
 

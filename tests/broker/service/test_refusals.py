@@ -54,7 +54,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "q",
         ("size", 5, 6),
         "ALREADY_EXISTS",
-        "failed to create new queue: 'q' exists with size 5, asked for 6",
+        "failed to create new queue: 'q' has max_messages 5; you asked for 6",
     ),
     Reason.DEAD_LETTER_NAME_TAKEN: (
         "q-dlq",
@@ -177,11 +177,27 @@ def test_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name: str) 
         assert not any(reserved in error.text for reserved in RESERVED_TEXTS)
 
 
+@pytest.mark.parametrize(
+    ("difference", "text"),
+    [
+        (("retryLimit", -1, 3), "'q' has no max_attempts; you asked for 3"),
+        (("retryLimit", 3, -1), "'q' has max_attempts 3; you asked for no limit"),
+        (("size", 4_294_967_295, 5), "'q' has no max_messages; you asked for 5"),
+        (("maxBytes", 9, 0), "'q' has max_bytes 9; you asked for no limit"),
+    ],
+)
+def test_a_different_limit_has_its_documented_name_in_the_text_and_its_released_one_in_the_metadata(
+    difference: tuple[str, int, int], text: str
+) -> None:
+    error = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", difference))
+    assert (error.text, error.facts) == (f"failed to create new queue: {text}", {"field": difference[0]})
+
+
 def test_a_difference_of_names_is_quoted_and_one_of_values_is_not() -> None:
     by_key = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("routingKey", "k", "l")))
     by_flag = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("hasDLQueue", "true", "false")))
-    assert by_key.text.endswith("exists with routingKey 'k', asked for 'l'")
-    assert by_flag.text.endswith("exists with hasDLQueue true, asked for false")
+    assert by_key.text.endswith("has the routing key 'k'; you asked for 'l'")
+    assert by_flag.text.endswith("has a dead-letter queue; you asked for none")
 
 
 def test_what_passes_by_itself_tells_when_to_retry() -> None:

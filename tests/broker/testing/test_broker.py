@@ -37,7 +37,7 @@ async def test_it_has_the_rules_and_errors_of_members() -> None:
             with pytest.raises(sybline.NotStored) as refused:
                 await broker.publish(key, b"3")
             assert refused.value.reason == reason
-        with pytest.raises(sybline.BrokerError, match="size 2"):
+        with pytest.raises(sybline.BrokerError, match="max_messages 2"):
             await broker.create_queue("orders", size=3)
         async with broker.consume("orders", prefetch=1) as messages:
             first = await anext(messages)

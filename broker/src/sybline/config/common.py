@@ -14,6 +14,7 @@ from pydantic import ValidationError
 from sybline.config.problems import not_allowed
 from sybline.config.settings import KEYS, Settings, show_setting, value_of, with_values
 from sybline.queue_options import LIMITS, QueueOptions
+from sybline.queue_options.setting_names import documented_setting
 from sybline.service.context import CommonSetting, InvalidSetting, SettingSource
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.machine import StateMachine
@@ -143,7 +144,7 @@ def _parse(name: str, text: str) -> object:
     try:
         return getattr(model.model_validate({field: text}), field)
     except ValidationError as error:
-        raise InvalidSetting(not_allowed(name, text, key.allowed)) from error
+        raise InvalidSetting(not_allowed(key.name, text, key.allowed)) from error
 
 
 def _text(settings: Settings, name: str) -> str:
@@ -151,7 +152,7 @@ def _text(settings: Settings, name: str) -> str:
 
 
 def _describe(setting: CommonSetting) -> str:
-    name, here, there = setting.name, setting.own or "none", setting.value or "none"
+    name, here, there = documented_setting(setting.name), setting.own or "none", setting.value or "none"
     if setting.source is SettingSource.ADMINISTRATOR:
         return (
             f"{name}: {here} here, {there} in the cluster, set by an administrator; `sybline settings reset {name}` "

@@ -16,6 +16,7 @@ from pydantic.fields import FieldInfo
 from sybline import limits
 from sybline.addresses import default_amqp_port, default_management_port
 from sybline.config import values
+from sybline.queue_options.setting_names import documented_setting
 
 PREFIX: Final = "SYBLINE_"  # The prefix of every environment variable.
 
@@ -438,9 +439,19 @@ class Key:
     is_common: bool  # The setting is cluster-wide.
 
     @property
+    def name(self) -> str:
+        """Return the documented name. It differs from `path` for the limits of queues, and both are accepted."""
+        return documented_setting(self.path)
+
+    @property
     def environment_name(self) -> str:
         """Return the variable that sets it."""
-        return PREFIX + self.path.upper().replace(".", "__")
+        return variable_of(self.name)
+
+
+def variable_of(name: str) -> str:
+    """Return the environment variable for a name of a setting."""
+    return PREFIX + name.upper().replace(".", "__")
 
 
 def show_setting(value: object) -> str:

@@ -12,9 +12,10 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.config.problems import ConfigError, show, unknown
-from sybline.config.settings import KEYS, PREFIX, SECTIONS
+from sybline.config.settings import KEYS, PREFIX, SECTIONS, variable_of
 from sybline.documents.document import DocumentError, KeyPath, cut_unknown_key
 from sybline.documents.yaml_reader import read_json_or_yaml
+from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting
 from sybline.util.text import explain_space, trim
 
 CONFIG_VARIABLE: Final = "SYBLINE_CONFIG"
@@ -31,7 +32,8 @@ ALTERNATIVES: Final[Mapping[str, str]] = {
 }
 _IN_POD: Final = "KUBERNETES_SERVICE_HOST"  # Kubernetes sets it in every pod, where clients use a Service.
 _SHOWN_KEY_CHARACTERS_MAX: Final = 80
-_BY_VARIABLE: Final = {key.environment_name: path for path, key in KEYS.items()}
+_NAMES: Final = tuple(key.name for key in KEYS.values())
+_BY_VARIABLE: Final = {variable_of(name): path for path, key in KEYS.items() for name in (key.name, path)}
 # Variables that Kubernetes adds to every pod for each Service of its namespace, and Docker for each linked container.
 _LINKED_ADDRESS: Final = re.compile(r"(?:tcp|udp|sctp)://.*")
 _SERVICE_LINK: Final = re.compile(
@@ -67,8 +69,12 @@ class Reading:
     def take(self, key: str, name: str, text: str) -> None:
         """Record the value of a key, unless it is empty."""
         given = Given.read(name, text)
-        if given.value:
-            self.given[key] = given
+        if not given.value:
+            return
+        earlier = self.given.get(key)
+        if earlier is not None and key in STORED_SETTINGS.values():
+            self.problems.append(f"{earlier.name}, {name}: these are two names of one setting; give only one")
+        self.given[key] = given
 
 
 def merge(readings: Sequence[Reading]) -> tuple[dict[str, Given], list[str]]:
@@ -124,10 +130,10 @@ def read_defaults(environment: Mapping[str, str]) -> Reading:
 def read_overrides(overrides: Mapping[str, str]) -> Reading:
     """Return the keys set on the command line. Secrets are rejected, because the process list shows them."""
     reading = Reading()
-    for path, value in overrides.items():
-        name = f"--set {path}"
+    for written, value in overrides.items():
+        name, path = f"--set {written}", stored_setting(written)
         if path not in KEYS:
-            reading.problems.append(unknown(name, path, KEYS))
+            reading.problems.append(unknown(name, path, _NAMES))
         elif KEYS[path].is_secret:
             advice = f"use {ALTERNATIVES[path]}"
             reading.problems.append(f"{name}: a secret on the command line shows in the process list; {advice}")
@@ -210,14 +216,15 @@ class _TreeReader:
                     self._take((name, key), inner)
 
     def _take(self, path: tuple[str, ...], value: object) -> None:
-        key, given = ".".join(path), self._reading.given
+        written, given = ".".join(path), self._reading.given
+        key = stored_setting(written)
         if key not in KEYS:
-            known = tuple(KEYS) if "." in key else (*SECTIONS, *KEYS)
+            known = _NAMES if "." in key else (*SECTIONS, *_NAMES)
             shown = cut_unknown_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]
             name = self._name_of(shown if shown.isprintable() and shown.isascii() else ascii(shown), path)
             self._reading.problems.append(unknown(name, shown, known) + explain_space(key))
             return
-        name, text = self._name_of(key, path), _as_text(value)
+        name, text = self._name_of(written, path), _as_text(value)
         if key in given:
             self._reading.problems.append(f"{name}: given twice")
         elif text is not None:

@@ -113,8 +113,13 @@ class Limit(Number):
 
     @property
     def setting(self) -> str:
-        """The cluster setting that gives the default."""
+        """The cluster setting that gives the default, as members store and list it."""
         return f"queues.{self.key}"
+
+    @property
+    def setting_name(self) -> str:
+        """The documented name of `setting`."""
+        return f"queues.{self.name}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -285,6 +285,13 @@ class QueueOptions:
         """Return all options of the proto message Queue. Members of release 0.2.0 send only its limits."""
         return cls.from_proto(queue.options).with_defaults(cls.from_limits(queue.limits)).completed()
 
+    @classmethod
+    def effective_of(cls, queue: Any) -> "QueueOptions":
+        """Like `from_queue`, but with the changes of the policies that match the queue."""
+        if not queue.HasField("effective_options"):
+            return cls.from_queue(queue)
+        return cls.from_proto(queue.effective_options).completed()
+
     def to_limits(self) -> dict[str, Any]:
         """Return the fields of the proto message QueueLimits."""
         return {each.key: value for each in LIMITS if (value := getattr(self, each.name))}

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
+from sybline import limits
 from sybline.errors import (
     Behind,
     DeadlinePassed,
@@ -25,6 +26,11 @@ from sybline.service.errors import CallError, Word, call_error, escape, no_leade
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
 
 FAILED_IDS_SHOWN_MAX: Final = 10
+_LIMIT_NAMES: Final[dict[str | int, str]] = {
+    "size": "max_messages",
+    "retryLimit": "max_attempts",
+    "maxBytes": "max_bytes",
+}
 _RETRY_AFTER_S: Final = 1.0  # The retry delay after a transient failure.
 _ALARM_RETRY_S: Final = 10.0
 _Mapper = Callable[[Rejected], CallError]
@@ -147,17 +153,31 @@ def _key_not_found(rejected: Rejected) -> CallError:
 
 
 def _queue_exists(rejected: Rejected) -> CallError:
+    """Name the option as the manual does. The metadata keeps the state machine's name, which clients may compare."""
     what, present, asked = rejected.values
+    text = "failed to create new queue: {} has {}; you asked for {}"
+    values: tuple[str | int, ...]
+    if what == "hasDLQueue":
+        values = tuple(
+            map(Word, ("a dead-letter queue", "none") if present == "true" else ("no dead-letter queue", "one"))
+        )
+    elif what in _LIMIT_NAMES:
+        name, (has, wanted) = _LIMIT_NAMES[what], (_show_limit(what, each) for each in (present, asked))
+        values = Word(f"{name} {has}" if has else f"no {name}"), Word(wanted or "no limit")
+    else:
+        text = "failed to create new queue: {} has {} {}; you asked for {}"
+        values = Word("the routing key" if what == "routingKey" else what), _value(what, present), _value(what, asked)
     return call_error(
-        "ALREADY_EXISTS",
-        "failed to create new queue: {} exists with {} {}, asked for {}",
-        rejected.subject,
-        Word(what),
-        _value(what, present),
-        _value(what, asked),
-        reason=rejected.reason.name,
-        facts={"field": what},
+        "ALREADY_EXISTS", text, rejected.subject, *values, reason=rejected.reason.name, facts={"field": what}
     )
+
+
+def _show_limit(what: str | int, stored: str | int) -> str:
+    """Return a limit as it is in the log, or "" for no limit."""
+    if (what, stored) == ("retryLimit", 0):  # Only the original API stores this (N-4).
+        return "0 (one attempt with a dead-letter queue, otherwise no limit)"
+    is_unlimited = stored == 0 if what == "maxBytes" else stored in (-1, limits.QUEUE_NUMBER_MAX)
+    return "" if is_unlimited else str(stored)
 
 
 def _value(what: str | int, value: str | int) -> str | int:

@@ -56,7 +56,10 @@ def run(arguments: argparse.Namespace) -> int:
     print_lines(loaded.warnings, kind="warning: ")
     if problems:
         return WRONG_SETTINGS_STATUS
-    rows = [(path, show_setting(value_of(loaded.settings, path)), loaded.names.get(path, "default")) for path in KEYS]
+    rows = [
+        (key.name, show_setting(value_of(loaded.settings, path)), loaded.names.get(path, "default"))
+        for path, key in KEYS.items()
+    ]
     widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
     for path, value, name in rows:
         print(f"{path:<{widths[0]}} = {value:<{widths[1]}}  # {name}")

@@ -1,0 +1,22 @@
+"""The two names of the settings for queue limits.
+
+Users read the name of the option, such as `queues.max_attempts`. The log and the API keep that of release 0.2.0,
+`queues.deliveries`, because released members and clients look for it. Both are accepted.
+"""
+
+from typing import Final
+
+from sybline.queue_options.options import LIMITS
+
+STORED_SETTINGS: Final = {each.setting_name: each.setting for each in LIMITS}
+_DOCUMENTED: Final = {stored: name for name, stored in STORED_SETTINGS.items()}
+
+
+def stored_setting(name: str) -> str:
+    """Return the name under which members store a setting, given either name."""
+    return STORED_SETTINGS.get(name, name)
+
+
+def documented_setting(name: str) -> str:
+    """Return the name to show for a setting, given either name."""
+    return _DOCUMENTED.get(name, name)
