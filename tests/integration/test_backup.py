@@ -11,11 +11,12 @@ from pathlib import Path
 import grpc
 import pytest
 
-from sybline.v1 import admin_pb2, mq_pb2
+import sybline
+from sybline.v1 import admin_pb2, mq_pb2, vhosts_pb2
 from tests.support.admin_cli import ask, members, membership
 from tests.support.backups import Store, succeeded
 from tests.support.client import Client, logged_in
-from tests.support.cluster import ADMIN, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.s3_server import BUCKET, S3Server
 from tests.support.small_disks import MIB, SmallDisks
 from tests.support.waiting import wait_for
@@ -259,3 +260,39 @@ async def test_wrong_keys_and_a_user_without_root_get_a_clear_error(source: Clus
     ended = await (await store.start_backup(source, "--user", "operator", SYB_PASSWORD="a long password")).end()
     assert (ended.status, "role ROOT" in ended.err) == (1, True), ended.err
     assert await store.ids() == []
+
+
+async def test_a_backup_restores_each_virtual_host_with_its_policies_and_limits(
+    own_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    def connect(cluster: Cluster, vhost: str) -> sybline.Broker:
+        return sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD, vhost=vhost)
+
+    original, restored, store = own_cluster(members=1), own_cluster(members=1), Store(str(tmp_path / "store"))
+    await original.start_and_wait()
+    for name in ("eu", "us"):
+        await ask(
+            original[1].address, "Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name=name, limits={"max_queues": 1})
+        )
+    policy = vhosts_pb2.Policy(name="short", pattern="orders", definition='{"max-length": 5}')
+    await ask(original[1].address, "Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=policy))
+    for vhost in ("/", "eu", "us"):
+        async with connect(original, vhost) as broker:
+            await broker.create_queue("orders")
+            await broker.publish("orders", vhost.encode())
+    await store.backup(original)
+    succeeded(await store.verify())
+    succeeded(await store.restore(restored[1]))
+    await restored.start_and_wait()
+    for vhost in ("/", "eu", "us"):
+        async with connect(restored, vhost) as broker:
+            info = await broker.queue_info("orders")
+            assert (info.ready, info.policy) == (1, "short" if vhost == "/" else "")
+            async with broker.consume("orders") as messages:
+                assert (await messages.receive()).body == vhost.encode()
+    listed = await ask(restored[1].address, "Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
+    assert [(each.name, each.queues, each.limits.max_queues) for each in listed.vhosts] == [
+        ("/", 1, 0),
+        ("eu", 1, 1),
+        ("us", 1, 1),
+    ]

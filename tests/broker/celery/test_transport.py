@@ -16,6 +16,7 @@ from kombu.exceptions import InconsistencyError
 from sybline import limits
 from sybline.celery import countdowns, declarations, leases
 from sybline.client.errors import PublishError, UnavailableError
+from sybline.state_machine.commands import PutVhost, VhostSettings
 from sybline.v1 import mq_pb2
 from tests.support.api_server import Api, serving_api
 from tests.support.certificates import Authority, material, server_credentials
@@ -459,3 +460,15 @@ async def test_declaring_a_fanout_queue_again_drops_only_stale_commands(api: Api
         return queue.queue_declare(passive=True).message_count
 
     assert await use(api, program) == kept
+
+
+async def test_connections_to_two_virtual_hosts_do_not_share_a_client(api: Api) -> None:
+    api.log.apply(PutVhost(api.admin, "shop", VhostSettings()))
+
+    def program(default: Connection) -> list[Any]:
+        with Connection(f"{default.as_uri(include_password=True)}/shop") as tenant:
+            for connection, body in ((default, "default"), (tenant, "tenant")):
+                Producer(connection).publish(body, routing_key="q", declare=[Queue("q")])
+            return receive(tenant, Queue("q")) + receive(default, Queue("q"))
+
+    assert await use(api, program) == ["tenant", "default"]

@@ -29,7 +29,7 @@ def seconds_until_due(headers: Mapping[str, Any]) -> float:
 
 def can_requeue(queue: QueueInfo) -> bool:
     """Return whether a nack with a delay is harmless: it uses up no limited attempts, and the task does not expire."""
-    return queue.max_attempts is None and not queue.options.message_ttl_ms
+    return queue.max_attempts is None and not queue.effective_options.message_ttl_ms
 
 
 def requeue_delay_s(due_in_s: float, queue: QueueInfo, *, unacked: int, failures: int) -> float:

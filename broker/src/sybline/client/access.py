@@ -6,6 +6,8 @@ This module does not import gRPC, so that commands can parse their arguments wit
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from sybline import limits
+
 
 @dataclass(frozen=True, slots=True)
 class Certificates:
@@ -34,6 +36,13 @@ class Access:
     is_kept: bool = False  # The token is saved for later commands, so each command renews it.
     if_session_ended: str = "the session of this token has ended: log in again"  # The error to show then.
     vhost: str = ""  # Empty for the default virtual host.
+
+    def __post_init__(self) -> None:
+        # gRPC rejects oversized metadata like an overloaded server, so such a call would be retried until its timeout.
+        if not isinstance(self.vhost, str):
+            raise TypeError(f"vhost must be a string, not {type(self.vhost).__name__}")
+        if (size := len(self.vhost.encode())) > limits.VHOST_NAME_BYTES_MAX:
+            raise ValueError(f"the name of a virtual host has at most {limits.VHOST_NAME_BYTES_MAX} bytes, not {size}")
 
     def for_administration(self) -> "Access":
         """Return a copy for commands that must work while Redis is unavailable."""

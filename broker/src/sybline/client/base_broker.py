@@ -11,7 +11,7 @@ from weakref import finalize
 from sybline.client import compat
 from sybline.client.access import Access
 from sybline.client.connection import DEFAULT_TIMEOUT_S, Connection
-from sybline.client.consumer import Consumer, check_prefetch
+from sybline.client.consumer import Consumer, check_prefetch, check_priority
 from sybline.client.declarations import OPTION_METHODS, declare_queue, read_defaults, update_queue
 from sybline.client.errors import BrokerError, find_members_too_old
 from sybline.client.exchanges import ExchangeMethods
@@ -194,7 +194,9 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         self._resources.publishers.add(publisher)
         return publisher
 
-    def consume(self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0) -> Consumer:
+    def consume(
+        self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0, priority: int = 0
+    ) -> Consumer:
         """Return a consumer of a queue. Several consumers of one queue share its messages.
 
         Args:
@@ -202,12 +204,16 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             prefetch: Maximum number of unacked messages. By default it adapts to about 50 ms of work, or to the number
                 of messages that the program processes concurrently, up to 100.
             prefetch_bytes: Delivery pauses while the unacked messages total this many bytes. 0 means no limit.
+            priority: This consumer gets messages only while those with a higher priority have their prefetch full.
         """
         if prefetch is not None:
             check_prefetch(prefetch, least=1)
         if prefetch_bytes < 0:
             raise ValueError(f"prefetch_bytes must not be below 0, as {prefetch_bytes} is")
-        subscription = Subscription(self._connection, self._publisher, queue, prefetch, prefetch_bytes, self._timeout)
+        check_priority(priority)
+        subscription = Subscription(
+            self._connection, self._publisher, queue, prefetch, prefetch_bytes, self._timeout, priority
+        )
         self._resources.subscriptions.add(subscription)
         return Consumer(subscription, self)
 
@@ -222,9 +228,9 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
     ) -> None:
         """Create a queue. It is not an error if the queue exists with the options that you specify.
 
-        A limit that you leave out has the cluster's default: the settings `queues.messages`, `queues.bytes` and
-        `queues.deliveries`. With `dead_letters`, `max_attempts` is 1 if the cluster has no default for it. An option
-        in milliseconds also takes a timedelta, or a text such as `"30s"`.
+        A limit that you leave out has the cluster's default: the settings `queues.max_messages`, `queues.max_bytes`
+        and `queues.max_attempts`. With `dead_letters`, `max_attempts` is 1 if the cluster has no default for it. An
+        option in milliseconds also takes a timedelta, or a text such as `"30s"`.
 
         Args:
             name: The name of the queue.

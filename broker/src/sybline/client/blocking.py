@@ -265,9 +265,11 @@ class BlockingBroker(BlockingExchangeMethods, compat.BrokerAliases):
         """Return a publisher that does not wait for each confirm: `with broker.publisher() as orders`."""
         return BlockingPublisher(self._loop, self._here.publisher(), self)
 
-    def consume(self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0) -> BlockingConsumer:
+    def consume(
+        self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0, priority: int = 0
+    ) -> BlockingConsumer:
         """Return a consumer of a queue. See `Broker.consume`."""
-        consumer = self._here.consume(queue, prefetch=prefetch, prefetch_bytes=prefetch_bytes)
+        consumer = self._here.consume(queue, prefetch=prefetch, prefetch_bytes=prefetch_bytes, priority=priority)
         return BlockingConsumer(self._loop, consumer, self)
 
     def create_queue(

@@ -16,6 +16,7 @@ from sybline.client.timeouts import check_timeout
 __all__ = ["PREFETCH_MAX", "RETURN_DELAY_S_MAX", "Consumer", "Message", "check_prefetch", "check_workers"]
 
 PREFETCH_MAX: Final = 10_000  # The members' limit.
+_PRIORITIES: Final = range(-(1 << 31), 1 << 31)
 _BUSY_S_MAX: Final = 0.01  # The longest time to hand out buffered messages without yielding to the event loop.
 
 
@@ -23,6 +24,14 @@ def check_prefetch(prefetch: int, *, least: int) -> None:
     """Raise ValueError if the prefetch is out of range."""
     if not least <= prefetch <= PREFETCH_MAX:
         raise ValueError(f"prefetch must be from {least} to {PREFETCH_MAX}, not {prefetch}")
+
+
+def check_priority(priority: int) -> None:
+    """Raise ValueError if the priority of a consumer is out of range."""
+    if type(priority) is not int or priority not in _PRIORITIES:
+        raise ValueError(
+            f"priority must be a whole number from {_PRIORITIES[0]} to {_PRIORITIES[-1]}, not {priority!r}"
+        )
 
 
 def check_workers(workers: int) -> None:

@@ -1,9 +1,10 @@
 """The methods of the asyncio broker that manage exchanges and bindings."""
 
+import json
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Awaitable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
 
 from sybline.client.connection import Connection
 from sybline.client.errors import find_members_too_old
@@ -12,6 +13,8 @@ from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
 from sybline.v1 import queues_pb2
 
+BindingArguments: TypeAlias = Mapping[str, Any]  # The values are those of JSON.
+
 
 @dataclass(frozen=True, slots=True)
 class ExchangeInfo:
@@ -19,11 +22,15 @@ class ExchangeInfo:
 
     Attributes:
         name: Its name.
-        kind: `direct`, `fanout` or `topic`.
+        kind: `direct`, `fanout`, `topic`, `headers` or `consistent_hash`.
         alternate: The exchange that gets the messages which match no binding, or "".
         bindings: The number of bindings whose source it is.
         auto_delete: Whether it is deleted when its last binding is removed.
         internal: Whether it rejects publishes, and gets messages only from other exchanges and from dead-lettering.
+        hash_header: The header that a consistent-hash exchange hashes instead of the routing key, or "".
+        hash_property: Likewise, the AMQP property.
+        policy: The name of the policy that matches it, or "".
+        effective_alternate: `alternate`, or else that of the policy.
     """
 
     name: str
@@ -32,6 +39,10 @@ class ExchangeInfo:
     bindings: int
     auto_delete: bool = False
     internal: bool = False
+    hash_header: str = ""
+    hash_property: str = ""
+    policy: str = ""
+    effective_alternate: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +54,30 @@ class Binding:
         routing_key: The key or pattern.
         queue: The destination, or "" if that is an exchange.
         destination_exchange: The destination, or "" if that is a queue.
+        arguments: What a headers exchange matches.
     """
 
     exchange: str
     routing_key: str
     queue: str = ""
     destination_exchange: str = ""
+    arguments: BindingArguments = field(default_factory=dict, hash=False)
+
+
+def _write_arguments(arguments: BindingArguments | None) -> str | None:
+    if arguments is None:
+        return None
+    if not isinstance(arguments, Mapping):
+        raise TypeError(f"arguments must be a mapping, not {type(arguments).__name__}")
+    try:
+        return json.dumps(dict(arguments), allow_nan=False) if arguments else ""
+    except (TypeError, ValueError) as error:
+        raise TypeError(f"arguments must have only the values of JSON: {error}") from error
+
+
+def _reject_arguments(arguments: BindingArguments | None) -> None:
+    if arguments:
+        raise ValueError("a binding to the default exchange has no arguments: pass exchange=…")
 
 
 class ExchangeMethods(ABC):
@@ -68,21 +97,37 @@ class ExchangeMethods(ABC):
         )
 
     async def create_exchange(
-        self, name: str, kind: ExchangeKind, *, alternate: str = "", timeout: float | None = None
+        self,
+        name: str,
+        kind: ExchangeKind,
+        *,
+        alternate: str = "",
+        hash_header: str = "",
+        hash_property: str = "",
+        timeout: float | None = None,
     ) -> None:
         """Create an exchange. It is not an error if the exchange exists with this kind and alternate.
 
         Args:
             name: The name of the exchange, without `/`.
-            kind: `direct` matches routing keys exactly, `fanout` ignores them, and `topic` matches patterns.
+            kind: `direct` matches routing keys exactly, `fanout` ignores them, `topic` matches patterns, `headers`
+                matches the arguments of bindings, and `consistent_hash` selects one binding by the routing key.
             alternate: The exchange that gets the messages which match no binding.
+            hash_header: With `consistent_hash`, hash this header instead of the routing key.
+            hash_property: Or hash this AMQP property: `message_id`, `correlation_id` or `timestamp`.
             timeout: Seconds for the whole call.
 
         Raises:
             ValueError: the kind is unknown.
             BrokerError: with the reason `EXCHANGE_EXISTS`, if the exchange exists with another kind or alternate.
         """
-        request = pb.CreateExchangeRequest(name=name, kind=kind_to_proto(kind), alternate=alternate)
+        request = pb.CreateExchangeRequest(
+            name=name,
+            kind=kind_to_proto(kind),
+            alternate=alternate,
+            hash_header=hash_header,
+            hash_property=hash_property,
+        )
         await self._call_exchanges("CreateExchange", request, timeout)
 
     async def delete_exchange(self, name: str, *, timeout: float | None = None) -> None:
@@ -105,8 +150,18 @@ class ExchangeMethods(ABC):
             BrokerError: with the reason `EXCHANGE_NOT_FOUND`, if the exchange does not exist.
         """
         found = (await self._call_exchanges("GetExchange", pb.GetExchangeRequest(name=name), timeout)).exchange
-        kind = kind_from_proto(found.kind)
-        return ExchangeInfo(found.name, kind, found.alternate, found.bindings, found.auto_delete, found.internal)
+        return ExchangeInfo(
+            found.name,
+            kind_from_proto(found.kind),
+            found.alternate,
+            found.bindings,
+            found.auto_delete,
+            found.internal,
+            found.hash_header,
+            found.hash_property,
+            found.policy,
+            found.effective_alternate or found.alternate,
+        )
 
     async def bindings(self, *, exchange: str = "", queue: str = "", timeout: float | None = None) -> list[Binding]:
         """Return the bindings to named exchanges that the user may see.
@@ -123,54 +178,102 @@ class ExchangeMethods(ABC):
         request = pb.ListBindingsRequest(exchange=exchange, queue=queue)
         found = await list_all(call, "ListBindings", request, pb.ListBindingsResponse())
         return [
-            Binding(each.exchange, each.routing_key, each.queue, each.destination_exchange) for each in found.bindings
+            Binding(
+                each.exchange,
+                each.routing_key,
+                each.queue,
+                each.destination_exchange,
+                json.loads(each.arguments or "{}"),
+            )
+            for each in found.bindings
         ]
 
-    async def bind(self, queue: str, key: str = "", *, exchange: str = "", timeout: float | None = None) -> None:
+    async def bind(
+        self,
+        queue: str,
+        key: str = "",
+        *,
+        exchange: str = "",
+        arguments: BindingArguments | None = None,
+        timeout: float | None = None,
+    ) -> None:
         """Bind a queue to a routing key. A message is copied once to every queue that has a matching binding.
 
         Args:
             queue: The name of the queue.
-            key: The routing key, or a pattern for a topic exchange. A fanout exchange needs none.
+            key: The routing key, a pattern for a topic exchange, or the weight for a consistent-hash exchange.
             exchange: The name of the exchange. Default: the default exchange.
+            arguments: For a headers exchange, the headers that a message must have. With `"x-match": "any"`, one of
+                them is enough.
             timeout: Seconds for the whole call.
         """
         if exchange:
-            await self._call_exchanges("Bind", pb.BindRequest(exchange=exchange, routing_key=key, queue=queue), timeout)
+            request = pb.BindRequest(
+                exchange=exchange, routing_key=key, queue=queue, arguments=_write_arguments(arguments)
+            )
+            await self._call_exchanges("Bind", request, timeout)
         else:
+            _reject_arguments(arguments)
             await self._call("Queues.BindQueue", queues_pb2.BindQueueRequest(name=queue, routing_key=key), timeout)
 
-    async def unbind(self, queue: str, key: str = "", *, exchange: str = "", timeout: float | None = None) -> None:
+    async def unbind(
+        self,
+        queue: str,
+        key: str = "",
+        *,
+        exchange: str = "",
+        arguments: BindingArguments | None = None,
+        timeout: float | None = None,
+    ) -> None:
         """Remove a binding. The last binding of a queue to the default exchange cannot be removed.
 
         Args:
             queue: The name of the queue.
             key: The routing key or pattern of the binding.
             exchange: The name of the exchange. Default: the default exchange.
+            arguments: Remove only the binding with these arguments. Default: whatever they are.
             timeout: Seconds for the whole call.
         """
         if exchange:
-            request = pb.UnbindRequest(exchange=exchange, routing_key=key, queue=queue)
+            request = pb.UnbindRequest(
+                exchange=exchange, routing_key=key, queue=queue, arguments=_write_arguments(arguments)
+            )
             await self._call_exchanges("Unbind", request, timeout)
         else:
+            _reject_arguments(arguments)
             await self._call("Queues.UnbindQueue", queues_pb2.UnbindQueueRequest(name=queue, routing_key=key), timeout)
 
     async def bind_exchange(
-        self, destination: str, key: str = "", *, exchange: str, timeout: float | None = None
+        self,
+        destination: str,
+        key: str = "",
+        *,
+        exchange: str,
+        arguments: BindingArguments | None = None,
+        timeout: float | None = None,
     ) -> None:
         """Bind an exchange to another one, so that it routes the matching messages further.
 
         Args:
             destination: The exchange that gets the messages.
-            key: The routing key, or a pattern for a topic exchange. A fanout exchange needs none.
+            key: The routing key, a pattern for a topic exchange, or the weight for a consistent-hash exchange.
             exchange: The source.
+            arguments: As in `bind`.
             timeout: Seconds for the whole call.
         """
-        request = pb.BindRequest(exchange=exchange, routing_key=key, destination_exchange=destination)
+        request = pb.BindRequest(
+            exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_write_arguments(arguments)
+        )
         await self._call_exchanges("Bind", request, timeout)
 
     async def unbind_exchange(
-        self, destination: str, key: str = "", *, exchange: str, timeout: float | None = None
+        self,
+        destination: str,
+        key: str = "",
+        *,
+        exchange: str,
+        arguments: BindingArguments | None = None,
+        timeout: float | None = None,
     ) -> None:
         """Remove a binding between two exchanges.
 
@@ -178,7 +281,10 @@ class ExchangeMethods(ABC):
             destination: The exchange that gets the messages.
             key: The routing key or pattern of the binding.
             exchange: The source.
+            arguments: As in `unbind`.
             timeout: Seconds for the whole call.
         """
-        request = pb.UnbindRequest(exchange=exchange, routing_key=key, destination_exchange=destination)
+        request = pb.UnbindRequest(
+            exchange=exchange, routing_key=key, destination_exchange=destination, arguments=_write_arguments(arguments)
+        )
         await self._call_exchanges("Unbind", request, timeout)

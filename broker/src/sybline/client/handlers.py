@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol, TypeVar
 from sybline.client.connection import Connection
 from sybline.client.errors import BrokerError
 from sybline.client.message import Confirmation, Message
-from sybline.client.queue_info import QueueInfo
+from sybline.queue_options import QueueOptions
 from sybline.v1 import queues_pb2
 
 # The backoff after a message's second failure, and its maximum. Each failure doubles it.
@@ -69,7 +69,7 @@ class Backoff:
                 with suppress(BrokerError):  # The nack must not depend on it, and the client's backoff is safe.
                     request = queues_pb2.GetQueueRequest(name=self._queue)
                     response = await self._connection.call("Queues.GetQueue", request, timeout_s=_LOOK_UP_S)
-                    self._queue_has_backoff = bool(QueueInfo.from_proto(response.queue).options.retry_delay_ms)
+                    self._queue_has_backoff = bool(QueueOptions.effective_of(response.queue).retry_delay_ms)
                 self._known_until_s = clock() + _REMEMBER_S
         return 0.0 if self._queue_has_backoff else retry_delay_s(failures)
 

@@ -17,9 +17,12 @@ class QueueInfo(compat.QueueInfoAliases):
         leased: Messages that are delivered and not acked yet.
         delayed: Messages that were nacked with a delay that has not passed yet.
         max_messages: Maximum queue length.
-        options: All options, named as in `create_queue`. A limit of 0 means no limit.
+        options: The queue's own options, named as in `create_queue`. A limit of 0 means no limit.
         scheduled: Messages that were published with a delay that has not passed yet.
         blocked: The part of `ready` that waits for an earlier message of its ordering group.
+        effective_options: `options` with the changes of its policies. `max_attempts` and `max_messages` are from here.
+        policy: The name of the policy that matches the queue, or "".
+        operator_policy: Likewise, the operator policy.
     """
 
     ready: int
@@ -30,18 +33,24 @@ class QueueInfo(compat.QueueInfoAliases):
     options: QueueOptions = field(default_factory=QueueOptions, compare=False)
     scheduled: int = 0
     blocked: int = 0
+    effective_options: QueueOptions = field(default_factory=QueueOptions, compare=False)
+    policy: str = ""
+    operator_policy: str = ""
 
     @classmethod
     def from_proto(cls, queue: queues_pb2.Queue) -> "QueueInfo":
         """Return the information in a member's response."""
-        options, counts = QueueOptions.from_queue(queue), queue.counts
+        effective, counts = QueueOptions.effective_of(queue), queue.counts
         return cls(
             ready=counts.ready,
-            max_attempts=options.max_attempts or None,
+            max_attempts=effective.max_attempts or None,
             leased=counts.leased,
             delayed=counts.delayed,
-            max_messages=queue.limits.messages,
-            options=options,
+            max_messages=effective.max_messages or 0,
+            options=QueueOptions.from_queue(queue),
             scheduled=counts.scheduled,
             blocked=counts.blocked,
+            effective_options=effective,
+            policy=queue.policy,
+            operator_policy=queue.operator_policy,
         )

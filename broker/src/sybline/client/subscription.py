@@ -47,7 +47,9 @@ class Subscription:
         prefetch: int | None,
         prefetch_bytes: int,
         timeout: float,
+        priority: int = 0,
     ) -> None:
+        self._priority = priority
         self.timeout = timeout  # The broker's timeout.
         self.is_stopped = False  # the program gets no further message
         self.messages: deque[Message] = deque()
@@ -247,7 +249,11 @@ class Subscription:
         call = open_stream(metadata=session.metadata)
         stream.is_open = self._has_served = True
         first = pb.ConsumeRequest(
-            queue=self.queue, credit=stream.granted, credit_bytes=self._prefetch_bytes, subscription=self._name
+            queue=self.queue,
+            credit=stream.granted,
+            credit_bytes=self._prefetch_bytes,
+            subscription=self._name,
+            priority=self._priority,
         )
         try:
             await run_duplex(

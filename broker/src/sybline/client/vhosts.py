@@ -13,7 +13,7 @@ from sybline.client.errors import make_rpc_error
 from sybline.client.login import Metadata
 
 VHOST_KEY: Final = "syb-vhost"
-_USUAL_DEFAULT: Final = "/"  # It needs no check, so that it also works with members of earlier releases.
+USUAL_DEFAULT_VHOST: Final = "/"  # It needs no check, so that it also works with members of earlier releases.
 _CONFIRMED_MAX: Final = 10_000
 
 
@@ -29,7 +29,7 @@ class ConfirmedVhosts:
         self._names: set[str] = set()
 
     def __contains__(self, vhost: str) -> bool:
-        return vhost in ("", _USUAL_DEFAULT) or vhost in self._names
+        return vhost in ("", USUAL_DEFAULT_VHOST) or vhost in self._names
 
     def confirm(self, vhost: str, reported: str) -> None:
         """Compare a name with the one that a member has reported in `WhoAmIResponse.vhost`.

@@ -21,11 +21,12 @@ __all__ = ["broker"]
 _TIMEOUT_S: Final = 10.0
 
 
-def broker(*, timeout: float = _TIMEOUT_S) -> Broker:
+def broker(*, vhost: str = "", timeout: float = _TIMEOUT_S) -> Broker:
     """Return a new broker without queues. Use it like the result of `sybline.connect`, also with `blocking()`.
 
     Args:
+        vhost: A virtual host to create and use. Default: the default one.
         timeout: Seconds that a call may take.
     """
-    access = Access(("memory:0",), USER, "", token=USER)
-    return Broker(access, timeout=timeout, open_channel=lambda *_: MemoryMember())
+    access = Access(("memory:0",), USER, "", token=USER, vhost=vhost)
+    return Broker(access, timeout=timeout, open_channel=lambda *_: MemoryMember(vhost))

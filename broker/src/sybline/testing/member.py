@@ -22,7 +22,17 @@ from sybline.service.context import InvalidSetting
 from sybline.service.in_memory import FOREVER_MS, FixedSettings, build_in_memory_context
 from sybline.service.member import MemberServices
 from sybline.state_machine import versions
-from sybline.state_machine.commands import BootstrapAdmin, OpenSession, PasswordHash, RaiseVersion, SetClock, Tick
+from sybline.state_machine.commands import (
+    BootstrapAdmin,
+    Caller,
+    OpenSession,
+    PasswordHash,
+    PutVhost,
+    RaiseVersion,
+    SetClock,
+    Tick,
+    VhostSettings,
+)
 
 USER: Final = "test"  # also the token of its session
 _NO_PASSWORD: Final = PasswordHash("scrypt", b"", 2, 1, 1, b"")
@@ -31,7 +41,7 @@ _NO_PASSWORD: Final = PasswordHash("scrypt", b"", 2, 1, 1, b"")
 class MemoryMember(Channel):
     """A single-member cluster, and the channel to it. It stops when the channel is closed."""
 
-    def __init__(self) -> None:
+    def __init__(self, vhost: str = "") -> None:
         clock = SystemClock()
         self._log = log = LoneLog(clock)
         self._hasher = PasswordHasher(cost_n=2)
@@ -51,7 +61,10 @@ class MemoryMember(Channel):
         log.apply(BootstrapAdmin(USER, _NO_PASSWORD))
         credential = log.machine.credential(USER)
         assert credential is not None
-        log.apply(OpenSession(USER, credential.epoch, hash_token(USER), new_consumer(), FOREVER_MS))
+        caller = Caller(USER, new_consumer())
+        log.apply(OpenSession(USER, credential.epoch, hash_token(USER), caller.consumer, FOREVER_MS))
+        if vhost and parts.find_vhost(vhost) is None:
+            log.apply(PutVhost(caller, vhost, VhostSettings()))
         log.on_applied(self._applied.set, is_awaited=lambda: True)
         self._tasks = [asyncio.create_task(each) for each in (self._tick(), supply_routing_keys(log, parts.machine))]
 

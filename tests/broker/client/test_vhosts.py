@@ -1,0 +1,176 @@
+"""The Python client in a virtual host, and the routing that came with them."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+
+import sybline
+import sybline.testing
+from sybline.client.access import Access
+from sybline.client.channels import open_channel
+from sybline.client.http2 import Http2Channel
+from sybline.service import call
+from sybline.state_machine.commands import Policy, PutPolicy, PutVhost, VhostSettings
+from sybline.v1 import accounts_pb2
+from tests.support.api_server import Api
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.python_client import WAIT_S
+from tests.support.waiting import wait_for
+
+VHOST = "shop/ä 1"
+
+
+@pytest.fixture(autouse=True)
+def _vhost(api: Api) -> None:
+    api.log.apply(PutVhost(api.admin, VHOST, VhostSettings()))
+
+
+def connect(api: Api, vhost: str = VHOST, channel: Any = None) -> sybline.Broker:
+    access = Access((api.address,), ADMIN, ADMIN_PASSWORD, vhost=vhost)
+    return sybline.Broker(access, timeout=WAIT_S, open_channel=channel)
+
+
+@pytest.mark.parametrize("channel", [None, Http2Channel], ids=["grpc", "http2"])
+async def test_calls_and_streams_stay_in_their_virtual_host(api: Api, broker: sybline.Broker, channel: Any) -> None:
+    await broker.publish("q", b"default")
+    async with connect(api, channel=channel) as tenant:
+        await tenant.create_queue("q")
+        await tenant.publish("q", b"streamed")
+        await tenant.publish("q", b"unary", idempotency_key="1")
+        async with tenant.consume("q") as messages:
+            assert [(await messages.receive()).body for _ in range(2)] == [b"streamed", b"unary"]
+    assert (await broker.queue_info("q")).ready == 1
+
+
+async def test_a_blocking_broker_uses_the_path_of_its_url(api: Api, broker: sybline.Broker) -> None:
+    def program() -> int:
+        url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}/{quote(VHOST, safe='')}"
+        with sybline.connect(url).blocking() as tenant:
+            tenant.create_queue("q")
+            tenant.publish("q", b"")
+            return tenant.queue_info("q").ready
+
+    assert await asyncio.to_thread(program) == 1
+    assert (await broker.queue_info("q")).ready == 0
+
+
+async def test_an_unknown_virtual_host_fails_the_connect_and_leaves_no_session(api: Api) -> None:
+    sessions = api.log.machine.session_count()
+    with pytest.raises(sybline.BrokerError, match="nowhere") as error:
+        await connect(api, "nowhere")
+    assert (error.value.reason, error.value.retryable) == ("VHOST_NOT_FOUND", False)
+    assert api.log.machine.session_count() == sessions
+
+
+async def test_the_virtual_host_is_checked_once(api: Api) -> None:
+    async with connect(api) as tenant:
+        await tenant.create_queue("q")
+        await tenant.publish("q", b"")
+    assert api.metrics.started["/sybline.v1.Accounts/WhoAmI"] == 1
+
+
+class EarlierRelease:
+    """A channel to a member that ignores the metadata `syb-vhost`, and has no `WhoAmIResponse.vhost`."""
+
+    def __init__(self, address: str, access: Access) -> None:
+        self._channel = open_channel(address, access)
+        self.close, self.stream_stream = self._channel.close, self._channel.stream_stream
+
+    def unary_unary(self, path: str, **options: Any) -> Any:
+        if path.endswith("/WhoAmI"):
+            options["response_deserializer"] = lambda _: accounts_pb2.WhoAmIResponse(username=ADMIN)
+        method = self._channel.unary_unary(path, **options)
+        return lambda request, metadata, timeout: method(
+            request, metadata=[each for each in metadata if each[0] != call.VHOST_KEY], timeout=timeout
+        )
+
+
+@pytest.fixture
+async def unopened(api: Api) -> AsyncIterator[sybline.Broker]:
+    tenant = connect(api, channel=EarlierRelease)
+    yield tenant
+    await tenant.close()
+
+
+async def test_nothing_is_sent_to_a_member_that_would_ignore_the_virtual_host(
+    broker: sybline.Broker, unopened: sybline.Broker
+) -> None:
+    for work in (unopened.delete_queue("q"), unopened.publish("q", b""), unopened.consume("q").receive()):
+        with pytest.raises(sybline.BrokerError, match=r"needs release 0\.4\.0") as error:
+            await work
+        assert error.value.reason == "MEMBERS_TOO_OLD"
+    assert (await broker.queue_info("q")).ready == 0
+
+
+@pytest.mark.parametrize("vhost", ["", "/"])
+async def test_the_default_virtual_host_works_with_earlier_releases(api: Api, vhost: str) -> None:
+    async with connect(api, vhost, EarlierRelease) as default:
+        await default.create_queue("q")
+    assert api.log.machine.queue("q") is not None
+
+
+def test_a_name_that_is_too_long_is_rejected_before_any_call() -> None:
+    with pytest.raises(ValueError, match="at most 255 bytes, not 256"):
+        sybline.connect("broker", password="x", vhost="ä" * 128)
+
+
+async def test_a_test_broker_has_the_virtual_host_that_it_is_given() -> None:
+    async with sybline.testing.broker(vhost=VHOST) as tenant:
+        me = await tenant._call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest(), None)
+    assert me.vhost == VHOST
+
+
+async def test_queue_info_separates_the_own_options_from_the_effective_ones(api: Api, broker: sybline.Broker) -> None:
+    policy = Policy(name="short", pattern="^q$", apply_to="queues", priority=0, definition='{"max-length": 5}')
+    api.log.apply(PutPolicy(api.admin, policy))
+    api.log.advance(1)
+    info = await broker.queue_info("q")
+    assert (info.policy, info.max_messages, info.effective_options.max_messages) == ("short", 5, 5)
+    assert info.options.max_messages == 100_000
+
+
+async def test_bindings_to_a_headers_exchange_differ_by_their_arguments(broker: sybline.Broker) -> None:
+    await broker.create_exchange("reports", "headers")
+    pdf, csv = {"format": "pdf"}, {"format": "csv"}
+    for arguments in (pdf, csv):
+        await broker.bind("q", exchange="reports", arguments=arguments)
+    await broker.unbind("q", exchange="reports", arguments=csv)
+    assert await broker.bindings() == [sybline.Binding("reports", "", "q", arguments=pdf)]
+    await broker.publish("", b"", pdf, exchange="reports")
+    with pytest.raises(sybline.PublishError):
+        await broker.publish("", b"", csv, exchange="reports")
+    await broker.unbind("q", exchange="reports")
+    assert await broker.bindings() == []
+
+
+async def test_invalid_binding_arguments_are_named(broker: sybline.Broker) -> None:
+    with pytest.raises(ValueError, match="default exchange has no arguments"):
+        await broker.bind("q", "key", arguments={"format": "pdf"})
+    with pytest.raises(TypeError, match="only the values of JSON"):
+        await broker.bind("q", exchange="amq.headers", arguments={"format": b"pdf"})
+
+
+async def test_a_consistent_hash_exchange_can_hash_a_header(broker: sybline.Broker) -> None:
+    await broker.create_queue("other")
+    await broker.create_exchange("shards", "consistent_hash", hash_header="customer")
+    for queue in ("q", "other"):
+        await broker.bind(queue, "1", exchange="shards")
+    await asyncio.gather(*(broker.publish(f"key {n}", b"", {"customer": "7"}, exchange="shards") for n in range(30)))
+    assert sorted([(await broker.queue_info(queue)).ready for queue in ("q", "other")]) == [0, 30]
+    assert (await broker.exchange_info("shards")).hash_header == "customer"
+
+
+async def test_a_consumer_with_a_higher_priority_gets_messages_while_it_has_room(
+    api: Api, broker: sybline.Broker
+) -> None:
+    async with broker.consume("q", prefetch=5) as low, broker.consume("q", prefetch=2, priority=1) as high:
+        assert [await each.receive(timeout=0.01) for each in (low, high)] == [None, None]
+        await wait_for(lambda: api.waiting("q") == 2, what="both consumers")
+        for consumer, body in ((high, b"1"), (high, b"2"), (low, b"3")):
+            await broker.publish("q", body)
+            assert (await consumer.receive()).body == body
+    with pytest.raises(ValueError, match="priority must be a whole number"):
+        broker.consume("q", priority=1 << 31)
