@@ -58,7 +58,7 @@ async def test_a_connection_is_listed_with_its_consumers_below_it(channel: Chann
     own, consumer = (await as_json(typed, "sessions list ann"))["sessions"]
     address = address_of(channel)
     connection = {"session": own["id"], "protocol": "amqp", "address": address, "client_name": "worker", "member": "m1"}
-    assert own["connection"] == consumer["connection"] == connection
+    assert own["connection"] == consumer["connection"] == {**connection, "vhost": "/", "channels": []}
     assert (own["ends_in_ms"], own["held"], consumer["held"][0]["queue"]) == (0, [], "q")
     head, first, second = (await typed("sessions list ann"))[1].splitlines()
     assert head.split() == ["USER", "SESSION", "LAST", "USED", "EXPIRES", "IN", "UNACKED", "CONNECTION"]

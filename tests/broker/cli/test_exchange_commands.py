@@ -57,7 +57,8 @@ async def test_an_exchange_is_managed_by_commands(api: Api, typed: Typed) -> Non
     await typed("exchanges unbind events a.# --queue q")
     listed = json.loads((await typed("exchanges list --output json"))[1])["exchanges"]
     flags = {"auto_delete": False, "internal": False}
-    assert listed == [{"name": "events", "kind": "topic", "alternate": "", "bindings": 1, **flags}]
+    [shown] = listed
+    assert shown.items() >= {"name": "events", "kind": "topic", "alternate": "", "bindings": 1, **flags}.items()
     assert (await typed("exchanges delete events"))[0] == 2, "it asks first"
     await typed("exchanges delete events --yes")
     assert await typed("exchanges list") == (0, "no exchanges")
@@ -124,7 +125,7 @@ async def test_a_file_that_cannot_be_applied_changes_nothing(
     ("exchange", "error"),
     [
         ("x: {}", "x: kind must be one of direct, fanout, topic"),
-        ("x: {kind: headers}", "kind must be one of"),
+        ("x: {kind: random}", "kind must be one of"),
         ("x: {kind: topic, bindings: {queue: q}}", "bindings: must be a list"),
         ("x: {kind: topic, bindings: [{routing_key: k}]}", "exactly one of queue and exchange"),
         ("x: {kind: topic, bindings: [{queue: q, key: k}]}", "'key' is unknown"),

@@ -7,7 +7,6 @@ from typing import Final
 
 import pytest
 
-from sybline.cli.main import main
 from sybline.rest.by_path import PATH_ROUTES
 from sybline.rest.calls import SERVICES
 from sybline.rest.original import CHANGES, original_routes
@@ -17,14 +16,14 @@ from tests.support.api_server import Api
 from tests.support.cluster import ROOT
 
 PAGE: Final = (ROOT / "docs/rest.md").read_text(encoding="utf-8")
-Row = tuple[list[str], str, str]  # methods, command, rest of the line
+Row = tuple[list[str], str]  # methods, and their command or routes
 
 
 def rows(service: str) -> list[Row]:
     """Return the rows of the table of a service."""
     section = PAGE.split(f"\n### {service}\n")[1].split("\n##")[0]
     cells = [line.strip("|").split("|", 2) for line in section.splitlines() if line.startswith("| `")]
-    return [(re.findall(r"`(\w+)`", each[0]), each[1].strip(" `"), "".join(each[2:])) for each in cells]
+    return [(re.findall(r"`(\w+)`", each[0]), each[1].strip()) for each in cells]
 
 
 @pytest.mark.parametrize("service", SERVICES)
@@ -41,7 +40,7 @@ def test_the_page_names_the_methods_of_streams() -> None:
 
 
 def test_the_page_names_each_route_of_the_original_with_its_method() -> None:
-    beside = {name: rest for methods, _, rest in rows("Messages") for name in methods}
+    beside = {name: routes for methods, routes in rows("Messages") for name in methods}
     for change in CHANGES:
         assert f"`{change.method} {change.path}`" in beside[change.call]
     for route in original_routes(None):  # type: ignore[arg-type]  # which is only called by requests
@@ -56,29 +55,19 @@ def test_the_page_of_rest_names_each_short_route_with_its_method() -> None:
 
 
 @pytest.mark.slow
-def test_each_command_beside_a_method_of_the_first_api_exists(capsys: pytest.CaptureFixture[str]) -> None:
-    commands = {command for _, command, _ in rows("Messages") if command}
-    assert len(commands) > 10
-    for command in commands:
-        with pytest.raises(SystemExit) as ended:
-            main([*command.split()[1:], "--help"])
-        assert ended.value.code == 0, capsys.readouterr().err
-
-
-@pytest.mark.slow
 async def test_each_command_of_the_page_calls_the_methods_beside_it(
     api: Api, typed: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("shop.txt").write_text("battery staple")
-    for service in ("Queues", "Exchanges", "Accounts", "Admin"):
-        for methods, command, _ in rows(service):
-            if not command.startswith("sybline "):
+    for service in ("Queues", "Exchanges", "Vhosts", "Accounts", "Admin"):
+        for methods, command in rows(service):
+            if not command.startswith("`"):
                 continue
             if methods == ["SetPassword"]:
                 await api.add_user("shop")
             before = api.metrics.handled.copy()
-            status, said = await typed(" ".join(shlex.split(command)[1:]))
+            status, said = await typed(" ".join(shlex.split(command.strip("`"))))
             assert status == 0, (command, said)
             called = {path for path, code in api.metrics.handled - before if code == "OK"}
             assert {f"/{SERVICES[service].full_name}/{name}" for name in methods} <= called, (command, called)

@@ -291,6 +291,7 @@ async def test_schemathesis_finds_no_answer_that_the_description_lacks_and_no_re
             f"http://{HOST}:{site.port}/api/v1/openapi.json",
         ),
         *("--seed", str(SEED), "--header", f"Authorization: {site.headers['Authorization']}"),
+        *("--header", "syb-vhost: %2F"),  # With a random name, no request would get beyond VHOST_NOT_FOUND.
         cwd=ROOT,
         env={"PYTHONPATH": str(ROOT), "NO_COLOR": "1"},
         stdout=asyncio.subprocess.PIPE,

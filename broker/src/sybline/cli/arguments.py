@@ -22,6 +22,7 @@ _DAY_S: Final = 86_400
 _LOOKS_LIKE_MS: Final = 1_000
 _DIGITS_MAX: Final = 20
 _FIELD_MAX: Final = (1 << 64) - 1  # the largest number in a call
+_INT32: Final = range(-(1 << 31), 1 << 31)
 _HIDDEN: Final = "***"
 _SECRET_OPTION: Final = re.compile(r"(?i)-p|--?[\w-]*(pass(word|wd)?|token|secret|pepper)")
 _SECRET_IN_WORD: Final = re.compile(
@@ -71,6 +72,19 @@ def whole_number(first: int, last: int | None = None) -> Callable[[str], int]:
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {allowed}")
 
     return parse
+
+
+def signed_number(text: str) -> int:
+    """Parse an int32, such as a priority.
+
+    Raises:
+        argparse.ArgumentTypeError: the text is not a whole number in that range.
+    """
+    digits = trim(text)
+    if re.fullmatch(r"-?[0-9]{1,10}", digits) and int(digits) in _INT32:
+        return int(digits)
+    allowed = f"a whole number from {_INT32[0]} to {_INT32[-1]}"
+    raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {allowed}")
 
 
 def seconds(text: str) -> float:

@@ -201,17 +201,19 @@ def load_access(arguments: argparse.Namespace) -> Access:
     """
     own, problem, profile, url = _find_defaults(arguments)
     access = _load_login(arguments, own, problem, profile, url)
-    return replace(access, vhost=_choose_vhost(arguments, profile, url))
+    return _with_vhost(access, arguments, profile, url)
 
 
-def _choose_vhost(arguments: argparse.Namespace, profile: Profile | None, url: Url | None = None) -> str:
+def _with_vhost(access: Access, arguments: argparse.Namespace, profile: Profile | None, url: Url | None) -> Access:
     if "in_vhost" not in arguments:
-        return ""
+        return access
+    vhost = arguments.in_vhost or (url.vhost if url else "") or variables.read_vhost()
     try:
-        in_variable = check_text(variables.read_vhost())
-    except argparse.ArgumentTypeError as error:
-        raise UsageError(f"{variables.VHOST_VARIABLE}: not UTF-8 text") from error
-    return arguments.in_vhost or (url.vhost if url else "") or in_variable or (profile.vhost if profile else "")
+        return replace(access, vhost=vhost or (profile.vhost if profile else ""))
+    except UnicodeEncodeError as error:
+        raise UsageError("the name of the virtual host is not UTF-8 text") from error
+    except ValueError as error:
+        raise UsageError(str(error)) from error
 
 
 def _load_login(
@@ -247,7 +249,7 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
     user = arguments.user or _DEFAULT_USER
     password = _load(arguments.password_file, PASSWORD_VARIABLE) or _ask(user, None, "")
     access = _with_password(_choose_servers(arguments, None, before), user, password, _load_tls(arguments, None))
-    return replace(access, vhost=_choose_vhost(arguments, before))
+    return _with_vhost(access, arguments, before, None)
 
 
 def load_saved_login(profile: Profile) -> Access:

@@ -12,9 +12,10 @@ import io
 import os
 import sys
 from collections.abc import Sequence
-from typing import Any, NoReturn
+from importlib import import_module
+from typing import Any, NamedTuple, NoReturn
 
-from sybline.cli.arguments import hide_secrets, parse_text
+from sybline.cli.arguments import add_command, hide_secrets, parse_text
 from sybline.cli.bench import command as bench
 from sybline.cli.commands import (
     backup,
@@ -22,37 +23,52 @@ from sybline.cli.commands import (
     config_check,
     console,
     definitions,
-    exchanges,
     healthcheck,
     log_files,
     login,
     members,
     messages,
-    queues,
     recover,
-    roles,
     serve,
-    settings,
     tls,
-    users,
     version,
 )
 from sybline.cli.dev import command as dev
-from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS
+from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS, silence_grpc
 from sybline.cli.top import command as top
 from sybline.util.text import escape_controls, trim
 
-_COMMANDS = (
+
+class _Deferred(NamedTuple):
+    """A command or group that `commands/MODULE.py` declares under its name in capitals; see `command_groups.py`."""
+
+    name: str
+    text: str
+    module: str
+
+    def add_to(self, commands: Any) -> None:
+        add_command(commands, self.name, self.text).deferred = self
+
+    def fill(self, parser: argparse.ArgumentParser) -> None:
+        silence_grpc()
+        getattr(import_module(f"sybline.cli.commands.{self.module}"), self.name.upper()).fill(parser)
+
+
+_COMMANDS: tuple[Any, ...] = (
     serve,
     dev,
     login,
     messages,
-    queues,
-    exchanges,
-    users,
-    roles,
+    _Deferred("queues", "inspect and manage queues and their messages", "queues"),
+    _Deferred("exchanges", "inspect and manage exchanges and their bindings", "exchanges"),
+    _Deferred("policies", "manage the policies that set options of queues and exchanges", "policies"),
+    _Deferred("vhosts", "manage virtual hosts and their limits", "vhosts"),
+    _Deferred("users", "manage users and their permissions", "users"),
+    _Deferred("roles", "manage roles", "roles"),
+    _Deferred("sessions", "list and end sessions", "roles"),
+    _Deferred("whoami", "show the current user, its roles and its permissions", "roles"),
     definitions,
-    settings,
+    _Deferred("settings", "manage cluster-wide settings", "settings"),
     members,
     top,
     console,
@@ -87,7 +103,14 @@ class _Parser(argparse.ArgumentParser):
         super().__init__(*arguments, **more)
         self.register("type", None, parse_text)
         self.texts = ""  # the positional that also takes words after options, which argparse considers unknown
+        self.deferred: _Deferred | None = None  # what declares its arguments, until they are added
         self._words: list[str] = []
+
+    def complete(self) -> None:
+        """Add the arguments that were deferred."""
+        deferred, self.deferred = self.deferred, None
+        if deferred is not None:
+            deferred.fill(self)
 
     def add_subparsers(self, **more: Any) -> Any:
         """Add commands. Arguments after the name of a command are checked by the parser of that command."""
@@ -97,6 +120,7 @@ class _Parser(argparse.ArgumentParser):
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse, and reject unknown arguments here instead of returning them to the parent parser."""
+        self.complete()
         self._words = sys.argv[1:] if args is None else [*args]
         parsed, unknown = super().parse_known_args(args, namespace)
         if self.texts and not any(word.startswith("-") for word in unknown):
@@ -118,8 +142,11 @@ class _Parser(argparse.ArgumentParser):
         super().error(escape_controls(hide_secrets(message, self._words)))
 
 
-def build_parser() -> argparse.ArgumentParser:
-    """Return the parser; each command stores the function that runs it as `run`."""
+def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
+    """Return the parser; each command stores the function that runs it as `run`.
+
+    With `is_lazy`, the module of a deferred command is imported only if that command is parsed.
+    """
     parser = _Parser(
         prog="sybline",
         description="A replicated message broker: gRPC in, Raft inside.",
@@ -131,7 +158,9 @@ def build_parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
     for command in _COMMANDS:
         command.add_to(commands)
-    parser.set_defaults(root_parser=parser)  # for `sybline completion`
+    for each in () if is_lazy else commands.choices.values():
+        each.complete()
+    parser.set_defaults(build_parser=build_parser)  # for `sybline completion`
     return parser
 
 
@@ -141,7 +170,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if isinstance(stream, io.TextIOWrapper):  # a path may have characters that the terminal's encoding lacks
             stream.reconfigure(errors="backslashreplace")
     try:
-        parsed = build_parser().parse_args(arguments)
+        parsed = build_parser(is_lazy=True).parse_args(arguments)
         status: int = parsed.run(parsed)
         if sys.stdout is not None:  # as after `>&-`
             sys.stdout.flush()

@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.cli.signals import finish
 from sybline.client.access import Access
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
-from sybline.client.errors import classify, read_reason
+from sybline.client.errors import MEMBER_TOO_OLD_TEXT, classify, read_reason
 from sybline.v1 import accounts_pb2, mq_pb2
 
 CALL_S: Final = 30.0  # timeout of one call, unless the command's deadline comes first
@@ -159,6 +159,15 @@ class MemberClient:
                         raise
                     raise CommandFailed(f"{error}; the outcome is unknown") from error
             await asyncio.sleep(PAUSE_S)
+
+    async def call_newer(self, method: str, request: Any) -> Any:
+        """Like `call_with_retries`, for a method that members of an earlier release lack."""
+        try:
+            return await self.call_with_retries(method, request)
+        except CallFailed as error:
+            if error.code is not grpc.StatusCode.UNIMPLEMENTED:
+                raise
+            raise CommandFailed(f"{MEMBER_TOO_OLD_TEXT} (MEMBERS_TOO_OLD)") from error
 
     async def log_in(self, *, needs_leader: bool) -> None:
         """Use the token, or log in with the password, on the first member that responds.

@@ -142,6 +142,12 @@ def format_table(rows: Sequence[tuple[str, ...]]) -> list[str]:
     return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
 
 
+def without_empty_columns(rows: Sequence[dict[str, str]]) -> list[tuple[str, ...]]:
+    """Return a table with its header, given cells by column. A column of a feature that no row uses is left out."""
+    columns = tuple(column for column in rows[0] if any(row[column] for row in rows))
+    return [columns, *(tuple(row[column] or "-" for column in columns) for row in rows)]
+
+
 def format_bytes(size: float) -> str:
     """Return a size in the largest unit that is not larger than it."""
     unit = 0

@@ -1,7 +1,6 @@
 """Runs client commands: their timeout, their confirmation prompts, their errors and their exit status.
 
-All parsers are built at every start of `sybline`. To keep that fast, the administrative commands are implemented in
-separate modules, which are imported only when one of them runs. Such a module maps commands to functions in `COMMANDS`.
+`command_groups.py` declares the administrative commands.
 """
 
 import argparse
@@ -45,6 +44,11 @@ def add_client_arguments(parser: Any, *, timeout_s: float, is_login: bool = Fals
     add_connection_arguments(parser, has_several_servers=is_login, is_login=is_login)
 
 
+def silence_grpc() -> None:
+    """Keep gRPC from writing lines of its own for each failed handshake. Call this before it is imported."""
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+
+
 def run_client(
     arguments: argparse.Namespace,
     work: Callable[[Access], int],
@@ -56,8 +60,7 @@ def run_client(
 
     `if_stopped` is printed if a signal stops the command. It says which effects are uncertain.
     """
-    # Otherwise gRPC writes lines of its own for each failed handshake. It reads this variable when it is imported.
-    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
+    silence_grpc()
     from sybline.cli.member_client import CommandFailed
     from sybline.cli.signals import Stopped
 
@@ -85,6 +88,8 @@ _TIMEOUT_S: Final = 30.0
 
 T = TypeVar("T")
 Work = Callable[["MemberClient", argparse.Namespace], Awaitable[CommandResult]]
+# Describes what a command would destroy, before its question. None means that there is nothing to confirm.
+Preview = Callable[["MemberClient", argparse.Namespace], Awaitable[str | None]]
 
 
 def add_action(
@@ -98,11 +103,11 @@ def add_action(
     outputs: Sequence[str] = OUTPUTS,
     has_steps: bool = False,
 ) -> Any:
-    """Add an administrative command and return its parser.
+    """Add an administrative command whose module needs an extra, and return its parser.
 
     Args:
         actions: The group to add it to.
-        module: The module whose `COMMANDS[action]` implements it. It is imported only when the command runs.
+        module: It has `COMMANDS[action]`, and may have `PREVIEWS[action]`. It is imported when the command runs.
         action: The key in `COMMANDS`.
         text: The summary for --help.
         name: The command's name. Default: `action`.
@@ -112,18 +117,32 @@ def add_action(
     """
     name = name or action
     parser = add_command(actions, name, text)
-    add_output_arguments(parser, may_watch=may_watch or name == "list", outputs=outputs)
-    add_client_arguments(parser, timeout_s=_TIMEOUT_S, has_steps=has_steps)
-    parser.set_defaults(run=_run, module=module, action=action, confirm="", prepare=None)
+
+    def load() -> tuple[Work, Preview | None]:
+        loaded = import_module(module)
+        return loaded.COMMANDS[action], getattr(loaded, "PREVIEWS", {}).get(action)
+
+    make_action(parser, load, may_watch=may_watch or name == "list", outputs=outputs, has_steps=has_steps)
+    parser.set_defaults(action=action)
     return parser
 
 
-def add_confirmation(parser: Any, question: str) -> None:
-    """Make the command ask for confirmation. `{name}` in the question is replaced by that argument.
+def make_action(
+    parser: Any,
+    load: Callable[[], tuple[Work, Preview | None]],
+    *,
+    may_watch: bool,
+    outputs: Sequence[str] = OUTPUTS,
+    has_steps: bool = False,
+) -> None:
+    """Make a parser that of an administrative command, whose functions `load` returns. See `add_action`."""
+    add_output_arguments(parser, may_watch=may_watch, outputs=outputs)
+    add_client_arguments(parser, timeout_s=_TIMEOUT_S, has_steps=has_steps)
+    parser.set_defaults(run=_run, load=load, confirm="", prepare=None)
 
-    If the command's module has `PREVIEWS[action]`, its description of what would be destroyed precedes the question. If
-    the preview returns None, there is nothing to confirm.
-    """
+
+def add_confirmation(parser: Any, question: str) -> None:
+    """Make the command ask for confirmation. `{name}` in the question is replaced by that argument."""
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     parser.set_defaults(confirm=question)
 
@@ -139,14 +158,12 @@ def _work(arguments: argparse.Namespace, access: Access) -> int:
     # Prompts are shown between runs of the event loop, because they would block it.
     if arguments.prepare is not None:
         arguments.prepare(arguments)
-    module = import_module(arguments.module)
+    work, preview = arguments.load()
     if arguments.confirm and not arguments.yes:
-        preview = getattr(module, "PREVIEWS", {}).get(arguments.action)
         shown = "" if preview is None else run_until_stopped(_connect(arguments, access, preview))
         if shown is not None and not _is_confirmed(shown + arguments.confirm.format(**vars(arguments))):
             print("nothing was done", file=sys.stderr)
             return 1
-    work: Work = module.COMMANDS[arguments.action]
     return run_until_stopped(
         _connect(arguments, access, lambda client, _: show_result(client, arguments, lambda: work(client, arguments)))
     )

@@ -27,7 +27,7 @@ from sybline.rest.calls import (
     find_method,
 )
 from sybline.rest.json_messages import message_to_json, read_message
-from sybline.rest.openapi import describe_api
+from sybline.rest.openapi import add_vhost_header, describe_api
 from sybline.rest.operations import Operation, build_routes
 from sybline.rest.original import original_routes
 from sybline.rest.original_openapi import describe_original
@@ -114,6 +114,7 @@ def _describe(describe_more: Describe) -> dict[str, Any]:
     for describe in (describe_original, describe_path_routes, describe_more):
         for path, operations in describe(PREFIX, description["components"]["schemas"]).items():
             description["paths"].setdefault(path, {}).update(operations)
+    add_vhost_header(description)
     return description
 
 

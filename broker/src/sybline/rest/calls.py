@@ -18,7 +18,7 @@ from sybline.rest.operations import API_HEADERS
 from sybline.service.call import HttpContext
 from sybline.service.errors import BYTES_MAX, CallError, call_error
 from sybline.service.validation import too_large
-from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, messaging_pb2, mq_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, messaging_pb2, mq_pb2, queues_pb2, vhosts_pb2
 
 Build = Callable[[bytes], bytes]  # Converts an HTTP body to an encoded protobuf request.
 STATUSES: Final = {
@@ -46,6 +46,7 @@ SERVICES: Final = {
     "Messaging": messaging_pb2.DESCRIPTOR.services_by_name["Messaging"],
     "Queues": queues_pb2.DESCRIPTOR.services_by_name["Queues"],
     "Exchanges": exchanges_pb2.DESCRIPTOR.services_by_name["Exchanges"],
+    "Vhosts": vhosts_pb2.DESCRIPTOR.services_by_name["Vhosts"],
     "Accounts": accounts_pb2.DESCRIPTOR.services_by_name["Accounts"],
     "Admin": admin_pb2.DESCRIPTOR.services_by_name["Admin"],
 }

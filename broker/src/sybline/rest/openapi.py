@@ -5,6 +5,8 @@ from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor, ServiceDescriptor
 
+from sybline.service.call import VHOST_KEY
+
 _WHOLE: Final = {"type": "integer", "minimum": 0}
 _LONG: Final = {"type": "string", "pattern": "^[0-9]+$", "description": "A 64-bit integer, as a string"}
 _TYPES: Final[Mapping[int, Mapping[str, Any]]] = {
@@ -48,9 +50,11 @@ _REQUIRED: Final = {
     "sybline.v1.DeclareQueueRequest": "name",
     "sybline.v1.DeleteExchangeRequest": "name",
     "sybline.v1.DeleteOwnedQueueRequest": "name expected_owner",
+    "sybline.v1.DeletePolicyRequest": "name",
     "sybline.v1.DeleteQueueRequest": "name",
     "sybline.v1.DeleteRoleRequest": "name",
     "sybline.v1.DeleteUserRequest": "username",
+    "sybline.v1.DeleteVhostRequest": "name",
     "sybline.v1.FetchMessagesRequest": "queue",
     "sybline.v1.GetExchangeRequest": "name",
     "sybline.v1.GetQueueRequest": "name",
@@ -60,13 +64,17 @@ _REQUIRED: Final = {
     "sybline.v1.PeekMessagesRequest": "name",
     "sybline.v1.PromoteMemberRequest": "id expected_version",
     "sybline.v1.PurgeQueueRequest": "name",
+    "sybline.v1.PutPolicyRequest": "policy",
     "sybline.v1.PutRoleRequest": "name rights",
+    "sybline.v1.PutVhostRequest": "name",
     "sybline.v1.RedriveMessagesRequest": "name",
     "sybline.v1.ReleaseUserRequest": "username expected_owner",
     "sybline.v1.RemoveMemberRequest": "id expected_version",
+    "sybline.v1.SetClaimRequest": "name",
     "sybline.v1.SetPasswordRequest": "username password",
     "sybline.v1.SetQueueAccessRequest": "name access",
     "sybline.v1.SetQueueOwnerRequest": "name owner",
+    "sybline.v1.SetUserTagsRequest": "username",
     "sybline.v1.TakeMessagesRequest": "expected_version",
     "sybline.v1.UnassignRoleRequest": "username role",
     "sybline.v1.UnbindQueueRequest": "name routing_key",
@@ -83,6 +91,7 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "BatchNackUpdate.ids": ["AAAAAAAAAAAAAAAAAAAAAQ=="],
     "CreateRoleRequest.role": '{"role": "auditor", "actions": {"PeekQueue": "allow:*"}}',
     "PutRoleRequest.name": "auditor",
+    "PutVhostRequest.name": "shop",
     "access": {"producers": ["shop"], "consumers": ["role:CONSUMER"]},
     "action": "GetMessages",
     "address": "orders-3.orders:1111",
@@ -100,6 +109,7 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "options": {"message_ttl_ms": "60000"},
     "owner": {"name": "terraform"},
     "password": "battery staple",
+    "policy": {"name": "short", "pattern": "^prices", "definition": '{"message-ttl": 60000}'},
     "queue": "orders",
     "queueName": "orders",
     "role": "CONSUMER",
@@ -111,6 +121,12 @@ _EXAMPLES: Final[Mapping[str, Any]] = {
     "username": "shop",
 }
 _DELETING: Final = ("Delete", "Release", "Remove", "UserInformation")  # Name prefixes of destructive requests.
+_VHOST: Final = {
+    "name": VHOST_KEY,
+    "in": "header",
+    "description": "The virtual host, percent-encoded. Default: the cluster's default one.",
+    "schema": {"type": "string", "pattern": "^[!-~]+$"},
+}
 _ERROR: Final = {
     "type": "object",
     "properties": {name: {"type": "string"} for name in ("message", "reason", "field")},
@@ -170,6 +186,15 @@ def describe_api(
             },
         },
     }
+
+
+def add_vhost_header(description: dict[str, Any]) -> None:
+    """Add the header that selects a virtual host to every operation that needs a login."""
+    description["components"]["parameters"] = {"vhost": _VHOST}
+    for operations in description["paths"].values():
+        for operation in operations.values():
+            if operation.get("security") != []:
+                operation["parameters"] = [*operation.get("parameters", ()), {"$ref": "#/components/parameters/vhost"}]
 
 
 def describe_body(schema: Mapping[str, Any], *, is_required: bool) -> dict[str, Any]:

@@ -26,7 +26,7 @@ def run(arguments: argparse.Namespace) -> int:
     """Print the script and return the exit status."""
     import shtab
 
-    parser = arguments.root_parser
+    parser = arguments.build_parser()
     for action in _list_actions(parser):
         if action.metavar in ("FILE", "DIR"):
             kind = shtab.FILE if action.metavar == "FILE" else shtab.DIRECTORY

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, Final, cast
 
 from sybline import limits
-from sybline.cli.arguments import add_command, one_of, parse_text, warn_of_missing_unit, whole_number
+from sybline.cli.arguments import add_command, one_of, parse_text, signed_number, warn_of_missing_unit, whole_number
 from sybline.cli.connection import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
@@ -105,7 +105,14 @@ def add_to(commands: Any) -> None:
     consume.add_argument(
         "--count", type=whole_number(1), metavar="N", help="number of messages (default: until the queue is empty)"
     )
-    consume.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
+    mode = consume.add_mutually_exclusive_group()
+    mode.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")
+    mode.add_argument(
+        "--priority",
+        type=signed_number,
+        metavar="N",
+        help="consumer priority: get messages only while consumers with a higher one are busy",
+    )
     consume.add_argument(
         "--output",
         **one_of(("body", "json")),

@@ -22,7 +22,7 @@ def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bo
 
 
 def _describe_default(field: QueueField) -> str:
-    return f"the setting {field.setting}" if isinstance(field, Limit) else field.show(field.default) or "none"
+    return f"the setting {field.setting_name}" if isinstance(field, Limit) else field.show(field.default) or "none"
 
 
 def _value_of(field: QueueField) -> dict[str, Any]:

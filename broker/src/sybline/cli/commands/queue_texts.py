@@ -1,23 +1,24 @@
 """Queues and their messages as text, for `sybline queues …`."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from sybline.cli.commands.queue_status import consumer_lines, status_rows
-from sybline.cli.output import format_bytes, format_duration, format_table, format_text, with_owners
-from sybline.queue_options import LIMITS, POLICY_FIELDS, QueueOptions
+from sybline.cli.output import (
+    format_bytes,
+    format_duration,
+    format_table,
+    format_text,
+    with_owners,
+    without_empty_columns,
+)
+from sybline.queue_options import FIELDS, LIMITS, POLICY_FIELDS, Limit, QueueField, QueueOptions
 from sybline.v1 import queues_pb2 as pb
 
 NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
 _BODY_CHARACTERS: Final = 60
 
 _Row = dict[str, str]  # cells by column
-
-
-def _without_empty_columns(rows: Sequence[_Row]) -> list[tuple[str, ...]]:
-    """Return a table with its header. A column of a feature that no row uses is left out."""
-    columns = tuple(column for column in rows[0] if any(row[column] for row in rows))
-    return [columns, *(tuple(row[column] or "-" for column in columns) for row in rows)]
 
 
 def _count(number: int) -> str:
@@ -29,7 +30,7 @@ def list_queues_table(queues: Sequence[pb.Queue]) -> list[str]:
     """Return the lines of `sybline queues list`."""
     if not queues:
         return ["no queues"]
-    return format_table(with_owners(_without_empty_columns([*map(_queue_row, queues)]), queues))
+    return format_table(with_owners(without_empty_columns([*map(_queue_row, queues)]), queues))
 
 
 def _queue_row(queue: pb.Queue) -> _Row:
@@ -44,22 +45,24 @@ def _queue_row(queue: pb.Queue) -> _Row:
         "CONSUMERS": str(counts.consumers),
         "SCHEDULED": _count(counts.scheduled),
         "BLOCKED": _count(counts.blocked),
-        "OPTIONS": _describe_policy(queue),
+        "OPTIONS": _describe_options(QueueOptions.effective_of(queue)),
+        "POLICY": ", ".join(filter(None, (queue.policy, queue.operator_policy))),
     }
 
 
 def describe_queue(queue: pb.Queue) -> str:
     """Return the text of `sybline queues show`."""
-    counts, totals = queue.counts, queue.totals
+    counts, totals, options = queue.counts, queue.totals, QueueOptions.effective_of(queue)
     blocked = f", of which {counts.blocked:,} wait for an earlier message of their group" if counts.blocked else ""
     waiting = f"{counts.delayed:,} delayed, {counts.waiting:,} for room in the dead-letter queue"
     rows = [
         ("queue", queue.name),
         ("owner", queue.owner.name),
         ("routing keys", ", ".join(queue.routing_keys) or "none"),
-        ("limits", _describe_limits(queue)),
-        ("options", _describe_policy(queue)),
-        ("failed messages", _describe_failures(queue)),
+        ("limits", _describe_limits(options)),
+        ("options", _describe_options(options)),
+        *_policy_rows(queue, options),
+        ("failed messages", _describe_failures(queue, options)),
         ("access", describe_access(queue.access)),
         ("ready", f"{counts.ready:,}{blocked}"),
         ("leased", f"{counts.leased:,} by {counts.consumers} consumers"),
@@ -76,17 +79,34 @@ def describe_queue(queue: pb.Queue) -> str:
     return "\n".join([*format_table([row for row in rows if row[1]]), *consumer_lines(queue)])
 
 
-def _describe_limits(queue: pb.Queue) -> str:
-    values = ((each, getattr(queue.limits, each.key)) for each in LIMITS)
+def _describe_limits(options: QueueOptions) -> str:
+    values = ((each, getattr(options, each.name)) for each in LIMITS)
     limited = ((each.unit, value) for each, value in values if (value or not each.zero) and value != each.maximum)
     return (
         ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in limited) or "none"
     )
 
 
-def _describe_policy(queue: pb.Queue) -> str:
+def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str, str]]:
+    """Yield the policies that match a queue, each with the options that it has changed. The others are the queue's."""
+    own = QueueOptions.from_queue(queue)
+    for source, name in (("policy", queue.policy), ("operator policy", queue.operator_policy)):
+        changed = [each for each in FIELDS if queue.option_sources.get(each.name) == source]
+        yield source, name if changed or not name else f"{name}, which changes no option"
+        for each in changed:
+            now, before = (_show_value(each, getattr(options, each.name)) for options in (effective, own))
+            yield f"  {each.flags[0].removeprefix('--')}", f"{now} (the queue's own: {before})"
+
+
+def _show_value(field: QueueField, value: object) -> str:
+    if isinstance(field, Limit):
+        return "no limit" if value == field.maximum or (field.zero and not value) else f"{value:,}"
+    return ("yes" if value else "no") if isinstance(value, bool) else field.show(value) if value else "none"
+
+
+def _describe_options(options: QueueOptions) -> str:
     """Return the options that differ from their defaults, named like their flags."""
-    policy = QueueOptions.from_proto(queue.options).custom_policy()
+    policy = options.custom_policy()
     return ", ".join(
         each.flags[0].removeprefix("--") + ("" if policy[each.name] is True else f" {each.show(policy[each.name])}")
         for each in POLICY_FIELDS
@@ -94,12 +114,12 @@ def _describe_policy(queue: pb.Queue) -> str:
     )
 
 
-def _describe_failures(queue: pb.Queue) -> str:
-    exchange, key = queue.options.dead_letter_exchange, queue.options.dead_letter_routing_key
+def _describe_failures(queue: pb.Queue, options: QueueOptions) -> str:
+    exchange, key = options.dead_letter_exchange, options.dead_letter_routing_key
     target = f"the exchange {exchange}" if exchange else f"the routing key {key}" if key else queue.dead_letter_queue
-    if not queue.limits.HasField("deliveries"):
+    if not options.max_attempts:
         return f"requeued; rejected ones go to {target}" if target else "requeued"
-    return f"{f'go to {target}' if target else 'are deleted'} at failure {queue.limits.deliveries}"
+    return f"{f'go to {target}' if target else 'are deleted'} at failure {options.max_attempts}"
 
 
 def describe_access(access: pb.QueueAccess) -> str:
@@ -118,7 +138,7 @@ def list_messages_table(queue: str, messages: Sequence[pb.StoredMessage], now_ms
     """Return the lines of `sybline queues peek`. `now_ms` is Unix time."""
     if not messages:
         return ["no messages"]
-    return format_table(_without_empty_columns([_message_row(queue, each, now_ms) for each in messages]))
+    return format_table(without_empty_columns([_message_row(queue, each, now_ms) for each in messages]))
 
 
 def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:

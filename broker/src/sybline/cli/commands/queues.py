@@ -1,14 +1,34 @@
-"""The parser of `sybline queues …`."""
+"""`sybline queues …`: queues, their messages and their access lists."""
 
+import sys
+import time
+from argparse import Namespace
+from collections.abc import Iterable
+from functools import partial
+from shlex import quote
 from typing import Any, Final
 
-from sybline.cli.arguments import add_group, whole_number
+from sybline.cli.arguments import print_lines, whole_number
+from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
 from sybline.cli.commands.option_flags import add_option_flags
-from sybline.cli.runner import add_action, add_confirmation
-from sybline.queue_options import FIELDS, LIMITS
+from sybline.cli.commands.queue_texts import (
+    NOBODY,
+    describe_access,
+    describe_queue,
+    list_messages_table,
+    list_queues_table,
+)
+from sybline.cli.connection import UsageError
+from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
+from sybline.cli.output import CommandResult
+from sybline.client.declarations import OPTION_METHODS, plan_declaration, update_limits, update_queue
+from sybline.client.listing import list_all
+from sybline.queue_options import FIELDS, LIMITS, InvalidOption, QueueOptions, count_messages
+from sybline.util.text import escape_controls
+from sybline.v1 import admin_pb2
+from sybline.v1 import queues_pb2 as pb
 
-_MODULE: Final = "sybline.cli.commands.queue_commands"
-_EXAMPLES: Final = """\
+QUEUES: Final = CommandGroup("""\
 examples:
   sybline queues list --watch                              list all queues every 2 seconds
   sybline queues create orders --max-attempts 5 --dead-letters
@@ -18,99 +38,294 @@ examples:
   sybline queues allow orders --publish shop --consume role:workers
 
 Exit status: 0 on success, 1 if the request was rejected or failed, 2 for invalid arguments.
-"""
+""")
+_NAME: Final = argument("name", metavar="QUEUE")
+_KEY: Final = argument("routing_key", metavar="KEY")
+_IDS: Final = repeatable(
+    "--id", type=whole_number(1), help="only the message with this ID, as shown by peek; repeatable"
+)
 
 
-def add_to(commands: Any) -> None:
-    """Add the `queues` commands to the parser."""
-    actions = add_group(commands, "queues", "inspect and manage queues and their messages", _EXAMPLES)
-    parser = add_action(actions, _MODULE, "list", "list the queues that you may see")
-    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="list only names with this prefix")
-    _add_queue(actions, "show", "show the options, counters and consumers of a queue", may_watch=True)
-    parser = _add_queue(actions, "create", "create a queue; succeeds if it exists with the same options")
-    parser.add_argument(
-        "--routing-key",
-        action="append",
-        default=[],
-        metavar="KEY",
-        help="routing key to bind; repeatable (default: the name of the queue)",
+@QUEUES.command("list", "list the queues that you may see", PREFIX)
+async def _list_queues(client: MemberClient, arguments: Namespace) -> CommandResult:
+    found = await list_all(
+        client.call, "Queues.ListQueues", pb.ListQueuesRequest(prefix=arguments.prefix), pb.ListQueuesResponse()
     )
-    parser.add_argument(
+    return CommandResult(found, "\n".join(list_queues_table(found.queues)))
+
+
+@QUEUES.command("show", "show the options, counters and consumers of a queue", _NAME, may_watch=True)
+async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
+    response = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
+    return CommandResult(response.queue, describe_queue(response.queue))
+
+
+@QUEUES.command(
+    "create",
+    "create a queue; succeeds if it exists with the same options",
+    _NAME,
+    repeatable("--routing-key", metavar="KEY", help="routing key to bind; repeatable (default: the name of the queue)"),
+    argument(
         "--dead-letters",
         action="store_true",
         help="also create the dead-letter queue NAME-dlq, for messages that are rejected or reach --max-attempts",
+    ),
+    partial(add_option_flags, fields=FIELDS, is_change=False),
+)
+async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Create a queue. An option without a flag has its default, or stays as the existing queue has it."""
+    options, defaults = _read_options(arguments), None
+    if options.specified() and not options.policy():  # members of release 0.2.0 do not fill in the other limits
+        listed = await client.call("ListSettings", admin_pb2.ListSettingsRequest())
+        defaults = QueueOptions.from_settings({setting.name: setting.value for setting in listed.settings})
+    method, request = plan_declaration(
+        arguments.name, arguments.routing_key, options, dead_letters=arguments.dead_letters, defaults=defaults
     )
-    add_option_flags(parser, FIELDS, is_change=False)
-    parser = _add_queue(actions, "update", "change options of a queue; its messages and other options are kept")
-    add_option_flags(parser, [each for each in FIELDS if not each.is_fixed], is_change=True)
-    parser = _add_queue(actions, "set-limits", "like update, for the limits only")
-    add_option_flags(parser, LIMITS, is_change=True)
-    parser = _add_queue(actions, "delete", "delete a queue with all its messages")
-    add_confirmation(parser, "Delete queue {name} with all its messages?")
-    for name, text in (("bind", "bind a queue to a routing key"), ("unbind", "remove a binding")):
-        _add_queue(actions, name, text).add_argument("routing_key", metavar="KEY")
-    _add_messages(actions)
-    _add_access(actions)
+    response = await _call_with_options(client, method, request)
+    return CommandResult(response.queue, describe_queue(response.queue))
 
 
-def _add_messages(actions: Any) -> None:
-    parser = _add_queue(actions, "peek", "show messages without consuming them")
-    parser.add_argument(
+@QUEUES.command(
+    "update",
+    "change options of a queue; its messages and other options are kept",
+    _NAME,
+    partial(add_option_flags, fields=[each for each in FIELDS if not each.is_fixed], is_change=True),
+)
+async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
+    options = _read_options(arguments)
+    if not options.specified():
+        raise UsageError("no option is given: pass at least one flag, such as --message-ttl")
+    try:
+        queue = await update_queue(partial(_call_with_options, client), arguments.name, options)
+    except InvalidOption as error:
+        raise CommandFailed(str(error)) from error
+    return CommandResult(queue, describe_queue(queue))
+
+
+@QUEUES.command(
+    "set-limits", "like update, for the limits only", _NAME, partial(add_option_flags, fields=LIMITS, is_change=True)
+)
+async def _set_limits(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Change the limits that have a flag, as release 0.2.0 did."""
+    queue = await _get_queue(client, arguments.name)
+    queue = await update_limits(client.call_with_retries, queue, _read_options(arguments))
+    return CommandResult(queue, describe_queue(queue))
+
+
+def _read_options(arguments: Namespace) -> QueueOptions:
+    return QueueOptions(**{each.name: getattr(arguments, each.name) for each in FIELDS if each.name in arguments})
+
+
+async def _call_with_options(client: MemberClient, method: str, request: object) -> Any:
+    if method not in OPTION_METHODS:
+        return await client.call_with_retries(method, request)
+    response = await client.call_newer(method, request)
+    print_lines(map(escape_controls, response.warnings), kind="warning: ")
+    return response
+
+
+async def _preview_deletion(client: MemberClient, arguments: Namespace) -> str:
+    """Return how many messages are in a queue that is about to be deleted or purged."""
+    if getattr(arguments, "id", None):
+        return f"Messages to delete: {', '.join(map(str, arguments.id))}. "
+    try:
+        queue = await _get_queue(client, arguments.name)
+    except CallFailed as error:
+        if error.reason != "QUEUE_NOT_FOUND":
+            raise
+        return f"There is no queue {arguments.name}. "
+    counts = queue.counts
+    return f"Messages in the queue: {count_messages(counts):,}, of which {counts.leased:,} are leased. "
+
+
+@QUEUES.command(
+    "delete",
+    "delete a queue with all its messages",
+    _NAME,
+    confirm="Delete queue {name} with all its messages?",
+    preview=_preview_deletion,
+)
+async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
+    response = await client.call_with_retries("Queues.DeleteQueue", pb.DeleteQueueRequest(name=arguments.name))
+    return CommandResult(response, f"queue {arguments.name} is deleted")
+
+
+@QUEUES.command("bind", "bind a queue to a routing key", _NAME, _KEY)
+async def _bind(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.BindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
+    response = await client.call_with_retries("Queues.BindQueue", request)
+    return CommandResult(response, f"queue {arguments.name} receives what is published to {arguments.routing_key}")
+
+
+@QUEUES.command("unbind", "remove a binding", _NAME, _KEY)
+async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.UnbindQueueRequest(name=arguments.name, routing_key=arguments.routing_key)
+    response = await client.call_with_retries("Queues.UnbindQueue", request)
+    return CommandResult(
+        response, f"queue {arguments.name} no longer receives what is published to {arguments.routing_key}"
+    )
+
+
+# --- messages ---
+@QUEUES.command(
+    "peek",
+    "show messages without consuming them",
+    _NAME,
+    argument(
         "--count", type=whole_number(1, 1_000), default=20, help="number of messages to show (default: %(default)s)"
-    )
-    parser.add_argument(
+    ),
+    argument(
         "--after", type=whole_number(0), default=0, help="continue at this position, which the previous page printed"
-    )
-    parser.add_argument(
+    ),
+    argument(
         "--session",
         default="",
         metavar="ID",
         help="show only the unacked messages of this session; see `sybline sessions list`",
+    ),
+)
+async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.PeekMessagesRequest(
+        name=arguments.name, page_size=arguments.count, after=arguments.after, session=arguments.session
     )
-    parser = _add_queue(actions, "purge", "delete the messages of a queue")
-    parser.add_argument(
-        "--id",
-        action="append",
-        type=whole_number(1),
-        default=[],
-        help="only the message with this ID, as shown by peek; repeatable",
-    )
-    parser.add_argument("--leased", action="store_true", help="also delete unacked messages")
-    add_confirmation(parser, "Delete messages of queue {name}?")
-    parser = _add_queue(actions, "redrive", "move dead letters back to their source queue")
-    parser.add_argument(
-        "--id",
-        action="append",
-        type=whole_number(1),
-        default=[],
-        help="only the message with this ID, as shown by peek; repeatable",
-    )
-    parser.add_argument(
-        "--count", type=whole_number(1), default=0, help="maximum number of messages to move, oldest first"
-    )
-    parser.add_argument("--reason", default="", help="only dead letters with this reason")
-    parser.add_argument("--to", default="", metavar="QUEUE", help="move them to this queue instead")
-
-
-def _add_access(actions: Any) -> None:
-    parser = _add_queue(actions, "allow", "restrict publishing or consuming to the listed users")
-    _add_users(parser, "user to allow to")
-    parser.add_argument(
-        "--anyone", action="store_true", help="clear the access lists first, so that roles alone decide"
-    )
-    _add_users(
-        _add_queue(actions, "disallow", "remove users from the access lists of a queue"), "user who may no longer"
-    )
-
-
-def _add_users(parser: Any, text: str) -> None:
-    for name in ("publish", "consume"):
-        parser.add_argument(
-            f"--{name}", action="append", default=[], metavar="USER", help=f"{text} {name}; role:NAME for a whole role"
+    response = await client.call("Queues.PeekMessages", request)
+    lines = list_messages_table(arguments.name, response.messages, time.time_ns() // 1_000_000)
+    if response.next:
+        session = f" --session {arguments.session}" if arguments.session else ""
+        lines.append(
+            f"more: sybline queues peek {_name_again(arguments, arguments.name)}{session} --after {response.next}"
         )
+    return CommandResult(response, "\n".join(lines))
 
 
-def _add_queue(actions: Any, name: str, text: str, *, may_watch: bool = False) -> Any:
-    parser = add_action(actions, _MODULE, name, text, may_watch=may_watch)
-    parser.add_argument("name", metavar="QUEUE")
-    return parser
+@QUEUES.command(
+    "purge",
+    "delete the messages of a queue",
+    _NAME,
+    _IDS,
+    argument("--leased", action="store_true", help="also delete unacked messages"),
+    confirm="Delete messages of queue {name}?",
+    preview=_preview_deletion,
+)
+async def _purge(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
+    response = await client.call("Queues.PurgeQueue", request)
+    return CommandResult(response, f"{response.purged:,} messages deleted")
+
+
+@QUEUES.command(
+    "redrive",
+    "move dead letters back to their source queue",
+    _NAME,
+    _IDS,
+    argument("--count", type=whole_number(1), default=0, help="maximum number of messages to move, oldest first"),
+    argument("--reason", default="", help="only dead letters with this reason"),
+    argument("--to", default="", metavar="QUEUE", help="move them to this queue instead"),
+)
+async def _redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Move dead letters back in several calls. The name may be that of the queue or of its dead-letter queue.
+
+    At most as many are moved as were ready at the start, even with a larger `--count`. Otherwise a consumer that
+    rejects them all would keep this loop running.
+    """
+    if arguments.id and (arguments.count or arguments.reason):
+        raise UsageError("--id names the messages, so --count and --reason cannot be used with it")
+    queue = await _get_queue(client, arguments.name)
+    if queue.dead_letter_queue:
+        queue = await _get_queue(client, queue.dead_letter_queue)
+    ready = queue.counts.ready
+    if queue.routing_keys and queue.counts.dead_letters:  # Behind an exchange, it may have other messages too.
+        ready = min(ready, queue.counts.dead_letters)
+    request = pb.RedriveMessagesRequest(
+        name=queue.name,
+        ids=arguments.id,
+        count=min(arguments.count or ready, ready),
+        target=arguments.to,
+        reason=arguments.reason,
+    )
+    done = pb.RedriveMessagesResponse()
+    while True:
+        moved = (await client.call_once("Queues.RedriveMessages", request)).moved
+        done.moved += moved
+        request.count = max(0, request.count - moved)
+        if not moved or not request.count or arguments.id:
+            break
+    return CommandResult(done, f"{done.moved:,} messages moved out of {request.name}")
+
+
+# --- access ---
+def _users(text: str) -> list[AddArguments]:
+    return [
+        repeatable(f"--{name}", metavar="USER", help=f"{text} {name}; role:NAME for a whole role")
+        for name in ("publish", "consume")
+    ]
+
+
+@QUEUES.command(
+    "allow",
+    "restrict publishing or consuming to the listed users",
+    _NAME,
+    *_users("user to allow to"),
+    argument("--anyone", action="store_true", help="clear the access lists first, so that roles alone decide"),
+)
+async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
+    if not (arguments.publish or arguments.consume or arguments.anyone):
+        raise CommandFailed("no user is named: pass --publish, --consume or --anyone")
+    queue = await _get_queue(client, arguments.name)
+    access = pb.QueueAccess() if arguments.anyone else queue.access
+    sides = [
+        [*(entry for entry in entries if entry != NOBODY or not added), *added]
+        for entries, added in ((access.producers, arguments.publish), (access.consumers, arguments.consume))
+    ]
+    shown = await _set_access(client, arguments.name, *sides)
+    if (
+        arguments.consume
+        and (letters := queue.dead_letter_queue)
+        and not (await _get_queue(client, letters)).access.consumers
+    ):
+        advice = f"`sybline queues allow {_name_again(arguments, letters)} --consume USER` restricts it"
+        print(
+            escape_controls(f"sybline: the dead-letter queue {letters} has no access list; {advice}"), file=sys.stderr
+        )
+    return shown
+
+
+@QUEUES.command("disallow", "remove users from the access lists of a queue", _NAME, *_users("user who may no longer"))
+async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Remove users from an access list. The last one cannot be removed, because an empty list restricts nobody."""
+    if not (arguments.publish or arguments.consume):
+        raise CommandFailed("no user is named: pass --publish or --consume")
+    access = (await _get_queue(client, arguments.name)).access
+    sides = []
+    for name, entries, gone in (
+        ("publish", access.producers, arguments.publish),
+        ("consume", access.consumers, arguments.consume),
+    ):
+        if gone and not entries:
+            print(f"sybline: the queue has no list for {name}, so roles decide; `allow` starts one", file=sys.stderr)
+        left = [entry for entry in entries if entry not in gone]
+        if entries and not left:
+            raise CommandFailed(
+                f"no user would be left on the list for {name}, and an empty list restricts no user: `allow --anyone` "
+                "does that; to keep a user out, allow another one first"
+            )
+        sides.append(left)
+    return await _set_access(client, arguments.name, *sides)
+
+
+def _name_again(arguments: Namespace, queue: str) -> str:
+    """Return the words that name a queue in a suggested command."""
+    return quote(queue) + (f" --vhost {quote(arguments.in_vhost)}" if arguments.in_vhost else "")
+
+
+async def _get_queue(client: MemberClient, name: str) -> pb.Queue:
+    queue: pb.Queue = (await client.call("Queues.GetQueue", pb.GetQueueRequest(name=name))).queue
+    return queue
+
+
+async def _set_access(
+    client: MemberClient, name: str, producers: Iterable[str], consumers: Iterable[str]
+) -> CommandResult:
+    access = pb.QueueAccess(producers=dict.fromkeys(producers), consumers=dict.fromkeys(consumers))
+    await client.call_with_retries("Queues.SetQueueAccess", pb.SetQueueAccessRequest(name=name, access=access))
+    return CommandResult(access, describe_access(access))

@@ -1,13 +1,19 @@
-"""`sybline roles …` and `sybline sessions …`: what users may do, and which logins are in use."""
+"""`sybline roles …`, `sessions …` and `whoami`: what users may do, and which logins are in use."""
 
-import argparse
-from typing import Any, Final
+from argparse import ArgumentTypeError, Namespace
+from collections.abc import Iterable
+from typing import Final
 
-from sybline.cli.arguments import add_group, parse_text
-from sybline.cli.runner import add_action, add_confirmation
+from sybline.cli.arguments import parse_text
+from sybline.cli.command_groups import PREFIX, AddArguments, AdminCommand, CommandGroup, argument, repeatable
+from sybline.cli.member_client import CommandFailed, MemberClient
+from sybline.cli.output import CommandResult, format_duration, format_table
+from sybline.client.listing import list_all
+from sybline.client.vhosts import USUAL_DEFAULT_VHOST
+from sybline.v1 import accounts_pb2 as pb
 
-_MODULE: Final = "sybline.cli.commands.account_commands"
-_ROLE_EXAMPLES: Final = """\
+ROLES: Final = CommandGroup(
+    """\
 examples:
   sybline roles list
   sybline roles put auditor --allow 'PeekQueue:*' --deny PeekQueue:salaries --allow ListAccounts
@@ -15,48 +21,158 @@ examples:
 
 ACTION is an action such as SubmitMessage. NAME is a queue, an exchange, a routing key or EXCHANGE/KEY; `a*` matches all
 names that begin with a.
-"""
-_SESSION_EXAMPLES: Final = """\
+""",
+    in_vhost=False,
+)
+SESSIONS: Final = CommandGroup(
+    """\
 examples:
   sybline sessions list shop          list the user's sessions, AMQP connections and unacked messages
   sybline sessions end shop           end them all, close the connections and requeue the messages
-"""
-
-
-def add_to(commands: Any) -> None:
-    """Register the commands."""
-    actions = add_group(commands, "roles", "manage roles", _ROLE_EXAMPLES)
-    parser = add_action(actions, _MODULE, "list-roles", "list roles", name="list")
-    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="list only names with this prefix")
-    parser = add_action(actions, _MODULE, "show-role", "show the permissions of a role", name="show")
-    parser.add_argument("name", metavar="ROLE")
-    parser = add_action(actions, _MODULE, "put-role", "create a role, or replace its permissions", name="put")
-    parser.add_argument("name", metavar="ROLE")
-    for verdict in ("allow", "deny"):
-        parser.add_argument(
-            f"--{verdict}",
-            action="append",
-            type=_parse_permission,
-            default=[],
-            metavar="ACTION[:NAME]",
-            help=f"{verdict} an action, on all names or on NAME; repeatable",
-        )
-    parser = add_action(actions, _MODULE, "delete-role", "delete an unassigned role", name="delete")
-    parser.add_argument("name", metavar="ROLE")
-
-    actions = add_group(commands, "sessions", "list and end sessions", _SESSION_EXAMPLES)
-    parser = add_action(actions, _MODULE, "list-sessions", "list sessions and their unacked messages", name="list")
-    parser.add_argument("name", nargs="?", default="", metavar="USER", help="user name (default: all users)")
-    parser = add_action(actions, _MODULE, "end-sessions", "end the sessions of a user", name="end")
-    parser.add_argument("name", metavar="USER")
-    parser.add_argument("--id", default="", help="end only the session with this ID, as `sessions list` shows it")
-    add_confirmation(parser, "End sessions of user {name}?")
-    add_action(commands, _MODULE, "whoami", "show the current user, its roles and its permissions")
+""",
+    in_vhost=False,
+)
+_ROLE: Final = argument("name", metavar="ROLE")
 
 
 def _parse_permission(text: str) -> tuple[str, str]:
     """Parse ACTION[:NAME]. `ACTION:` is what an unset shell variable leaves, and must not mean every name."""
     action, colon, entity = parse_text(text).partition(":")
     if not action or (colon and not entity):
-        raise argparse.ArgumentTypeError(f"{text!r} is not ACTION or ACTION:NAME; the name for all is '*'")
+        raise ArgumentTypeError(f"{text!r} is not ACTION or ACTION:NAME; the name for all is '*'")
     return action, entity or "*"
+
+
+def _permissions(verdict: str) -> AddArguments:
+    text = f"{verdict} an action, on all names or on NAME; repeatable"
+    return repeatable(f"--{verdict}", type=_parse_permission, metavar="ACTION[:NAME]", help=text)
+
+
+async def find_role(client: MemberClient, name: str) -> pb.Role | None:
+    """Return a role, or None if it does not exist."""
+    listed: pb.ListRolesResponse = await client.call("Accounts.ListRoles", pb.ListRolesRequest(prefix=name))
+    return next((role for role in listed.roles if role.name == name), None)
+
+
+# --- roles ---
+@ROLES.command("list", "list roles", PREFIX)
+async def _list_roles(client: MemberClient, arguments: Namespace) -> CommandResult:
+    found = await list_all(
+        client.call, "Accounts.ListRoles", pb.ListRolesRequest(prefix=arguments.prefix), pb.ListRolesResponse()
+    )
+    rows = [("ROLE", "USERS", "PERMISSIONS")]
+    for role in found.roles:
+        name = f"{role.name} (built in)" if role.built_in else role.name
+        rows.append((name, str(role.users), _describe(role.rights)))
+    return CommandResult(found, "\n".join(format_table(rows)))
+
+
+@ROLES.command("show", "show the permissions of a role", _ROLE)
+async def _show_role(client: MemberClient, arguments: Namespace) -> CommandResult:
+    role = await find_role(client, arguments.name)
+    if role is None:
+        raise CommandFailed(f"there is no role {arguments.name}; `sybline roles list` shows all")
+    rows = [("role", role.name), ("users", str(role.users))]
+    rows += [(right.action, _describe_names(right)) for right in role.rights]
+    rows += zip(("configure", "write", "read"), role.expressions, strict=False)
+    return CommandResult(role, "\n".join(format_table(rows)))
+
+
+@ROLES.command("put", "create a role, or replace its permissions", _ROLE, _permissions("allow"), _permissions("deny"))
+async def _put_role(client: MemberClient, arguments: Namespace) -> CommandResult:
+    rights: dict[str, pb.Right] = {}
+    for verdict in ("allow", "deny"):
+        for action, entity in getattr(arguments, verdict):
+            right = rights.setdefault(action, pb.Right(action=action))
+            getattr(right, verdict).append(entity)
+    request = pb.PutRoleRequest(name=arguments.name, rights=rights.values())
+    response = await client.call_with_retries("Accounts.PutRole", request)
+    return CommandResult(response, f"role {arguments.name}: {_describe(request.rights)}")
+
+
+@ROLES.command("delete", "delete an unassigned role", _ROLE)
+async def _delete_role(client: MemberClient, arguments: Namespace) -> CommandResult:
+    response = await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=arguments.name))
+    return CommandResult(response, f"role {arguments.name} is deleted")
+
+
+# --- sessions ---
+@SESSIONS.command(
+    "list",
+    "list sessions and their unacked messages",
+    argument("name", nargs="?", default="", metavar="USER", help="user name (default: all users)"),
+)
+async def _list_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.ListSessionsRequest(username=arguments.name)
+    found = await list_all(client.call, "Accounts.ListSessions", request, pb.ListSessionsResponse())
+    rows: list[tuple[str, ...]] = [("USER", "SESSION", "LAST USED", "EXPIRES IN", "UNACKED")]
+    for each in found.sessions:
+        held = (
+            ", ".join(f"{one.messages:,} of {one.queue} for {format_duration(one.held_ms)}" for one in each.held) or "-"
+        )
+        expiry = "-" if each.HasField("connection") else format_duration(each.ends_in_ms)
+        rows.append((each.username, each.id, f"{format_duration(each.used_ms_ago)} ago", expiry, held))
+    if any(each.HasField("connection") for each in found.sessions):
+        column = ("CONNECTION", *map(_describe_connection, found.sessions))
+        rows = [(*row, cell) for row, cell in zip(rows, column, strict=True)]
+    return CommandResult(found, "\n".join(format_table(rows)) if found.sessions else "no sessions")
+
+
+def _describe_connection(session: pb.Session) -> str:
+    if not session.HasField("connection"):
+        return "-"
+    connection = session.connection
+    source = f"{connection.protocol.upper()} {connection.address}"
+    if connection.session != session.id:
+        return f"consumer of {source}"
+    vhost = "" if connection.vhost in ("", USUAL_DEFAULT_VHOST) else f" in {connection.vhost}"
+    return f"{source} at {connection.member}{vhost}" + (
+        f" ({connection.client_name})" if connection.client_name else ""
+    )
+
+
+@SESSIONS.command(
+    "end",
+    "end the sessions of a user",
+    argument("name", metavar="USER"),
+    argument("--id", default="", help="end only the session with this ID, as `sessions list` shows it"),
+    confirm="End sessions of user {name}?",
+)
+async def _end_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.EndSessionsRequest(username=arguments.name, id=arguments.id)
+    response = await client.call_with_retries("Accounts.EndSessions", request)
+    return CommandResult(response, f"{response.ended} sessions ended")
+
+
+async def _who_am_i(client: MemberClient, _: Namespace) -> CommandResult:
+    me = await client.call("Accounts.WhoAmI", pb.WhoAmIRequest())
+    rows = [
+        ("user", me.username),
+        *([("virtual host", me.vhost)] if me.vhost else []),
+        ("roles", ", ".join(me.roles) or "none"),
+        ("permissions", _describe(me.rights)),
+        ("login expires in", format_duration(me.token_ends_in_ms)),
+    ]
+    return CommandResult(me, "\n".join(format_table(rows)))
+
+
+WHOAMI: Final = AdminCommand(_who_am_i)
+
+
+# --- helpers ---
+def _describe(rights: Iterable[pb.Right]) -> str:
+    """Format permissions as one line, grouping the actions that apply to the same names."""
+    together: dict[tuple[str, str], list[str]] = {}
+    for right in rights:
+        for verdict, entities in (("", right.allow), ("not ", right.deny)):
+            if entities:
+                together.setdefault((verdict, ", ".join(entities)), []).append(right.action)
+    parts = []
+    for (verdict, names), actions in together.items():
+        parts.append(f"{verdict}{', '.join(actions)}{'' if names == '*' else f' on {names}'}")
+    return "; ".join(parts) or "nothing"
+
+
+def _describe_names(right: pb.Right) -> str:
+    sides = (("", right.allow), ("not ", right.deny))
+    return ", ".join(f"{verdict}{'all' if name == '*' else name}" for verdict, names in sides for name in names)

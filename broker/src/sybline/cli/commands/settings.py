@@ -1,37 +1,85 @@
-"""`sybline settings …`: the parsers of the commands for cluster-wide settings."""
+"""`sybline settings …`: the cluster-wide settings."""
 
-import argparse
-from typing import Any, Final
+from argparse import ArgumentTypeError, Namespace
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
 
-from sybline.cli.arguments import add_group, parse_text
-from sybline.cli.runner import add_action
+from sybline.cli.arguments import parse_text
+from sybline.cli.command_groups import CommandGroup, argument
+from sybline.cli.connection import UsageError
+from sybline.cli.member_client import MemberClient
+from sybline.cli.output import CommandResult, format_table
+from sybline.queue_options.setting_names import documented_setting, stored_setting
 from sybline.util.text import trim
+from sybline.v1 import admin_pb2 as pb
 
-_MODULE: Final = "sybline.cli.commands.setting_commands"
-_EXAMPLES: Final = """\
+SETTINGS: Final = CommandGroup(
+    """\
 examples:
   sybline settings list                       show the effective values and their sources
   sybline settings set queues.lease_s=60      override the configuration of all members
   sybline settings reset queues.lease_s       return to the leader's configuration
 
 Per-member settings are in each member's configuration: docs/configuration.md
-"""
-
-
-def add_to(commands: Any) -> None:
-    """Register the commands."""
-    actions = add_group(commands, "settings", "manage cluster-wide settings", _EXAMPLES)
-    add_action(actions, _MODULE, "list", "list the cluster-wide settings")
-    parser = add_action(actions, _MODULE, "set", "override settings on all members")
-    parser.add_argument(
-        "value", nargs="+", type=_parse_value, metavar="NAME=VALUE", help="as in a member's configuration"
-    )
-    parser = add_action(actions, _MODULE, "reset", "remove overrides, so that the leader's configuration applies")
-    parser.add_argument("name", nargs="+", metavar="NAME", help="setting to reset")
+""",
+    in_vhost=False,
+)
+_SOURCES: Final = {
+    pb.SETTING_SOURCE_MEMBER: "each member's configuration",
+    pb.SETTING_SOURCE_LEADER: "the leader's configuration",
+    pb.SETTING_SOURCE_ADMINISTRATOR: "an administrator",
+}
 
 
 def _parse_value(text: str) -> tuple[str, str]:
     name, equals, value = parse_text(text).partition("=")
     if not (name and equals):
-        raise argparse.ArgumentTypeError(f"{text!r} is not NAME=VALUE, such as queues.lease_s=60")
-    return trim(name), trim(value)
+        raise ArgumentTypeError(f"{text!r} is not NAME=VALUE, such as queues.lease_s=60")
+    return stored_setting(trim(name)), trim(value)
+
+
+@SETTINGS.command("list", "list the cluster-wide settings")
+async def _list_settings(client: MemberClient, _: Namespace) -> CommandResult:
+    response = await client.call("ListSettings", pb.ListSettingsRequest())
+    return CommandResult(response, _show(response.settings))
+
+
+@SETTINGS.command(
+    "set",
+    "override settings on all members",
+    argument("value", nargs="+", type=_parse_value, metavar="NAME=VALUE", help="as in a member's configuration"),
+)
+async def _set_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
+    for name, count in Counter(name for name, _ in arguments.value).items():
+        if count > 1:
+            raise UsageError(f"{documented_setting(name)} is given twice")
+    request = pb.UpdateSettingsRequest(values=dict(arguments.value))
+    response = await client.call_with_retries("UpdateSettings", request)
+    return CommandResult(response, _show(response.settings))
+
+
+@SETTINGS.command(
+    "reset",
+    "remove overrides, so that the leader's configuration applies",
+    argument("name", nargs="+", metavar="NAME", help="setting to reset"),
+)
+async def _reset_settings(client: MemberClient, arguments: Namespace) -> CommandResult:
+    response = await client.call_with_retries(
+        "UpdateSettings", pb.UpdateSettingsRequest(reset=map(stored_setting, arguments.name))
+    )
+    return CommandResult(response, _show(response.settings))
+
+
+def _show(settings: Iterable[pb.Setting]) -> str:
+    rows = [("SETTING", "VALUE", "FROM", "THIS MEMBER")]
+    rows += [
+        (
+            documented_setting(each.name),
+            each.value or "none",
+            _SOURCES[each.source],
+            "as the cluster" if each.own_value == each.value else each.own_value or "none",
+        )
+        for each in settings
+    ]
+    return "\n".join(format_table(rows))

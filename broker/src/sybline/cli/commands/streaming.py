@@ -1,4 +1,4 @@
-"""`sybline consume` for the queues that reject a fetch: exclusive ones, and those with a single active consumer."""
+"""`sybline consume` on a stream: with a priority, and for exclusive queues and those with a single active consumer."""
 
 import argparse
 import asyncio
@@ -16,9 +16,10 @@ _IDLE_S: Final = 0.25  # After this long without a message, the command checks w
 
 
 async def consume(arguments: argparse.Namespace, access: Access) -> int:
-    """Like `consuming.consume`, but use a stream if the queue needs one."""
+    """Like `consuming.consume`, but use a stream if the queue or a priority needs one."""
     try:
-        return await consuming.consume(arguments, access)
+        if arguments.priority is None:
+            return await consuming.consume(arguments, access)
     except CallFailed as error:
         if error.reason != "FETCH_NOT_ALLOWED":
             raise
@@ -31,10 +32,12 @@ async def consume(arguments: argparse.Namespace, access: Access) -> int:
 
 async def _stream(broker: CommandBroker, arguments: argparse.Namespace) -> None:
     reader, printed = consuming.open_output("nothing was consumed"), 0
-    async with broker.consume(arguments.queue, prefetch=1) as consumer:
+    async with broker.consume(arguments.queue, prefetch=1, priority=arguments.priority or 0) as consumer:
         while printed != arguments.count:
             if broker.left_s <= _IDLE_S:
-                raise CommandFailed(f"timed out after {printed} messages; another consumer may be the active one")
+                raise CommandFailed(
+                    f"timed out after {printed} messages; another consumer may be the active one, or have priority"
+                )
             message = await consumer.receive(timeout=_IDLE_S)
             if message is not None:
                 line = message.body if arguments.output == "body" else consuming.json_line(_as_fetched(message))

@@ -1,24 +1,33 @@
 """`sybline users …`: the users of a running cluster, their passwords, and what they may do."""
 
-import argparse
 import sys
+from argparse import Namespace
+from contextlib import suppress
 from typing import Any, Final
 
-from sybline.cli.arguments import add_group
+from sybline.cli.command_groups import PREFIX, CommandGroup, argument, repeatable
+from sybline.cli.commands.roles import find_role
+from sybline.cli.commands.vhosts import find_vhost
 from sybline.cli.connection import UsageError, ask_password, load_secret
-from sybline.cli.runner import add_action, add_confirmation
+from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
+from sybline.cli.output import CommandResult, format_table, with_owners, without_empty_columns
+from sybline.client.listing import list_all
+from sybline.client.vhosts import USUAL_DEFAULT_VHOST
+from sybline.role_names import own_role
 from sybline.util.text import trim_path
+from sybline.v1 import accounts_pb2 as pb
+from sybline.v1 import admin_pb2, mq_pb2
 
-_MODULE: Final = "sybline.cli.commands.account_commands"
-_GROUP_EXAMPLES: Final = """\
+USERS: Final = CommandGroup("""\
 examples:
   sybline users add shop --producer orders --consumer returns    prompts for the password
   sybline users may shop GetMessages orders                     yes or no, and why
+  sybline users assign shop CONSUMER --vhost eu                  roles count in one virtual host
   sybline users remove shop
 
 Exit status 0: success, or yes; 1: failure, or no; 2: invalid arguments.
-"""
-_EXAMPLES: Final = """\
+""")
+_CHANGE_EXAMPLES: Final = """\
 examples:
   sybline users set-password shop                                  prompts for the new password
   sybline users set-password shop --new-password-file new.txt
@@ -28,54 +37,26 @@ This needs the permissions to create and delete users and to assign roles, and t
 To change your own password (that of --user), log in with the current one. Your other sessions end.
 Exit status 0: success; 1: failure; 2: invalid arguments.
 """
-
-
-def add_to(commands: Any) -> None:
-    """Register the commands."""
-    actions = add_group(commands, "users", "manage users and their permissions", _GROUP_EXAMPLES)
-    parser = _add_user(actions, "set-password", "change a user's password")
-    parser.epilog = _EXAMPLES
-    _add_new_password(parser)
-    parser = add_action(actions, _MODULE, "list", "list users with their roles and sessions")
-    parser.add_argument("prefix", nargs="?", default="", metavar="PREFIX", help="list only names with this prefix")
-    parser = _add_user(actions, "add", "create a user")
-    _add_new_password(parser)
-    parser.add_argument("--role", action="append", default=[], help="role to assign; repeatable")
-    _add_permissions(parser)
-    _add_permissions(_add_user(actions, "allow", "grant a user permission to publish or consume"))
-    add_confirmation(_add_user(actions, "remove", "delete a user and end its sessions"), "Delete user {name}?")
-    for name, text in (("assign", "assign a role to a user"), ("unassign", "remove a role from a user")):
-        _add_user(actions, name, text).add_argument("role", metavar="ROLE")
-    add_confirmation(_add_user(actions, "disable", "disable a user and end its sessions"), "Disable user {name}?")
-    _add_user(actions, "enable", "enable a disabled user")
-    parser = _add_user(actions, "may", "check whether a user has a permission")
-    parser.add_argument("what", metavar="ACTION", help="an action of a role, such as SubmitMessage or GetMessages")
-    parser.add_argument("entity", nargs="?", default="", metavar="NAME", help="queue or routing key")
-
-
-def _add_user(actions: Any, name: str, text: str) -> Any:
-    parser = add_action(actions, _MODULE, name, text)
-    parser.add_argument("name", metavar="NAME", help="user name")
-    return parser
-
-
-def _add_permissions(parser: Any) -> None:
-    parser.add_argument(
+_NAME: Final = argument("name", metavar="NAME", help="user name")
+_ROLE: Final = argument("role", metavar="ROLE")
+_PERMISSIONS: Final = (
+    repeatable(
         "--producer",
         dest="publish",
-        action="append",
-        default=[],
         metavar="KEY",
         help="routing key that the user may publish to; `a*` matches a prefix; repeatable",
-    )
-    parser.add_argument(
+    ),
+    repeatable(
         "--consumer",
         dest="consume",
-        action="append",
-        default=[],
         metavar="QUEUE",
         help="queue that the user may consume from; `a*` matches a prefix; repeatable",
-    )
+    ),
+)
+_PUBLISHING: Final = ("SubmitMessage", "SubmitBatchedMessages")
+_CONSUMING: Final = ("GetMessages", "Ack", "BatchAck")
+_OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
+_DENY_ROLE: Final = "DENY"  # the role that forbids everything, whatever other roles allow
 
 
 def _add_new_password(parser: Any) -> None:
@@ -88,7 +69,7 @@ def _add_new_password(parser: Any) -> None:
     parser.set_defaults(prepare=_read_new_password)
 
 
-def _read_new_password(arguments: argparse.Namespace) -> None:
+def _read_new_password(arguments: Namespace) -> None:
     """Take the new password from its file, or from the terminal.
 
     Raises:
@@ -105,3 +86,192 @@ def _ask_twice(name: str) -> str:
     if ask_password("repeat the password: ") != new:
         raise UsageError("the passwords do not match; nothing was done")
     return new
+
+
+@USERS.command("list", "list users with their roles and sessions", PREFIX)
+async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResult:
+    found = await list_all(
+        client.call, "Accounts.ListUsers", pb.ListUsersRequest(prefix=arguments.prefix), pb.ListUsersResponse()
+    )
+    has_vhosts = len({vhost for user in found.users for vhost in user.vhosts}) > 1
+    rows = [
+        {
+            "USER": user.name,
+            "SESSIONS": str(user.sessions),
+            "ROLES": ", ".join(user.roles) or "-",
+            "VHOSTS": ", ".join(user.vhosts) if has_vhosts else "",
+            "TAGS": ", ".join(user.tags),
+        }
+        for user in found.users
+    ]
+    table = with_owners(without_empty_columns(rows), found.users) if rows else [("USER", "SESSIONS", "ROLES")]
+    return CommandResult(found, "\n".join(format_table(table)))
+
+
+@USERS.command(
+    "add",
+    "create a user",
+    _NAME,
+    _add_new_password,
+    repeatable("--role", help="role to assign; repeatable"),
+    *_PERMISSIONS,
+)
+async def _add_user(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Create a user with its roles. The permissions of --producer and --consumer go into a role of its own."""
+    own = await _make_own_role(client, arguments) if arguments.publish or arguments.consume else ()
+    request = pb.CreateUserRequest(
+        username=arguments.name, password=arguments.new_password, roles=(*arguments.role, *own)
+    )
+    try:
+        response = await client.call_with_retries("Accounts.CreateUser", request)
+    except CallFailed:
+        for role in own:
+            with suppress(CallFailed):  # members reject this if the user was created after all
+                await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role))
+        raise
+    if not request.roles:
+        return CommandResult(
+            response, f"user {arguments.name} has no permissions yet: use `users assign` or `users allow`"
+        )
+    return CommandResult(response, f"user {arguments.name} has the roles {', '.join(request.roles)}")
+
+
+@USERS.command("allow", "grant a user permission to publish or consume", _NAME, *_PERMISSIONS)
+async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResult:
+    if not (arguments.publish or arguments.consume):
+        raise CommandFailed("nothing to allow: give --producer or --consumer")
+    role = await _name_own_role(client, arguments.name)
+    await _allow(client, arguments, role, await find_role(client, role))
+    request = pb.AssignRoleRequest(username=arguments.name, role=role)
+    response = await client.call_with_retries("Accounts.AssignRole", request)
+    return CommandResult(response, f"user {arguments.name} has the permission through the role {role}")
+
+
+async def _find_user(client: MemberClient, name: str) -> pb.User | None:
+    listed: pb.ListUsersResponse = await client.call("Accounts.ListUsers", pb.ListUsersRequest(prefix=name))
+    return next((user for user in listed.users if user.name == name), None)
+
+
+async def _make_own_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
+    """Create the own role of a user that does not exist yet, and return its name.
+
+    An earlier user of this name may have left a role. Its permissions are replaced.
+    """
+    if await _find_user(client, arguments.name) is not None:
+        raise CommandFailed(f"user {arguments.name} exists; `sybline users allow` adds permissions")
+    role = await _name_own_role(client, arguments.name)
+    await _allow(client, arguments, role, None)
+    return (role,)
+
+
+async def _name_own_role(client: MemberClient, user: str) -> str:
+    """Return the name of a user's own role in the command's virtual host. Roles are global, so each has another."""
+    name = client.access.vhost
+    if name == USUAL_DEFAULT_VHOST and not (await client.call("Accounts.WhoAmI", pb.WhoAmIRequest())).vhost:
+        name = ""  # The member has no virtual hosts.
+    vhost = await find_vhost(client, name) if name else None
+    return own_role(user, "" if vhost is not None and vhost.is_default else name)
+
+
+async def _allow(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
+    """Create the own role of a user, or add to `role`."""
+    rights = {right.action: right for right in role.rights} if role is not None else {}
+    for actions, entities in ((_PUBLISHING, arguments.publish), (_CONSUMING, arguments.consume)):
+        for action in actions if entities else ():
+            right = rights.setdefault(action, pb.Right(action=action))
+            right.allow.extend(entity for entity in entities if entity not in right.allow)
+    rights.setdefault(_OWN_PASSWORD, pb.Right(action=_OWN_PASSWORD, allow=["*"]))
+    await client.call_with_retries("Accounts.PutRole", pb.PutRoleRequest(name=name, rights=rights.values()))
+
+
+@USERS.command("remove", "delete a user and end its sessions", _NAME, in_vhost=False, confirm="Delete user {name}?")
+async def _remove_user(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Delete a user. Its own roles go with it, unless other users have them."""
+    user = await _find_user(client, arguments.name)
+    response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
+    for vhost in ("", *(user.vhosts if user else ())):
+        role = await find_role(client, own_role(arguments.name, vhost))
+        if role is not None and not role.users:
+            await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
+    return CommandResult(response, f"user {arguments.name} is deleted")
+
+
+@USERS.command(
+    "set-password", "change a user's password", _NAME, _add_new_password, examples=_CHANGE_EXAMPLES, in_vhost=False
+)
+async def _set_password(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Change a user's password. To change one's own, members require the old password."""
+    name, password, access = arguments.name, arguments.new_password, client.access
+    if name == access.user and access.password:
+        change = mq_pb2.ChangeCredentials(username=name, oldPassword=access.password, newPassword=password)
+        response = await client.call("ChangePassword", change)
+    else:
+        response = await client.call("SetPassword", admin_pb2.SetPasswordRequest(username=name, password=password))
+    return CommandResult(response, f"{name} has a new password")
+
+
+@USERS.command("assign", "assign a role to a user", _NAME, _ROLE)
+async def _assign(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.AssignRoleRequest(username=arguments.name, role=arguments.role)
+    response = await client.call_with_retries("Accounts.AssignRole", request)
+    return CommandResult(response, f"user {arguments.name} has the role {arguments.role}")
+
+
+@USERS.command("unassign", "remove a role from a user", _NAME, _ROLE)
+async def _unassign(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.UnassignRoleRequest(username=arguments.name, role=arguments.role)
+    response = await client.call_with_retries("Accounts.UnassignRole", request)
+    return CommandResult(response, f"user {arguments.name} no longer has the role {arguments.role}")
+
+
+@USERS.command(
+    "set-tags",
+    "replace the tags of a user",
+    _NAME,
+    argument("tags", nargs="*", metavar="TAG", help="`monitoring` may list everything; others are only stored"),
+    in_vhost=False,
+)
+async def _set_tags(client: MemberClient, arguments: Namespace) -> CommandResult:
+    if not all(arguments.tags):  # as an unset shell variable leaves it
+        raise UsageError("a tag must not be empty; give none to remove all")
+    request = pb.SetUserTagsRequest(username=arguments.name, tags=arguments.tags)
+    response = await client.call_newer("Accounts.SetUserTags", request)
+    tags = f"the tags {', '.join(arguments.tags)}" if arguments.tags else "no tags"
+    return CommandResult(response, f"user {arguments.name} has {tags}")
+
+
+@USERS.command(
+    "disable",
+    "disable a user in all virtual hosts, and end its sessions",
+    _NAME,
+    in_vhost=False,
+    confirm="Disable user {name}?",
+)
+async def _disable(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Deny a user every action and end its sessions. It keeps its other roles for `enable`."""
+    request = pb.AssignRoleRequest(username=arguments.name, role=_DENY_ROLE)
+    await client.call_with_retries("Accounts.AssignRole", request)
+    response = await client.call_with_retries("Accounts.EndSessions", pb.EndSessionsRequest(username=arguments.name))
+    return CommandResult(response, f"user {arguments.name} is disabled until `sybline users enable {arguments.name}`")
+
+
+@USERS.command("enable", "enable a disabled user", _NAME, in_vhost=False)
+async def _enable(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.UnassignRoleRequest(username=arguments.name, role=_DENY_ROLE)
+    response = await client.call_with_retries("Accounts.UnassignRole", request)
+    return CommandResult(response, f"user {arguments.name} is enabled")
+
+
+@USERS.command(
+    "may",
+    "check whether a user has a permission",
+    _NAME,
+    argument("what", metavar="ACTION", help="an action of a role, such as SubmitMessage or GetMessages"),
+    argument("entity", nargs="?", default="", metavar="NAME", help="queue or routing key"),
+)
+async def _may(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.CheckAccessRequest(username=arguments.name, action=arguments.what, entity=arguments.entity)
+    response = await client.call("Accounts.CheckAccess", request)
+    return CommandResult(
+        response, f"{'yes' if response.allowed else 'no'}: {response.text}", 0 if response.allowed else 1
+    )

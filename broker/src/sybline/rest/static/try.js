@@ -1,9 +1,9 @@
 // Calls any method of the API. The methods come from openapi.json, and the token is kept only in memory.
 const at = (id) => document.getElementById(id);
-const send = (path, body, token) =>
+const send = (path, body, headers = {}) =>
   fetch(path, {
     method: "POST",
-    headers: { "content-type": "application/json", ...(token ? { authorization: `Bearer ${token}` } : {}) },
+    headers: { "content-type": "application/json", ...headers },
     body,
   });
 const description = await (await fetch("openapi.json")).json();
@@ -29,10 +29,15 @@ function showMethod() {
   showCommand();
 }
 
+function encodedVhost() {
+  return encodeURIComponent(at("vhost").value).replaceAll("'", "%27");
+}
+
 function showCommand() {
   const body = at("request").value.replace(/\s*\n\s*/g, " ").replaceAll("'", "'\\''");
   const url = new URL(pathOf(at("method").value), root);
-  at("curl").textContent = `curl -H "Authorization: Bearer $TOKEN" ${url} --json '${body}'`;
+  const vhost = encodedVhost() && `-H 'syb-vhost: ${encodedVhost()}' `;
+  at("curl").textContent = `curl -H "Authorization: Bearer $TOKEN" ${vhost}${url} --json '${body}'`;
 }
 
 async function showResponse(work) {
@@ -61,10 +66,15 @@ at("login").addEventListener("submit", async (event) => {
 });
 at("call").addEventListener("submit", (event) => {
   event.preventDefault();
-  showResponse(() => send(pathOf(at("method").value), at("request").value, token));
+  const headers = {
+    ...(token ? { authorization: `Bearer ${token}` } : {}),
+    ...(encodedVhost() ? { "syb-vhost": encodedVhost() } : {}),
+  };
+  showResponse(() => send(pathOf(at("method").value), at("request").value, headers));
 });
 at("method").addEventListener("change", showMethod);
 at("request").addEventListener("input", showCommand);
+at("vhost").addEventListener("input", showCommand);
 
 const operations = new Map();
 for (const { post } of Object.values(description.paths)) {

@@ -1,0 +1,75 @@
+"""`sybline policies …`: the policies of a virtual host, which set options of its queues and exchanges by name."""
+
+from argparse import Namespace
+from typing import Final
+
+from sybline.amqp_codec.policy_keys import APPLY_TO
+from sybline.cli.arguments import check_text, one_of, signed_number
+from sybline.cli.command_groups import CommandGroup, argument
+from sybline.cli.member_client import MemberClient
+from sybline.cli.output import CommandResult, format_table
+from sybline.v1 import vhosts_pb2 as pb
+
+POLICIES: Final = CommandGroup("""\
+examples:
+  sybline policies set short '^orders\\.' '{"max-length": 1000, "message-ttl": 60000}' --apply-to queues
+  sybline policies set cap '.*' '{"max-length": 100000}' --operator
+  sybline queues show orders.eu                  says which options come from a policy
+
+Of the policies that match a name, only the one with the highest priority applies. More: docs/policies.md
+""")
+_NAME: Final = argument("name", metavar="POLICY")
+_OPERATOR: Final = argument(
+    "--operator", action="store_true", help="an operator policy, which caps the limits of queues and of other policies"
+)
+
+
+def _name_kind(*, is_operator: bool) -> str:
+    return "operator policy" if is_operator else "policy"
+
+
+@POLICIES.command("list", "list the policies and operator policies")
+async def _list(client: MemberClient, _: Namespace) -> CommandResult:
+    listed = await client.call_newer("Vhosts.ListPolicies", pb.ListPoliciesRequest())
+    rows = [
+        (
+            f"{each.name}{' (operator)' * each.operator}",
+            each.pattern,
+            each.apply_to,
+            str(each.priority),
+            each.definition,
+        )
+        for each in listed.policies
+    ]
+    table = format_table([("POLICY", "PATTERN", "APPLY TO", "PRIORITY", "DEFINITION"), *rows])
+    return CommandResult(listed, "\n".join(table) if rows else "no policies")
+
+
+@POLICIES.command(
+    "set",
+    "create or replace a policy; running queues follow it at once",
+    _NAME,
+    argument("pattern", type=check_text, metavar="PATTERN", help="regular expression that is searched in names"),
+    argument("definition", metavar="DEFINITION", help="JSON object with RabbitMQ's keys"),
+    argument("--apply-to", **one_of(tuple(APPLY_TO)), help="default: all, or queues for an operator policy"),
+    argument("--priority", type=signed_number, default=0, metavar="N", help="default: %(default)s"),
+    _OPERATOR,
+)
+async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
+    policy = pb.Policy(
+        name=arguments.name,
+        pattern=arguments.pattern,
+        apply_to=arguments.apply_to or ("queues" if arguments.operator else "all"),
+        priority=arguments.priority,
+        definition=arguments.definition,
+        operator=arguments.operator,
+    )
+    await client.call_newer("Vhosts.PutPolicy", pb.PutPolicyRequest(policy=policy))
+    return CommandResult(policy, f"{_name_kind(is_operator=policy.operator)} {policy.name} is set")
+
+
+@POLICIES.command("delete", "delete a policy; its queues return to their own options", _NAME, _OPERATOR)
+async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.DeletePolicyRequest(name=arguments.name, operator=arguments.operator)
+    response = await client.call_newer("Vhosts.DeletePolicy", request)
+    return CommandResult(response, f"{_name_kind(is_operator=request.operator)} {request.name} is deleted")

@@ -1,0 +1,170 @@
+"""`sybline vhosts …`: the virtual hosts of a cluster, and their limits."""
+
+from argparse import Namespace
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from sybline.cli.arguments import one_of, whole_number
+from sybline.cli.command_groups import AddArguments, CommandGroup, argument, either
+from sybline.cli.connection import UsageError
+from sybline.cli.member_client import CommandFailed, MemberClient
+from sybline.cli.output import CommandResult, format_bytes, format_table, without_empty_columns
+from sybline.v1 import vhosts_pb2 as pb
+
+VHOSTS: Final = CommandGroup(
+    """\
+examples:
+  sybline vhosts create shop --max-queues 100 --max-bytes 1073741824
+  sybline users add ann --role ADMIN --vhost shop       roles are assigned in one virtual host
+  sybline queues list --vhost shop                      or SYB_VHOST=shop
+  sybline vhosts update shop --no-max-queues
+
+More: docs/virtual-hosts.md
+""",
+    in_vhost=False,
+)
+_NAME: Final = argument("name", metavar="VHOST")
+_UINT32_MAX: Final = (1 << 32) - 1
+_LIMITS: Final = {
+    "max_connections": ("the most AMQP connections", _UINT32_MAX),
+    "max_queues": ("the most queues, dead-letter queues included", _UINT32_MAX),
+    "max_bytes": ("the most bytes of message bodies in all queues", None),
+}
+_SETTINGS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
+    "description": ("--description", {"metavar": "TEXT", "help": "a note for people"}),
+    "tags": ("--tag", {"action": "append", "metavar": "TAG", "help": "a label; repeatable"}),
+    "default_queue_type": (
+        "--default-queue-type",
+        {**one_of(("classic", "quorum")), "help": "the x-queue-type of durable AMQP queues that name none"},
+    ),
+    **{
+        name: (f"--{name.replace('_', '-')}", {"type": whole_number(0, most), "metavar": "N", "help": text})
+        for name, (text, most) in _LIMITS.items()
+    },
+}
+_REMOVED: Final = object()  # The value of a setting whose `--no-` flag is given.
+
+
+def _flags(*, is_change: bool) -> list[AddArguments]:
+    flags = []
+    for name, (flag, options) in _SETTINGS.items():
+        given = argument(flag, dest=name, **options)
+        removed = argument(f"--no-{flag[2:]}", dest=name, action="store_const", const=_REMOVED, help=f"remove {flag}")
+        flags.append(either(given, removed) if is_change else given)
+    return flags
+
+
+def _read_flags(arguments: Namespace) -> dict[str, Any]:
+    return {name: value for name in _SETTINGS if (value := getattr(arguments, name)) is not None}
+
+
+def _read_settings(vhost: pb.Vhost) -> dict[str, Any]:
+    limits = {field.name: value for field, value in vhost.limits.ListFields()}
+    return {
+        "description": vhost.description,
+        "tags": [*vhost.tags],
+        "default_queue_type": vhost.default_queue_type,
+        **limits,
+    }
+
+
+async def _list(client: MemberClient) -> pb.ListVhostsResponse:
+    listed: pb.ListVhostsResponse = await client.call_newer("Vhosts.ListVhosts", pb.ListVhostsRequest())
+    return listed
+
+
+async def find_vhost(client: MemberClient, name: str) -> pb.Vhost | None:
+    """Return a virtual host, or None if it does not exist or the user has no role in it."""
+    return next((each for each in (await _list(client)).vhosts if each.name == name), None)
+
+
+async def _get(client: MemberClient, name: str) -> pb.Vhost:
+    vhost = await find_vhost(client, name)
+    if vhost is None:
+        raise CommandFailed(f"there is no virtual host {name} in which you have a role (VHOST_NOT_FOUND)")
+    return vhost
+
+
+async def _put(client: MemberClient, name: str, settings: dict[str, Any]) -> CommandResult:
+    fields = {key: value for key, value in settings.items() if value is not _REMOVED}
+    limits = {key: fields.pop(key) for key in _LIMITS if key in fields}
+    await client.call_newer("Vhosts.PutVhost", pb.PutVhostRequest(name=name, limits=limits, **fields))
+    vhost = await find_vhost(client, name)  # ManageCluster alone does not let a user see it
+    return CommandResult(pb.Vhost(name=name), f"virtual host {name} exists") if vhost is None else _show(vhost)
+
+
+def _show(vhost: pb.Vhost) -> CommandResult:
+    return CommandResult(vhost, _describe([vhost]))
+
+
+def _describe(vhosts: Sequence[pb.Vhost]) -> str:
+    return "\n".join(format_table(without_empty_columns([*map(_row, vhosts)]))) if vhosts else "no virtual hosts"
+
+
+def _row(vhost: pb.Vhost) -> dict[str, str]:
+    def usage(name: str, show: Callable[[int], str] = "{:,}".format) -> str:
+        used, limit = show(getattr(vhost, name)), _read_settings(vhost).get(f"max_{name}")
+        return used if limit is None else f"{used} of {show(limit)}"
+
+    return {
+        "VHOST": f"{vhost.name} (default)" if vhost.is_default else vhost.name,
+        "QUEUES": usage("queues"),
+        "SIZE": usage("bytes", format_bytes),
+        "CONNECTIONS": usage("connections"),
+        "QUEUE TYPE": vhost.default_queue_type,
+        "TAGS": ", ".join(vhost.tags),
+        "DESCRIPTION": vhost.description,
+    }
+
+
+@VHOSTS.command("list", "list the virtual hosts that you may use, with their usage and limits")
+async def _list_vhosts(client: MemberClient, _: Namespace) -> CommandResult:
+    listed = await _list(client)
+    return CommandResult(listed, _describe(listed.vhosts))
+
+
+@VHOSTS.command("show", "show the usage and limits of a virtual host", _NAME, may_watch=True)
+async def _show_vhost(client: MemberClient, arguments: Namespace) -> CommandResult:
+    return _show(await _get(client, arguments.name))
+
+
+@VHOSTS.command(
+    "create", "create a virtual host; succeeds if it exists with the same options", _NAME, *_flags(is_change=False)
+)
+async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
+    wanted, vhost = _read_flags(arguments), await find_vhost(client, arguments.name)
+    if vhost is None:
+        return await _put(client, arguments.name, wanted)
+    existing = _read_settings(vhost)
+    if other := [_SETTINGS[name][0] for name, value in wanted.items() if existing.get(name) != value]:
+        raise CommandFailed(
+            f"virtual host {arguments.name} exists with another {', '.join(other)}; `sybline vhosts update` changes it"
+        )
+    return _show(vhost)
+
+
+@VHOSTS.command("update", "change options of a virtual host, and keep the others", _NAME, *_flags(is_change=True))
+async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
+    changes = _read_flags(arguments)
+    if not changes:
+        raise UsageError("no option is given: pass at least one flag, such as --max-queues")
+    return await _put(client, arguments.name, _read_settings(await _get(client, arguments.name)) | changes)
+
+
+async def _preview_deletion(client: MemberClient, arguments: Namespace) -> str:
+    vhost = await find_vhost(client, arguments.name)
+    if vhost is None:
+        return ""
+    return f"Queues: {vhost.queues:,}, with {format_bytes(vhost.bytes)}. Connections: {vhost.connections:,}. "
+
+
+@VHOSTS.command(
+    "delete",
+    "delete a virtual host with all its queues and messages",
+    _NAME,
+    confirm="Delete virtual host {name} with all its queues and messages?",
+    preview=_preview_deletion,
+)
+async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
+    response = await client.call_newer("Vhosts.DeleteVhost", pb.DeleteVhostRequest(name=arguments.name))
+    return CommandResult(response, f"virtual host {arguments.name} is deleted")

@@ -1,0 +1,146 @@
+"""`--vhost`, `sybline vhosts …`, `sybline policies …`, and the routing by headers."""
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+
+from sybline.cli.connection import load_access
+from sybline.cli.main import build_parser, main
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+
+
+async def succeeds(typed: Typed, line: str) -> list[str]:
+    """Return the lines that a command prints, with single spaces."""
+    status, said = await typed(line)
+    assert status == 0, said
+    return [" ".join(each.split()) for each in said.splitlines()]
+
+
+async def test_a_virtual_host_keeps_the_options_that_a_command_does_not_name(typed: Typed) -> None:
+    await succeeds(typed, "vhosts create shop --max-queues 2 --max-bytes 2048 --tag eu")
+    await succeeds(typed, "vhosts create shop")
+    assert await typed("vhosts create shop --max-queues 3") == (
+        1,
+        "sybline: virtual host shop exists with another --max-queues; `sybline vhosts update` changes it",
+    )
+    await succeeds(typed, "vhosts update shop --no-max-bytes --max-connections 0")
+    await succeeds(typed, "queues create q --vhost shop")
+    assert await succeeds(typed, "vhosts list") == [
+        "VHOST QUEUES SIZE CONNECTIONS TAGS",
+        "/ (default) 0 0 B 0 -",
+        "shop 1 of 2 0 B 0 of 0 eu",
+    ]
+
+
+async def test_deleting_a_virtual_host_says_what_is_lost(typed: Typed) -> None:
+    await succeeds(typed, "vhosts create shop")
+    await succeeds(typed, "publish --create q hello --vhost shop")
+    status, said = await typed("vhosts delete shop")
+    assert (status, said.startswith("sybline: Queues: 2, with 5 B.")) == (2, True)
+    await succeeds(typed, "vhosts delete shop --yes")
+    for line in ("vhosts update shop --tag a", "queues list --vhost shop", "publish q a --vhost shop"):
+        status, said = await typed(line)
+        assert (status, "VHOST_NOT_FOUND" in said) == (1, True), said
+
+
+async def test_messages_stay_in_the_virtual_host_of_the_variable(
+    api: Api, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    async def run(line: str) -> str:
+        assert await asyncio.to_thread(main, [*line.split(), "--server", api.address, "--user", ADMIN]) == 0
+        return capfd.readouterr().out
+
+    monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
+    await run("publish --create q default")
+    monkeypatch.setenv("SYB_VHOST", "shop")
+    await run("vhosts create shop")  # A command about the cluster ignores the variable.
+    await run("publish --create q tenant")
+    assert await run("consume q") == "tenant\n"
+    assert await run("consume q --vhost / --priority -1 --count 1") == "default\n"
+    assert api.metrics.started["/sybline.v1.Streams/Consume"] == 1, "only a stream has a priority"
+
+
+async def test_the_flag_overrides_the_url_and_the_variable_and_the_saved_login(
+    typed: Typed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def chosen(*more: str) -> str:
+        return load_access(build_parser().parse_args(["queues", "list", *more])).vhost
+
+    assert (await typed("login --vhost saved"))[0] == 1
+    await succeeds(typed, "vhosts create saved")
+    await succeeds(typed, "login --vhost saved")
+    assert chosen() == "saved"
+    monkeypatch.setenv("SYB_VHOST", "variable")
+    assert chosen() == "variable"
+    monkeypatch.setenv("SYBLINE_URL", "sybline://a/url")
+    assert (chosen(), chosen("--vhost", "flag")) == ("url", "flag")
+
+
+async def test_a_permission_counts_only_in_the_virtual_host_where_it_was_granted(typed: Typed, tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("battery staple")
+    await succeeds(typed, "vhosts create shop")
+    await succeeds(typed, f"users add ann --producer a --new-password-file {tmp_path}/password")
+    await succeeds(typed, "users allow ann --producer b --vhost shop")
+    await succeeds(typed, "users allow ann --producer c --vhost /")
+    for vhost, expected in (("/", [0, 1, 0]), ("shop", [1, 0, 1])):
+        assert [(await typed(f"users may ann SubmitMessage {key} --vhost {vhost}"))[0] for key in "abc"] == expected
+    await succeeds(typed, "users set-tags ann monitoring")
+    assert (await succeeds(typed, "users list ann"))[1] == "ann 0 user.ann /, shop monitoring"
+    await succeeds(typed, "users remove ann --yes")
+    assert await succeeds(typed, "roles list user.") == ["ROLE USERS PERMISSIONS"]
+
+
+async def test_show_says_which_policy_each_changed_option_comes_from(typed: Typed) -> None:
+    await succeeds(typed, 'policies set short ^q {"max-length":50,"message-ttl":60000} --priority -2')
+    await succeeds(typed, 'policies set cap . {"max-length":10} --operator')
+    await succeeds(typed, "queues create q --max-messages 100")
+    shown = await succeeds(typed, "queues show q")
+    first = shown.index("policy short")
+    assert shown[first : first + 4] == [
+        "policy short",
+        "message-ttl 1m (the queue's own: none)",
+        "operator policy cap",
+        "max-messages 10 (the queue's own: 100)",
+    ]
+    assert "limits 10 messages" in shown
+    listed = json.loads((await typed("policies list --output json"))[1])["policies"]
+    assert [(each["name"], each["priority"], each["operator"]) for each in listed] == [
+        ("short", -2, False),
+        ("cap", 0, True),
+    ]
+    await succeeds(typed, "policies delete cap --operator")
+    assert (await succeeds(typed, "policies list"))[1:] == ['short ^q all -2 {"max-length":50,"message-ttl":60000}']
+
+
+async def test_an_invalid_policy_is_rejected_with_its_key(typed: Typed) -> None:
+    status, said = await typed('policies set p . {"max-lenght":1}')
+    assert (status, "'max-lenght' is not supported" in said) == (1, True)
+
+
+async def test_a_trace_matches_headers_by_value_and_type(typed: Typed) -> None:
+    await succeeds(typed, "queues create q")
+    await succeeds(typed, "exchanges create reports --kind headers")
+    await succeeds(typed, "exchanges bind reports --queue q --argument format=pdf --argument pages:=5")
+    assert (await succeeds(typed, "exchanges bindings"))[1].endswith('queue q {"format":"pdf","pages":5}')
+    trace = "exchanges trace reports --header format=pdf --header"
+    assert (await succeeds(typed, f"{trace} pages:=5"))[-1] == "it would reach 1 queue"
+    assert (await succeeds(typed, f"{trace} pages=5"))[-1].startswith("unroutable")
+    assert await typed(f"{trace} format=csv") == (2, "sybline: format is given twice")
+
+
+async def test_a_consistent_hash_exchange_shows_what_it_hashes(typed: Typed) -> None:
+    await succeeds(typed, "exchanges create shards --kind consistent-hash --hash-property message_id")
+    assert (await succeeds(typed, "exchanges list shards"))[1] == "shards consistent_hash 0 - hash-property message_id"
+
+
+async def test_a_queue_limit_is_set_by_either_name_and_listed_by_the_documented_one(typed: Typed) -> None:
+    listed = await succeeds(typed, "settings set queues.max_attempts=5 queues.messages=7")
+    assert {"queues.max_attempts 5", "queues.max_messages 7"} <= {" ".join(each.split()[:2]) for each in listed}
+    assert "limits 7 messages, 5 attempts" in await succeeds(typed, "queues create q")
+    assert (await typed("settings set queues.max_bytes=1 queues.bytes=2"))[1].endswith("max_bytes is given twice")
+    await succeeds(typed, "settings reset queues.max_attempts")
+    assert "limits 7 messages" in await succeeds(typed, "queues create other")
