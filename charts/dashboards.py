@@ -7,15 +7,18 @@ the same queues, so a queue's value is the highest of them, never their sum.
 from pathlib import Path
 from typing import Final
 
-from charts.grafana import WIDTH, Panel, dashboard, tile, variable
+from charts.grafana import WIDTH, Panel, dashboard, text_box, tile, variable
 
 FOLDER: Final = Path(__file__).parent / "sybline-operator/files/dashboards"
 _CLUSTER: Final = 'namespace="$namespace", sybline_io_cluster="$cluster"'
-_QUEUE: Final = f'{_CLUSTER}, queue="$queue"'
+_VHOST: Final = f'{_CLUSTER}, vhost="$vhost"'  # Queues of the default virtual host lack the label, which "" matches.
+_QUEUE: Final = f'{_VHOST}, queue="$queue"'
 _STEP: Final = "[$__rate_interval]"
-_HIGHEST: Final = "max by (queue)"
+_HIGHEST: Final = "max by (vhost, queue)"
 _KEPT: Final = "${datasource:queryparam}&${namespace:queryparam}&${cluster:queryparam}"
-_ALERT: Final = "severity, alertname, namespace, cluster, sybline_io_cluster, pod, queue"
+_LENGTH: Final = f"sum by (pod, vhost, queue) (sybline_queue_messages{{{_CLUSTER}}})"
+_CLICKED: Final = "var-vhost=${__field.labels.vhost}&var-queue=${__field.labels.queue}"
+_ALERT: Final = "severity, alertname, namespace, cluster, sybline_io_cluster, pod, vhost, queue"
 _DEAD: Final = 'queue=~".+-dlq"'
 
 
@@ -51,7 +54,7 @@ OVERVIEW: Final = (
     tile(
         "Dead letters",
         "Messages in the queues whose names end in -dlq. They wait until you redrive or purge them.",
-        f"sum({_HIGHEST} (sum by (pod, queue) (sybline_queue_messages{{{_CLUSTER}, {_DEAD}}}))) or vector(0)",
+        f"sum({_HIGHEST} (sum by (pod, vhost, queue) (sybline_queue_messages{{{_CLUSTER}, {_DEAD}}}))) or vector(0)",
         limits={0: "green", 1: "orange"},
     ),
     Panel(
@@ -79,9 +82,9 @@ OVERVIEW: Final = (
         title="Longest queues",
         answers="The ten longest queues: messages in any state.",
         queries={
-            "{{queue}}": f"topk(10, {_HIGHEST} (sum by (pod, queue) (sybline_queue_messages{{{_CLUSTER}}})))",
+            "{{vhost}} {{queue}}": f"topk(10, {_HIGHEST} ({_LENGTH}))",
         },
-        link={"title": "this queue", "url": f"/d/sybline-queue?{_KEPT}&var-queue=${{__field.labels.queue}}"},
+        link={"title": "this queue", "url": f"/d/sybline-queue?{_KEPT}&{_CLICKED}"},
     ),
     Panel(
         title="Commit latency",
@@ -122,7 +125,7 @@ QUEUE: Final = (
     tile(
         "Dead letters",
         "Messages in this queue's dead-letter queue. `sybline queues redrive` puts them back.",
-        f'max(sum by (pod) (sybline_queue_messages{{{_CLUSTER}, queue="${{queue}}-dlq"}})) or vector(0)',
+        f'max(sum by (pod) (sybline_queue_messages{{{_VHOST}, queue="${{queue}}-dlq"}})) or vector(0)',
         limits={0: "green", 1: "orange"},
     ),
     Panel(
@@ -318,7 +321,11 @@ _OF_CLUSTER: Final = (
     variable("namespace", "sybline_raft_term", "namespace"),
     variable("cluster", 'sybline_raft_term{namespace="$namespace"}', "sybline_io_cluster"),
 )
-_OF_QUEUE: Final = (*_OF_CLUSTER, variable("queue", f"sybline_queue_bytes{{{_CLUSTER}}}", "queue"))
+_OF_QUEUE: Final = (
+    *_OF_CLUSTER,
+    text_box("vhost", "vhost (empty: default)"),
+    variable("queue", f"sybline_queue_bytes{{{_VHOST}}}", "queue"),
+)
 
 
 def dashboards() -> dict[str, str]:

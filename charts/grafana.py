@@ -68,6 +68,11 @@ def variable(name: str, selector: str, label: str) -> Json:
     return {"name": name, "type": "query", "datasource": _SOURCE, "query": query, "refresh": 2, "sort": 1}
 
 
+def text_box(name: str, label: str) -> Json:
+    """Return a variable that the user types. Unlike a choice among the values of a label, it may be empty."""
+    return {"name": name, "label": label, "type": "textbox", "query": ""}
+
+
 def dashboard(uid: str, title: str, variables: Sequence[Json], panels: Sequence[Panel]) -> str:
     """Return the text of a dashboard's file."""
     others = {

@@ -32,14 +32,22 @@ VALUES: Final = {"$__rate_interval": "5m"}  # of Grafana's variables in places w
 
 
 # --- what exists ---
+class TwoVhosts(Machine):
+    def vhost_names(self) -> dict[int, str]:
+        return {0: "", 1: "shop"}
+
+    def vhost(self, number: int) -> Any:
+        return super().vhost(0)
+
+
 def member_page() -> str:
     """Return the metrics of a member in which everything has happened once."""
     metrics = Metrics()
     metrics.grpc_started("/MQ.MQEndpoints/Login")
     metrics.grpc_handled("/MQ.MQEndpoints/Login", "OK", 0.1)
     reasons = {"any": 1}
-    counted = queue("q", counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
-    metrics.watch(Member(Machine(counted, queue("skipping", policy=QueuePolicy(overflow="skip")))))
+    counted = queue("q", vhost=1, counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
+    metrics.watch(Member(TwoVhosts(counted, queue("skipping", policy=QueuePolicy(overflow="skip")))))
     certificate = Mock(serial="1", not_after_s=1.0)
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])
@@ -158,6 +166,14 @@ def test_a_query_for_something_that_does_not_exist_is_found(query: str) -> None:
 
 def test_the_files_are_those_of_their_source() -> None:
     assert {path.name: path.read_text() for path in FILES} == dashboards.dashboards(), "make manifest"
+
+
+def test_no_query_merges_the_queues_of_two_virtual_hosts() -> None:
+    panels = [panel for path in FILES for panel in json.loads(path.read_text())["panels"]]
+    queries = [each["expr"] for each in (*rules(), *(target for panel in panels for target in panel["targets"]))]
+    by_queue = [part for query in queries for part in re.findall(r'by \([^)]*\bqueue\b[^)]*\)|{[^{]*\bqueue="', query)]
+    assert by_queue
+    assert [part for part in by_queue if "vhost" not in part] == []
 
 
 # --- alerts ---

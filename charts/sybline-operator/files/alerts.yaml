@@ -109,52 +109,52 @@ groups:
       # The thresholds of the next four alerts are those of the console, `sybline top` and `sybline queues show`.
       # A queue whose overflow is skip or drop_oldest is meant to be full at times.
       - alert: SyblineQueueFull
-        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected"
+          summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected"
           runbook_url: docs/operations/queues.md#a-queue-is-full
       - alert: SyblineQueueAlmostFull
-        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above"
+          summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above"
           runbook_url: docs/operations/queues.md#a-queue-is-full
       - alert: SyblineQueueRejectsPublishes
-        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m])) > 0
+        expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}"
+          summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}"
           runbook_url: docs/operations/queues.md#a-queue-rejects-publishes
       # It fires after 4 minutes, before the default lease of a polling consumer expires and resets the age.
       - alert: SyblineMessageUnacked
-        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck"
+          summary: "Messages of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck"
           runbook_url: docs/operations/queues.md#a-message-stays-unacked
       # Together, these two watch every deletion that no consumer and no administrator asked for.
       - alert: SyblineMessagesDeleted
-        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m])) > 0
+        expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} deleted messages that nobody had processed: {{ $labels.reason }}"
+          summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} deleted messages that nobody had processed: {{ $labels.reason }}"
           runbook_url: docs/operations/queues.md#messages-were-deleted
       - alert: SyblineMessagesDropped
-        expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m])) > 0
+        expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
+          summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
           runbook_url: docs/operations/queues.md#messages-were-deleted
       - alert: SyblineDeadLettersWait
-        expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_messages{state="parked"}) > 0
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="parked"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The dead letters of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay in the queue itself, because their target is full or missing"
+          summary: "The dead letters of {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay in the queue itself, because their target is full or missing"
           runbook_url: docs/administration.md#dead-letters
       - alert: SyblineFileDamaged
         expr: max by (namespace, pod) (sybline_damaged_files) > 0

@@ -371,63 +371,64 @@ spec:
     - alert: SyblineQueueFull
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-is-full
-        summary: The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes
-          to its routing keys are rejected
-      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
+        summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
       for: 1m
       labels:
         severity: critical
     - alert: SyblineQueueAlmostFull
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-is-full
-        summary: The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a
-          limit or above
-      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
+        summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
       for: 5m
       labels:
         severity: warning
     - alert: SyblineQueueRejectsPublishes
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-rejects-publishes
-        summary: 'The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes:
-          {{ $labels.reason }}'
-      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m]))
+        summary: 'The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}'
+      expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m]))
         > 0
       labels:
         severity: warning
     - alert: SyblineMessageUnacked
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-message-stays-unacked
-        summary: 'Messages of the queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay
-          unacked: a consumer may be stuck'
-      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
+        summary: 'Messages of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
+          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck'
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_oldest_unacked_age_seconds) >= 60
       for: 3m
       labels:
         severity: warning
     - alert: SyblineMessagesDeleted
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#messages-were-deleted
-        summary: 'The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} deleted messages
-          that nobody had processed: {{ $labels.reason }}'
-      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m]))
+        summary: 'The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} deleted messages that nobody had processed: {{ $labels.reason }}'
+      expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m]))
         > 0
       labels:
         severity: warning
     - alert: SyblineMessagesDropped
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#messages-were-deleted
-        summary: 'The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages
-          by its TTL or its length limit: {{ $labels.reason }}'
-      expr: max by (namespace, sybline_io_cluster, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m]))
+        summary: 'The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}'
+      expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m]))
         > 0
       labels:
         severity: warning
     - alert: SyblineDeadLettersWait
       annotations:
         runbook_url: https://git.example/sybline/docs/administration.md#dead-letters
-        summary: The dead letters of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay
-          in the queue itself, because their target is full or missing
-      expr: max by (namespace, sybline_io_cluster, queue) (sybline_queue_messages{state="parked"}) > 0
+        summary: The dead letters of {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{
+          $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay in the queue itself, because their target is full or
+          missing
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="parked"}) > 0
       for: 5m
       labels:
         severity: warning
