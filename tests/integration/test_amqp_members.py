@@ -12,7 +12,7 @@ import pytest
 
 from sybline.util.operating_system import IS_LINUX
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc
-from tests.broker.amqp.steps import ending
+from tests.broker.amqp.steps import ending, settle
 from tests.support.amqp import AmqpClient, Channel
 from tests.support.client import logged_in
 from tests.support.cluster import Cluster, Member
@@ -129,6 +129,29 @@ async def test_a_stopping_member_confirms_all_that_it_has_stored_and_closes_with
         assert ending(reply) == ("connection", 320)
         assert await asyncio.to_thread(members[stopped].wait_stopped) == 0
         assert (await observer.call("queue.declare", queue="stops"))["message_count"] == confirmed
+
+
+async def test_a_consumer_yields_to_a_higher_priority_at_another_member_until_that_is_cancelled(members, leader):
+    async with channel_at(members, leader) as low, channel_at(members, leader % 3 + 1) as high:
+        await low.call("queue.declare", queue="ranked")
+        await low.call("basic.consume", queue="ranked", no_ack=True)
+        await high.call("basic.consume", queue="ranked", no_ack=True, consumer_tag="h", arguments={"x-priority": 1})
+
+        async def count_deliveries_to_low() -> int:
+            """Publish at the member of the low priority, whose consumer would otherwise get there first."""
+            low.inbox.clear()
+            high.inbox.clear()
+            for sent in range(1, 11):
+                low.publish("ranked", b"x")
+                while len(low.inbox) + len(high.inbox) < sent:
+                    await asyncio.gather(settle(low), settle(high))
+            return len(low.inbox)
+
+        async with asyncio.timeout(HANG_S):
+            while await count_deliveries_to_low():
+                pass  # The priority takes a moment to reach the other member.
+            await high.call("basic.cancel", consumer_tag="h")
+            assert await count_deliveries_to_low() == 10
 
 
 async def test_messages_and_declarations_survive_a_crash_of_all_members(members: Cluster, leader: int) -> None:

@@ -55,6 +55,7 @@ BEHAVIOURS = (
     Intended("Length limits", r"^\+.*basic\.(getok|deliver)", earlier=f"{_LIMIT}.*'x-max-priority"),
     Intended("Length limits", _OTHER_MESSAGES, earlier=r"'(x-)?max-length-bytes': 0[\s\S]*body_bytes=0"),
     Intended("Length limits", r"^-.*reason=S:maxlen[\s\S]*^\+.*reason=S:expired", earlier=_CONSUMED_LENGTH_0),
+    Intended("Policies", r"^\+queue", "setpolicy", _LIMIT),
     Intended("Full dead-letter queue", r"^!.*queue is full", earlier=_MAY_PARK),
     Intended("Dead-letter order", r"^\+.*x-death", earlier=r"requeue=True[\s\S]*nack .*multiple=True$"),
     Intended("Dead-letter order", r"^\+.*x-death=.*count=l:([2-9]|\d\d)", earlier="dead-letter-routing-key"),
