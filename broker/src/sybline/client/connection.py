@@ -65,7 +65,6 @@ class Connection(LoopBound):
         is_in_order: bool = False,
         open_channel: OpenChannel | None = None,
         is_monitored: bool = False,
-        patience_s: float | None = None,
     ) -> None:
         """Prepare the connection. No I/O happens before the first call.
 
@@ -76,10 +75,9 @@ class Connection(LoopBound):
             is_in_order: Start with the first address. By default a random one is used, so that clients spread out.
             open_channel: Opens a channel to a member. Default: the gRPC library.
             is_monitored: Probe the cluster in the background, and log outages.
-            patience_s: The old name of `timeout_s`.
         """
         self._access = access
-        self._timeout_s = timeout_s if patience_s is None else patience_s
+        self._timeout_s = timeout_s
         self._call_s = call_s
         self.members = Members(access, open_channel, is_in_order=is_in_order)
         self.login = Login(access)
