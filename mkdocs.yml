@@ -74,6 +74,7 @@ nav:
       - clients/migration.md
   - Administration:
       - administration.md
+      - rabbitmq-migration.md
       - rabbitmq-import.md
       - console.md
       - security.md

@@ -17,7 +17,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated"),  # existing programs use it
 ]
 QUEUES = ("orders", "orders.failed", "mail", "cache.prices", "retry", "transient")
-EXCHANGES = ("events", "dead", "audit")
+EXCHANGES = ("events", "dead", "audit", "by-header", "shards")
 SMALL = {"x-max-length": 5}  # A policy gives this queue its overflow.
 
 

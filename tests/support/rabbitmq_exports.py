@@ -12,7 +12,8 @@ from sybline.state_machine import versions
 
 WHOLE_BROKER: Final = Path(__file__).resolve().parents[1] / "data/rabbitmq/rabbitmqctl.json"
 ONE_VHOST: Final = WHOLE_BROKER.with_name("management-vhost.json")  # its virtual host `/`, from the management UI
-EMPTY: Final = Definitions({}, {}, {}, {}, state_version=versions.KNOWN)
+EMPTY: Final = Definitions({}, {}, {}, {}, state_version=versions.KNOWN, default_vhost="/")
+EARLIER: Final = Definitions({}, {}, {}, {}, state_version=3)  # a cluster with members of release 0.3.0
 
 
 def imported(
@@ -20,8 +21,8 @@ def imported(
 ) -> tuple[Definitions, dict[str, str]]:
     """Return the definitions of an export, and the reasons of its omissions by item."""
     raw = export if isinstance(export, bytes) else json.dumps({"queues": [], **export}).encode()
-    wanted, omissions = convert(read_export("export.json", raw, vhost), current, Logins())
+    converted = convert(read_export("export.json", raw, vhost), current, Logins())
     reasons: dict[str, str] = {}
-    for each in omissions:
+    for each in converted.omissions:
         reasons[each.item] = f"{reasons.get(each.item, '')}{each.reason}\n"
-    return wanted, reasons
+    return converted.wanted, reasons

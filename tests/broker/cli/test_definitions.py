@@ -54,13 +54,16 @@ async def test_a_file_is_applied_once_and_then_changes_nothing(api: Api, typed: 
         assert "not compared: the passwords of shop" in said
     exported = yaml.safe_load((await typed("definitions export"))[1])
     assert exported["queues"]["orders"] == {
-        **yaml.safe_load(FILE)["queues"]["orders"],
+        "max_messages": 500,
+        "max_attempts": 3,
+        "dead_letters": True,
+        "producers": ["shop"],
         "routing_keys": ["all", "orders"],
-        "bytes": 1 << 30,
+        "max_bytes": 1 << 30,
     }
     assert exported["roles"] == yaml.safe_load(FILE)["roles"]
-    assert exported["queues"]["returns"]["bytes"] == 1 << 30, "as the settings say"
-    assert (exported["settings"]["queues.lease_s"], exported["settings"]["queues.bytes"]) == (60, 1 << 30)
+    assert exported["queues"]["returns"]["max_bytes"] == 1 << 30, "as the settings say"
+    assert (exported["settings"]["queues.lease_s"], exported["settings"]["queues.max_bytes"]) == (60, 1 << 30)
     file.write_text(yaml.safe_dump(exported))
     assert await typed(f"definitions diff {file}") == (0, "nothing to change")
 
@@ -96,7 +99,7 @@ async def test_changes_are_made_one_by_one_and_deletions_only_when_told(typed: T
         .replace("queues.lease_s: 60, ", "")
         .replace(", password_file: shop.txt", "")
     )
-    changes = "take the role PRODUCER from user shop\nlimits of queue orders (messages: 500 -> 600)"
+    changes = "take the role PRODUCER from user shop\nlimits of queue orders (max_messages: 500 -> 600)"
     assert await typed(f"definitions diff {file}") == (1, changes)
     assert await typed(f"definitions apply {file} --delete --yes") == (
         0,
@@ -175,7 +178,7 @@ async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_
         ("queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}", "q-dlq is a dead-letter queue, which has"),
         ("users: {shop: {roles: [DENY], disabled: no}}", "`disabled: false` contradicts the role DENY"),
         ("roles: {clerk: {Ack: {deny: ['a,allow:*']}}}", "contains a second entry; give each name by itself"),
-        ("queue: {}", "'queue' is unknown; known are queues, exchanges, roles, users, settings"),
+        ("queue: {}", "'queue' is unknown; known are queues, exchanges, policies"),
         ("settings: {queues.lease_s: 0}", "settings: queues.lease_s: '0' is not allowed; allowed: seconds from 0.1 to"),
         ("settings: {log.level: info}", "settings: 'log.level' is unknown; known are queues.bytes, queues.deliveries"),
         ("[1]", "must be a mapping"),
@@ -203,11 +206,11 @@ settings: {queues.lease_s: 060}
     exported = json.loads((await typed("definitions export --output json"))[1])
     no = {
         "routing_keys": ["010", "12:30", "2024-13-01", "on"],
-        "messages": 100_000,
-        "bytes": 1000,
+        "max_messages": 100_000,
+        "max_bytes": 1000,
         "dead_letters": True,
     }
-    assert exported["queues"] == {"no": no, "1.10": {**no, "bytes": 16}}
+    assert exported["queues"] == {"no": no, "1.10": {**no, "max_bytes": 16}}
     assert exported["settings"]["queues.lease_s"] == 60
 
 
@@ -286,7 +289,7 @@ async def test_a_diff_has_old_and_new_values(typed: Typed, file: Path) -> None:
     assert (await typed(f"definitions diff {file}"))[1].splitlines()[:3] == [
         "replace role clerk (GetMessages deny: [orders-secret] -> [a, b])",
         "access list of queue orders (producers: [shop] -> unrestricted; consumers: unrestricted -> [shop])",
-        "limits of queue orders (bytes: 1073741824 -> 7; deliveries: 3 -> none)",
+        "limits of queue orders (max_bytes: 1073741824 -> 7; max_attempts: 3 -> none)",
     ]
 
 

@@ -229,10 +229,10 @@ async def test_invalid_options_are_named(api: Api, site: Site, typed: Typed, tmp
             await broker.create_queue("q", **misspelt)
 
 
-async def test_an_export_has_the_released_keys(typed: Typed) -> None:
+async def test_an_export_has_the_documented_names(typed: Typed) -> None:
     await typed("queues create q --max-messages 7 --max-bytes 80 --max-attempts 5")
     exported = json.loads((await typed("definitions export --output json"))[1])
-    assert exported["queues"] == {"q": {"routing_keys": ["q"], "messages": 7, "bytes": 80, "deliveries": 5}}
+    assert exported["queues"] == {"q": {"routing_keys": ["q"], "max_messages": 7, "max_bytes": 80, "max_attempts": 5}}
 
 
 def test_every_option_is_in_the_protos_the_settings_the_log_and_the_client() -> None:

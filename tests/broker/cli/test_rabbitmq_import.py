@@ -45,11 +45,13 @@ async def test_guest_is_imported_on_request_with_its_password(api: Api, typed: T
 async def test_a_dry_run_and_a_diff_change_nothing(typed: Typed) -> None:
     status, printed = await typed(f"definitions import {WHOLE_BROKER} --vhost staging --dry-run --output json")
     result = json.loads(printed)
-    assert (status, result["vhost"], result["changes"]) == (0, "staging", ["create queue jobs"])
-    assert {"item": "virtual host staging", "partial": True}.items() <= result["omissions"][-2].items()
+    changes = ["create user grafana with the roles none", "tags of user grafana ([] -> [monitoring])"]
+    changes += ["create vhost staging", "vhost staging: create queue jobs"]
+    assert (status, result["vhost"], result["changes"]) == (0, "staging", changes)
+    assert result["queues"] == [{"vhost": "staging", "name": "jobs", "messages": None}]
     status, printed = await typed(f"definitions diff {WHOLE_BROKER} --vhost staging")
-    assert (status, printed.splitlines()[:2]) == (1, ["create queue jobs", "Not imported:"])
-    assert yaml.safe_load((await typed("definitions export"))[1])["queues"] == {}
+    assert (status, printed.splitlines()[:5]) == (1, [*changes, "Not imported:"])
+    assert "vhosts" not in yaml.safe_load((await typed("definitions export"))[1])
 
 
 async def test_a_mistaken_command_says_what_to_do(typed: Typed, tmp_path: Path) -> None:

@@ -77,7 +77,4 @@ def test_config_check_judges_the_file_as_a_start_does(
     assert main(["config", "check"]) == 0
     file.write_text("queue: {}")
     assert main(["config", "check"]) == 2
-    assert (
-        f"{file} line 1: 'queue' is unknown; known are queues, exchanges, roles, users, settings"
-        in capsys.readouterr().err
-    )
+    assert f"{file} line 1: 'queue' is unknown; known are queues, exchanges, policies" in capsys.readouterr().err

@@ -176,7 +176,7 @@ async def test_definitions_are_exported_and_applied_as_json(site: Site) -> None:
     assert (await site.ask("POST", "/definitions", wanted)).data == planned.data
     assert (await site.ask("POST", "/definitions", wanted)).data == {"changes": []}
     exported = (await site.ask("GET", "/definitions")).data
-    assert (exported["queues"]["orders"]["messages"], exported["roles"]) == (5, wanted["roles"])
+    assert (exported["queues"]["orders"]["max_messages"], exported["roles"]) == (5, wanted["roles"])
     assert (await site.ask("POST", "/definitions?delete=true", exported)).data == {"changes": []}
     assert (await site.ask("POST", "/definitions?dry_run=yes", {"queues": {"new": {}}})).status == 400
 

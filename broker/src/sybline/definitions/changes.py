@@ -1,25 +1,33 @@
 """Compares a cluster with a file, and plans the calls that make the cluster match it. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 
 from sybline import limits
 from sybline.client.declarations import plan_zero_length
 from sybline.definitions.exchanges import change_bindings, change_exchanges, check_destinations, delete_exchanges
 from sybline.definitions.model import (
+    CONTENT_SECTIONS,
     DEAD_LETTER_LIMITS,
-    LIMIT_KEYS,
+    EXPRESSIONS,
+    LIMIT_NAMES,
     OWNER_LIMITS,
     SECTIONS,
     SIDES,
+    VHOST_SECTIONS,
     Change,
     Definition,
     Definitions,
     InvalidDefinitions,
+    name_object,
+    show_differences,
+    show_names,
 )
+from sybline.definitions.vhosts import change_assignments, change_policies, change_vhost, check_vhosts, delete_vhosts
 from sybline.queue_options import POLICY_FIELDS, InvalidOption, QueueOptions, check_dead_letter_queue
 from sybline.queue_options.advice import find_warnings
+from sybline.queue_options.setting_names import documented_setting
 from sybline.state_machine.access import NOBODY
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
@@ -45,49 +53,105 @@ def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: 
     Raises:
         InvalidDefinitions: no calls can do that.
     """
-    skipped = [
-        f"{section.removesuffix('s')} {name} is left alone, because it belongs to {manager}"
-        for (section, name), manager in current.managers.items()
-        if name in getattr(wanted, section)
-    ]
+    check_vhosts(current, wanted)
+    whole, warnings = current, [*_warn_of_managers(current, wanted)]
+    managed_users = [name for name in current.users if ("users", name) in current.managers]
+    levels = (current, *current.vhosts.values())
+    held_roles = {
+        role for each in levels for name in managed_users for role in each.users.get(name, {}).get("roles", ())
+    }
     if delete:
         check_destinations(current, wanted)
-    managed_users = (user for name, user in current.users.items() if ("users", name) in current.managers)
-    held_roles = {role for user in managed_users for role in user["roles"]}
     current, wanted = current.without(current.managers), wanted.without(current.managers)
     users = {name: [*_change_user(name, current.users.get(name), user)] for name, user in wanted.users.items()}
     own = users.pop(caller, [])
+    warnings += _warn_of_sections(current, wanted, SECTIONS) if delete else ()
+    warnings += (*_warn_of_users(current, wanted), *_warn_of_queues(current, wanted))
+    # The entry of the default virtual host has only its options, which must fit the queues at the top level.
+    first, later = change_vhost(whole, wanted, whole.default_vhost)
     changes = [
         *_change_settings(current.settings, wanted.settings),
-        *_change_roles(current.roles, wanted.roles),
+        *_change_roles(current, wanted),
         *(change for each in users.values() for change in each),
         *(change for change in own if not _restricts_user(change)),
-        *change_exchanges(current, wanted),
-        *change_queues(current, wanted),
-        *change_bindings(current, wanted, delete=delete),
-        *(delete_exchanges(current, wanted) if delete else ()),
-        *(_delete_queues(current, wanted) if delete else ()),
-        *(_delete_users(current, wanted, caller) if delete else ()),
-        *(_reset_settings(current, wanted) if delete else ()),
+        *first,
+        *_change_contents(current, wanted, delete=delete),
+        *later,
     ]
+    for name in (name for name in wanted.vhosts if name != whole.default_vhost):
+        plan = _compare_vhost(whole, wanted, name, delete=delete)
+        changes += plan.changes
+        warnings += plan.warnings
+    if delete:
+        changes += (*delete_vhosts(whole, wanted), *_delete_users(current, wanted, caller))
+        changes += _reset_settings(current, wanted)
     # The caller keeps its permissions for as long as it can. It must give up a role before that can be deleted.
     last = sorted(filter(_restricts_user, own), key=_rank_restriction)
     roles = [*_delete_roles(current, wanted, held_roles)] if delete else []
     early = [change for change in last if roles and _role_of(change) in current.roles.keys() - wanted.roles.keys()]
     changes += [*early, *roles, *(change for change in last if change not in early)]
-    return ChangePlan(changes, [*skipped, *_warn(current, wanted, delete=delete)])
+    return ChangePlan(changes, warnings)
 
 
-def _warn(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[str]:
-    left_out = [section for section in SECTIONS if section not in wanted.sections]
-    if "exchanges" in left_out and not current.exchanges:  # an export has no such section then
-        left_out.remove("exchanges")
-    if delete and left_out:
+def _compare_vhost(cluster: Definitions, file: Definitions, name: str, *, delete: bool) -> ChangePlan:
+    """Return the plan for an entry of `vhosts` other than that of the default one."""
+    current = cluster.vhosts.get(name, Definitions({}, {}, {}, {}))
+    managed_users = {key: manager for key, manager in cluster.managers.items() if key[0] == "users"}
+    settings = {**cluster.settings, **file.settings}
+    current, wanted = (
+        replace(current, settings=settings, managers={**current.managers, **managed_users}),
+        file.vhosts[name],
+    )
+    warnings = [*_warn_of_managers(current, wanted)]
+    try:
+        if delete:
+            check_destinations(current, wanted)
+        current, wanted = current.without(current.managers), wanted.without(current.managers)
+        assigned, unassigned = change_assignments(current, wanted, delete=delete)
+        inside = [*assigned, *_change_contents(current, wanted, delete=delete), *unassigned]
+    except InvalidDefinitions as error:
+        raise InvalidDefinitions(f"vhost {name}: {error}") from error
+    warnings += _warn_of_sections(current, wanted, VHOST_SECTIONS) if delete else ()
+    warnings += _warn_of_queues(current, wanted)
+    first, later = change_vhost(cluster, file, name)
+    changes = [*first, *(change.in_vhost(name) for change in inside), *later]
+    return ChangePlan(changes, [f"vhost {name}: {warning}" for warning in warnings])
+
+
+def _change_contents(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
+    """Yield the changes inside one virtual host. Policies come first, so that no new queue is ever without its own."""
+    yield from change_policies(current, wanted, delete=delete)
+    yield from change_exchanges(current, wanted)
+    yield from change_queues(current, wanted)
+    yield from change_bindings(current, wanted, delete=delete)
+    if delete:
+        yield from delete_exchanges(current, wanted)
+        yield from _delete_queues(current, wanted)
+
+
+def _warn_of_managers(current: Definitions, wanted: Definitions) -> Iterator[str]:
+    for (section, name), manager in current.managers.items():
+        if name in getattr(wanted, section, ()):
+            what = f"the options of vhost {name} are" if section == "vhosts" else f"{name_object(section, name)} is"
+            yield f"{what} left alone, because it belongs to {manager}"
+
+
+def _warn_of_sections(current: Definitions, wanted: Definitions, sections: Iterable[str]) -> Iterator[str]:
+    # An export has the other sections only if there is something in them.
+    expected = {"queues", "roles", "users", "settings"} | {each for each in CONTENT_SECTIONS if getattr(current, each)}
+    if current.vhosts.keys() - {current.default_vhost}:
+        expected.add("vhosts")
+    if left_out := [section for section in sections if section in expected - wanted.sections]:
         yield f"nothing is deleted in the sections that the file leaves out or leaves blank: {', '.join(left_out)}"
+
+
+def _warn_of_users(current: Definitions, wanted: Definitions) -> Iterator[str]:
     for name, user in wanted.users.items():
         if _stays_disabled(current.users.get(name), user):
             yield f"user {name} stays disabled; enable it with `disabled: false` or `sybline users enable`"
 
+
+def _warn_of_queues(current: Definitions, wanted: Definitions) -> Iterator[str]:
     def has_exchange(name: str) -> bool:
         return name in wanted.exchanges or name in current.exchanges
 
@@ -108,38 +172,32 @@ def _warn(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterato
         yield from (f"queue {name}: {warning}" for warning in warnings)
 
 
-def _show_names(names: Iterable[str]) -> str:
-    return f"[{', '.join(sorted({*names}))}]"
-
-
-def _show_differences(old: Mapping[str, str], new: Mapping[str, str]) -> str:
-    """Return the values that differ, such as `messages: 500 -> 600`, or "" if all are equal."""
-    pairs = ((key, old.get(key, "none"), new.get(key, "none")) for key in {**old, **new})
-    return "; ".join(f"{key}: {before} -> {after}" for key, before, after in pairs if before != after)
-
-
 # --- settings and roles ---
 def _change_settings(current: Mapping[str, str], wanted: Mapping[str, str]) -> Iterator[Change]:
     for name, value in wanted.items():
         if current.get(name) != value:
-            text = f"set {name} to {value or 'none'} (now {current.get(name) or 'none'})"
+            text = f"set {documented_setting(name)} to {value or 'none'} (now {current.get(name) or 'none'})"
             yield Change(text, "UpdateSettings", admin_pb2.UpdateSettingsRequest(values={name: value}))
 
 
-def _change_roles(current: Mapping[str, Definition], wanted: Mapping[str, Definition]) -> Iterator[Change]:
-    for name, rights in wanted.items():
+def _change_roles(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    for name, rights in wanted.roles.items():
         asked = [accounts_pb2.Right(action=action, **right) for action, right in rights.items()]
-        request = accounts_pb2.PutRoleRequest(name=name, rights=asked)
-        if name not in current:
+        expressions = wanted.expressions.get(name, {})
+        listed = [expressions[key] for key in EXPRESSIONS if expressions]
+        request = accounts_pb2.PutRoleRequest(name=name, rights=asked, expressions=listed)
+        if name not in current.roles:
             yield Change(f"create role {name}", "Accounts.PutRole", request)
-        elif differences := _show_differences(_show_permissions(current[name]), _show_permissions(rights)):
+        elif differences := show_differences(_show_permissions(current.roles[name]), _show_permissions(rights)) or (
+            show_differences(current.expressions.get(name, {}), expressions) if expressions else ""
+        ):
             yield Change(f"replace role {name}", "Accounts.PutRole", request, differences)
 
 
 def _show_permissions(rights: Definition) -> dict[str, str]:
     """Return permissions in a normal form that ignores order, duplicates and empty lists."""
     return {
-        f"{action} {verdict}": _show_names(names)
+        f"{action} {verdict}": show_names(names)
         for action, right in rights.items()
         for verdict, names in right.items()
         if names
@@ -165,6 +223,12 @@ def _change_user(name: str, has: Definition | None, user: Definition) -> Iterato
             raise InvalidDefinitions(f"user {name} is new and needs a password_file or a password_hash")
         new = accounts_pb2.CreateUserRequest(username=name, password=password, password_hash=password_hash, roles=roles)
         yield Change(f"create user {name} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new)
+    old_tags = [] if has is None else has.get("tags", [])
+    if "tags" in user and {*user["tags"]} != {*old_tags}:  # A file of an earlier release leaves them alone.
+        tags = accounts_pb2.SetUserTagsRequest(username=name, tags=user["tags"])
+        details = f"{show_names(old_tags)} -> {show_names(user['tags'])}"
+        yield Change(f"tags of user {name}", "Accounts.SetUserTags", tags, details)
+    if has is None:
         return
     for role in (role for role in roles if role not in has["roles"]):
         text = f"disable user {name}" if role == DENY else f"give user {name} the role {role}"
@@ -262,8 +326,8 @@ def _change_queue(name: str, has: Definition, queue: Definition) -> Iterator[Cha
             f"queue {name}: dead_letters cannot change; make another queue, or delete this one first"
         )
     yield from _change_access(name, has, queue)  # before a new routing key brings messages
-    old, new = ({key: str(each[key]) for key in LIMIT_KEYS if each.get(key)} for each in (has, queue))
-    differences, options = _show_differences(old, new), QueueOptions.from_keys(queue)
+    old, new = ({named: str(each[key]) for key, named in LIMIT_NAMES.items() if each.get(key)} for each in (has, queue))
+    differences, options = show_differences(old, new), QueueOptions.from_keys(queue)
     if differences and options.keeps_nothing:  # UpdateQueue would take the 0 for the default.
         yield Change(f"limits of queue {name}", "Queues.ConfigureQueue", plan_zero_length(name, options), differences)
     elif differences:
@@ -290,13 +354,13 @@ def _change_policy(name: str, has: Definition, queue: Definition) -> Iterator[Ch
     if changed:
         shown = ({each.name: each.show(side[each.name]) or "none" for each in changed} for side in (old, new))
         request = queues_pb2.ConfigureQueueRequest(name=name, options={each.name: new[each.name] for each in changed})
-        yield Change(f"options of queue {name}", "Queues.ConfigureQueue", request, _show_differences(*shown))
+        yield Change(f"options of queue {name}", "Queues.ConfigureQueue", request, show_differences(*shown))
 
 
 def _change_access(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     old, new = ({side: sorted({*each.get(side, ())}) for side in SIDES} for each in (has, queue))
     if old != new:
-        differences = _show_differences(*({side: _show_side(each[side]) for side in SIDES} for each in (old, new)))
+        differences = show_differences(*({side: _show_side(each[side]) for side in SIDES} for each in (old, new)))
         request = queues_pb2.SetQueueAccessRequest(name=name, access=queues_pb2.QueueAccess(**new))
         yield Change(f"access list of queue {name}", "Queues.SetQueueAccess", request, differences)
 
@@ -304,7 +368,7 @@ def _change_access(name: str, has: Definition, queue: Definition) -> Iterator[Ch
 def _show_side(entries: list[str]) -> str:
     if not entries:
         return "unrestricted"
-    return "nobody" if entries == [NOBODY] else _show_names(entries)
+    return "nobody" if entries == [NOBODY] else show_names(entries)
 
 
 def _build_limits(queue: Definition) -> queues_pb2.QueueLimits:
@@ -342,4 +406,6 @@ def _delete_roles(current: Definitions, wanted: Definitions, spared: set[str]) -
 def _reset_settings(current: Definitions, wanted: Definitions) -> Iterator[Change]:
     for name in sorted(current.chosen - wanted.settings.keys()) if "settings" in wanted.sections else ():
         reset = admin_pb2.UpdateSettingsRequest(reset=[name])
-        yield Change(f"reset {name}, so that the members' configuration counts", "UpdateSettings", reset)
+        yield Change(
+            f"reset {documented_setting(name)}, so that the members' configuration counts", "UpdateSettings", reset
+        )

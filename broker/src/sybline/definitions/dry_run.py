@@ -1,6 +1,6 @@
 """A dry run of changes on a copy of the cluster, so that a file is applied completely or not at all.
 
-The copy is in memory and has the cluster's queues, exchanges, users and roles, but no messages. It runs the real API
+The copy is in memory and has all that the cluster's definitions have, but no messages. It runs the real API
 and state machine, so it rejects what the cluster would reject, including commands that members of an earlier release do
 not support. Only a concurrent change can still make the real run fail.
 """
@@ -41,8 +41,10 @@ from sybline.state_machine.commands import (
     EnqueueRun,
     OpenSession,
     PasswordHash,
+    PutVhost,
     RaiseVersion,
     Unbind,
+    VhostSettings,
 )
 from sybline.state_machine.replies import AnyReply
 
@@ -78,7 +80,7 @@ def _find_root(current: Definitions) -> str:
 async def _apply_changes(client: InProcessClient, changes: Iterable[Change]) -> None:
     for change in changes:
         try:
-            await client.call(change.method, change.request)
+            await client.call(change.method, change.request, vhost=change.vhost)
         except CallError as error:
             raise InvalidDefinitions(f"{change.action}: {error.text}; nothing was changed") from error
         await asyncio.sleep(0)  # these calls never suspend, and a leader has other work to do
@@ -93,6 +95,7 @@ class _Copy:
         self._log = _Log(clock)
         self._hasher = _Hasher()
         parts = build_in_memory_context(self._log, clock, self._hasher, _Settings(current.settings))
+        parts = replace(parts, default_vhost=current.default_vhost or parts.default_vhost)
         services = MemberServices(parts)
         self._dispatcher = Dispatcher(parts, services.gate)
         build_admin_services(services, self._dispatcher)
@@ -107,9 +110,12 @@ class _Copy:
         users = {name: {**user, "password_hash": password_hash} for name, user in current.users.items()}
         caller = self._log.machine.caller_of(hash_token(setup_client.token), None)
         assert caller is not None
-        unbound = [name for name, queue in current.queues.items() if not queue["routing_keys"]]
-        orphans = sorted((name for name in unbound if current.find_owner(name) is None), key=len, reverse=True)
-        made = Definitions({name: self._create_orphan(caller, name) for name in orphans}, {}, {}, current.settings)
+        made = replace(
+            self._create_vhost(caller, current.default_vhost, current),
+            vhosts={name: self._create_vhost(caller, name, vhost) for name, vhost in current.vhosts.items()},
+            default_vhost=current.default_vhost,
+            state_version=versions.KNOWN,
+        )
         try:
             await _apply_changes(
                 setup_client, compare(made, replace(current, users=users), delete=False, caller=_SETUP_USER).changes
@@ -121,6 +127,17 @@ class _Copy:
         self._hasher.pepper_ids = current.pepper_ids
         self._log.version = current.state_version
         self._log.apply(DeleteUser(caller, _SETUP_USER))  # otherwise no user with ROOT would be the last one
+
+    def _create_vhost(self, caller: Caller, name: str, current: Definitions) -> Definitions:
+        """Create a virtual host with only its orphaned dead-letter queues, and return that."""
+        if name != self._current.default_vhost:
+            self._log.apply(PutVhost(caller, name, VhostSettings()))
+            number = self._log.machine.vhost_number(name)
+            assert number is not None
+            caller = caller.in_vhost(number)
+        unbound = [name for name, queue in current.queues.items() if not queue["routing_keys"]]
+        orphans = sorted((name for name in unbound if current.find_owner(name) is None), key=len, reverse=True)
+        return Definitions({name: self._create_orphan(caller, name) for name in orphans}, {}, {}, current.settings)
 
     def _create_orphan(self, caller: Caller, name: str) -> Definition:
         """Create a dead-letter queue that has outlived its queue, which it does only while it holds a message."""

@@ -1,9 +1,11 @@
 """Plans the calls that give a cluster the exchanges and bindings of a file. Pure."""
 
+import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from sybline.definitions.model import Change, Definition, Definitions, InvalidDefinitions
+from sybline.amqp_codec.binding_arguments import write_arguments
+from sybline.definitions.model import HASH_KEYS, Change, Definition, Definitions, InvalidDefinitions
 from sybline.exchange_kinds import kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
 
@@ -15,16 +17,29 @@ class _Binding(NamedTuple):
     routing_key: str
     queue: str
     destination_exchange: str
+    arguments: str
+
+    def claim_name(self) -> str:
+        destination = ("queue", self.queue) if self.queue else ("exchange", self.destination_exchange)
+        parts = (self.exchange, self.routing_key, *destination, json.loads(self.arguments or "{}"))
+        return json.dumps(parts, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
 
     def describe(self, verb: str, preposition: str) -> str:
         destination = f"queue {self.queue}" if self.queue else f"exchange {self.destination_exchange}"
         key = f" with the key {self.routing_key}" if self.routing_key else ""
-        return f"{verb} {destination} {preposition} exchange {self.exchange}{key}"
+        arguments = f" {'and' if key else 'with'} the arguments {self.arguments}" if self.arguments else ""
+        return f"{verb} {destination} {preposition} exchange {self.exchange}{key}{arguments}"
 
 
 def _read_bindings(name: str, exchange: Definition) -> dict[_Binding, None]:
     return dict.fromkeys(
-        _Binding(name, each.get("routing_key", ""), each.get("queue", ""), each.get("exchange", ""))
+        _Binding(
+            name,
+            each.get("routing_key", ""),
+            each.get("queue", ""),
+            each.get("exchange", ""),
+            write_arguments(each.get("arguments", {})).decode(),
+        )
         for each in exchange.get("bindings", ())
     )
 
@@ -38,9 +53,10 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
     for name, exchange in wanted.exchanges.items():
         has, alternate = current.exchanges.get(name), exchange.get("alternate", "")
         is_internal = exchange.get("internal", False)
+        hashed = {key: exchange[key] for key in HASH_KEYS if exchange.get(key)}
         if has is None:
             kind = kind_to_proto(exchange["kind"])
-            create = pb.CreateExchangeRequest(name=name, kind=kind, alternate=alternate, internal=is_internal)
+            create = pb.CreateExchangeRequest(name=name, kind=kind, alternate=alternate, internal=is_internal, **hashed)
             yield Change(
                 f"create exchange {name}", "Exchanges.CreateExchange", create, "internal" if is_internal else ""
             )
@@ -54,6 +70,11 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
                 f"exchange {name}: internal cannot change from {str(not is_internal).lower()}; "
                 "correct the file, or delete this exchange first"
             )
+        elif hashed != {key: has[key] for key in HASH_KEYS if key in has}:
+            raise InvalidDefinitions(
+                f"exchange {name}: {' and '.join(HASH_KEYS)} cannot change; correct the file, or delete this exchange "
+                "first"
+            )
         elif has.get("alternate", "") != alternate:
             update = pb.UpdateExchangeRequest(name=name, alternate=alternate)
             details = f"{has.get('alternate', 'none')} -> {alternate or 'none'}"
@@ -64,15 +85,17 @@ def change_bindings(current: Definitions, wanted: Definitions, *, delete: bool) 
     """Yield the changes of the bindings of the wanted exchanges. New ones come first, so that no message is missed.
 
     Programs bind their own queues to shared exchanges, so without `delete` a binding is removed only if the file also
-    names its destination.
+    names its destination. Where arguments do not affect the routing, an entry without any stands for all of them.
     """
     obsolete: list[_Binding] = []
     for name, exchange in wanted.exchanges.items():
         bound, listed = _read_bindings(name, current.exchanges.get(name, {})), _read_bindings(name, exchange)
-        for binding in (each for each in listed if each not in bound):
+        plain = {} if exchange["kind"] == "headers" else {each: each._replace(arguments="") for each in bound}
+        covered = {*bound, *plain.values()}
+        for binding in (each for each in listed if each not in covered):
             yield Change(binding.describe("bind", "to"), "Exchanges.Bind", pb.BindRequest(**binding._asdict()))
-        obsolete += (each for each in bound if each not in listed)
-    for binding in obsolete:
+        obsolete += (each for each in bound if each not in listed and plain.get(each) not in listed)
+    for binding in (each for each in obsolete if ("bindings", each.claim_name()) not in current.managers):
         if delete or binding.queue in wanted.queues or binding.destination_exchange in wanted.exchanges:
             yield Change(binding.describe("unbind", "from"), "Exchanges.Unbind", pb.UnbindRequest(**binding._asdict()))
 

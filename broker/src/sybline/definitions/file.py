@@ -3,18 +3,32 @@
 The schema decides what an unquoted YAML scalar is: `no` and `010` are names where a name is expected.
 """
 
+import json
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from sybline import limits
-from sybline.definitions.model import SECTIONS, SIDES, Definition, Definitions, InvalidDefinitions
+from sybline.amqp_codec.policy_keys import APPLY_TO
+from sybline.definitions.model import (
+    EXPRESSIONS,
+    HASH_KEYS,
+    LIMIT_NAMES,
+    NO_LIMIT,
+    SECTIONS,
+    SIDES,
+    VHOST_SECTIONS,
+    Definition,
+    Definitions,
+    InvalidDefinitions,
+    define_policy,
+)
 from sybline.documents.document import Document, DocumentError, KeyPath, cut_unknown_key, quote_key
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
-from sybline.exchange_kinds import KINDS
+from sybline.exchange_kinds import HASH_PROPERTIES, KINDS
 from sybline.queue_options import (
     LIMITS,
     POLICY_FIELDS,
@@ -26,6 +40,7 @@ from sybline.queue_options import (
     QueueOptions,
     check_combination,
 )
+from sybline.queue_options.setting_names import documented_setting, stored_setting
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.util.text import escape_controls, explain_space, trim
@@ -34,7 +49,9 @@ FILE_BYTES_MAX: Final = 16 * limits.MIB
 FILE_VALUES_MAX: Final = 600_000  # enough for as many queues, bindings and users as a cluster may have
 _SHOWN_NAME_CHARACTERS_MAX: Final = 60
 _INTEGER: Final = re.compile(r"[-+]?(?:(?P<decimal>[0-9][0-9_]{0,30})|0x[0-9a-fA-F][0-9a-fA-F_]{0,30})")
-_RABBITMQ_KEYS: Final = frozenset({"rabbit_version", "rabbitmq_version", "vhosts"})
+_JSON_LITERAL: Final = re.compile(r"true|false|-?(?:0|[1-9][0-9]{0,30})(?:\.[0-9]{1,30}(?:e[-+][0-9]{1,2})?)?")
+_RABBITMQ_KEYS: Final = frozenset({"rabbit_version", "rabbitmq_version"})
+_PRIORITY_MAX: Final = (1 << 31) - 1
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
 ReadFile = Callable[[str], bytes]  # returns the content of a password file, or raises InvalidDefinitions
@@ -88,25 +105,25 @@ def parse_text(where: str, raw: bytes, read_file: ReadFile) -> Definitions:
 
 def read_document(where: str, document: Document, read_file: ReadFile) -> Definitions:
     """Like `parse_text`, for a text that is parsed already."""
-    if isinstance(document.value, dict) and not _RABBITMQ_KEYS.isdisjoint(document.value):
+    root = document.value
+    if isinstance(root, dict) and (_RABBITMQ_KEYS & root.keys() or isinstance(root.get("vhosts"), list)):
         raise RabbitExportError(
             f"{where}: is a RabbitMQ export; use `sybline definitions import`, with --dry-run to see the changes first"
         )
-    sections = _Entry(where, document, (), document.value).as_fields(SECTIONS)
-
-    def named(section: str) -> Iterator[tuple[str, _Entry]]:
-        return sections[section].as_entries() if section in sections else iter(())
-
-    return Definitions(
-        queues={name: _read_queue(queue) for name, queue in named("queues")},
-        exchanges={name: _read_exchange(exchange) for name, exchange in named("exchanges")},
+    sections = _Entry(where, document, (), root).as_fields(SECTIONS)
+    contents = _read_contents(sections)
+    roles = {name: dict(role.as_entries()) for name, role in _named(sections, "roles")}
+    expressions = {name: role.pop("expressions") for name, role in roles.items() if "expressions" in role}
+    return replace(
+        contents,
         roles={
-            name: {action: _read_fields(right, _VERDICTS) for action, right in role.as_entries()}
-            for name, role in named("roles")
+            name: {action: _read_fields(right, _VERDICTS) for action, right in role.items()}
+            for name, role in roles.items()
         },
-        users={name: _read_user(user, read_file) for name, user in named("users")},
+        expressions={name: _read_expressions(entry) for name, entry in expressions.items()},
+        users={name: _read_user(user, read_file) for name, user in _named(sections, "users")},
         settings=_read_settings(sections["settings"]) if "settings" in sections else {},
-        sections=frozenset(sections),
+        vhosts={name: _read_vhost(vhost) for name, vhost in _named(sections, "vhosts")},
     )
 
 
@@ -196,6 +213,24 @@ class _Entry:
             raise self.wrong_type("true or false")
         return value
 
+    def as_choice(self, choices: Collection[str]) -> str:
+        if (choice := to_choice(self.as_text(), tuple(choices))) not in choices:
+            raise self.wrong_type(f"one of {', '.join(choices)}")
+        return str(choice)
+
+    def as_table(self) -> dict[str, Any]:
+        """Return a mapping without a schema. In it, only what JSON reads as a number or a boolean is not text."""
+        return {key: entry._as_json() for key, entry in self.as_entries()}
+
+    def _as_json(self) -> Any:
+        if isinstance(self.value, dict):
+            return self.as_table()
+        if isinstance(self.value, list):
+            return [entry._as_json() for entry in self.as_list("[a, b]")]
+        if isinstance(self.value, Unquoted) and _JSON_LITERAL.fullmatch(self.value):
+            return json.loads(self.value)
+        return str(self.value) if isinstance(self.value, str) else self.value
+
     def as_number(self, least: int, most: int) -> int:
         number = _parse_integer(self.value)
         if number is None:
@@ -217,6 +252,8 @@ def _read_option(field: QueueField, entry: _Entry) -> Any:
     if isinstance(field, Duration) and isinstance(entry.value, str) and _parse_integer(entry.value) is None:
         if (value := parse_duration_ms(entry.value)) is None:
             raise entry.wrong_type("a whole number of milliseconds, or a duration such as 30s")
+    elif field.name in LIMIT_NAMES.values() and entry.value == NO_LIMIT:
+        return limits.QUEUE_NUMBER_MAX if field.name == "max_messages" else 0
     elif field.name == "max_messages" and _parse_integer(entry.value) == 0:
         return 0  # It is valid only in a combination, which `_read_queue` checks.
     elif isinstance(field, Number):
@@ -239,6 +276,7 @@ _QUEUE: Final[_Schema] = {
 }
 _USER: Final[_Schema] = {
     "roles": _Entry.as_names,
+    "tags": _Entry.as_names,
     "password_file": _Entry.as_text,
     "password_hash": _Entry.as_text,
     "disabled": _Entry.as_boolean,
@@ -247,13 +285,73 @@ _EXCHANGE: Final[_Schema] = {
     "kind": lambda entry: to_choice(entry.as_text(), KINDS),
     "alternate": _Entry.as_text,
     "internal": _Entry.as_boolean,
+    "hash_header": _Entry.as_text,
+    "hash_property": lambda entry: entry.as_choice(HASH_PROPERTIES),
 }
-_BINDING: Final[_Schema] = {"routing_key": _Entry.as_text, "queue": _Entry.as_text, "exchange": _Entry.as_text}
+_BINDING: Final[_Schema] = {
+    **dict.fromkeys(("routing_key", "queue", "exchange"), _Entry.as_text),
+    "arguments": _Entry.as_table,
+}
+_POLICY: Final[_Schema] = {
+    "pattern": _Entry.as_text,
+    "apply_to": lambda entry: entry.as_choice(APPLY_TO),
+    "priority": lambda entry: entry.as_number(-_PRIORITY_MAX - 1, _PRIORITY_MAX),
+    "definition": _Entry.as_table,
+}
+_VHOST_LIMITS: Final[_Schema] = {
+    **dict.fromkeys(("max_connections", "max_queues"), lambda entry: entry.as_number(0, limits.QUEUE_NUMBER_MAX)),
+    "max_bytes": lambda entry: entry.as_number(0, limits.QUEUE_BYTES_MAX),
+}
+_VHOST: Final[_Schema] = {
+    "description": _Entry.as_text,
+    "tags": _Entry.as_names,
+    "default_queue_type": lambda entry: entry.as_choice(("classic", "quorum")),
+    "limits": lambda entry: _read_fields(entry, _VHOST_LIMITS),
+}
 _VERDICTS: Final[_Schema] = {"allow": _Entry.as_names, "deny": _Entry.as_names}
 
 
 def _read_fields(entry: _Entry, schema: _Schema) -> Definition:
     return {key: schema[key](field) for key, field in entry.as_fields(schema).items()}
+
+
+def _named(sections: Mapping[str, _Entry], section: str) -> Iterator[tuple[str, _Entry]]:
+    return sections[section].as_entries() if section in sections else iter(())
+
+
+def _read_contents(sections: Mapping[str, _Entry]) -> Definitions:
+    """Return what the top level and an entry of `vhosts` have in common."""
+    return Definitions(
+        queues={name: _read_queue(queue) for name, queue in _named(sections, "queues")},
+        exchanges={name: _read_exchange(exchange) for name, exchange in _named(sections, "exchanges")},
+        policies={name: _read_policy(policy) for name, policy in _named(sections, "policies")},
+        operator_policies={name: _read_policy(policy) for name, policy in _named(sections, "operator_policies")},
+        roles={},
+        users={},
+        settings={},
+        sections=frozenset(sections).intersection(SECTIONS),
+    )
+
+
+def _read_vhost(entry: _Entry) -> Definitions:
+    fields = entry.as_fields((*_VHOST, *VHOST_SECTIONS))
+    return replace(
+        _read_contents(fields),
+        users={name: _read_fields(user, {"roles": _Entry.as_names}) for name, user in _named(fields, "users")},
+        options={key: value for key, read in _VHOST.items() if key in fields and (value := read(fields[key]))},
+    )
+
+
+def _read_policy(entry: _Entry) -> Definition:
+    policy = _read_fields(entry, _POLICY)
+    for key in (key for key in ("pattern", "definition") if key not in policy):
+        raise entry.error(f"{key} is missing")
+    return define_policy(**policy)
+
+
+def _read_expressions(entry: _Entry) -> Definition:
+    expressions = _read_fields(entry, dict.fromkeys(EXPRESSIONS, _Entry.as_text))
+    return {key: expressions.get(key, "") for key in EXPRESSIONS}
 
 
 def _read_queue(entry: _Entry) -> Definition:
@@ -276,6 +374,9 @@ def _read_exchange(entry: _Entry) -> Definition:
     exchange = _read_fields(entry, {**_EXCHANGE, "bindings": _read_bindings})
     if exchange.get("kind") not in KINDS:
         raise entry.error(f"kind must be one of {', '.join(KINDS)}", at="kind" if "kind" in exchange else None)
+    hashed = [key for key in HASH_KEYS if key in exchange]
+    if len(hashed) > (exchange["kind"] == "consistent_hash"):
+        raise entry.error(f"only a consistent_hash exchange can have one of {' and '.join(HASH_KEYS)}", at=hashed[-1])
     return exchange
 
 
@@ -322,15 +423,19 @@ def _read_settings(section: _Entry) -> dict[str, str]:
     from sybline.config.common import COMMON_KEYS, check_value
     from sybline.service.context import InvalidSetting
 
-    section.as_fields(sorted(COMMON_KEYS))
+    section.as_fields(sorted({*COMMON_KEYS, *map(documented_setting, COMMON_KEYS)}))
     settings = {}
     for name, entry in section.as_entries():
         if isinstance(entry.value, dict | list):
             raise entry.error("must be one value")
         number = _parse_integer(entry.value)
         text = "" if entry.value is None else str(entry.value if number is None else number)
+        if (stored := stored_setting(name)) in settings:
+            raise section.error(
+                f"{stored} is the old name of {documented_setting(name)}: use only one of them", at=name
+            )
         try:
-            settings[name] = check_value(name, text)
+            settings[stored] = check_value(stored, text)
         except InvalidSetting as error:
             raise section.error(str(error), at=name) from error
     return settings

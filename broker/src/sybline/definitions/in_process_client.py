@@ -5,6 +5,7 @@ from typing import Any
 from sybline import limits
 from sybline.auth.tokens import new_token
 from sybline.client.retries import Failure
+from sybline.client.vhosts import vhost_metadata
 from sybline.errors import SyblineError
 from sybline.rest.calls import Dispatch, find_method
 from sybline.service.errors import CallError
@@ -19,8 +20,8 @@ class InProcessClient:
         self._dispatch = dispatch
         self._source = source
 
-    async def call(self, method: str, request: Any) -> Any:
-        """Make a call.
+    async def call(self, method: str, request: Any, *, vhost: str = "") -> Any:
+        """Make a call in a virtual host, or else in the default one.
 
         Raises:
             CallError: it was rejected.
@@ -28,7 +29,8 @@ class InProcessClient:
         """
         service, _, name = method.rpartition(".")
         found = find_method(service or "Admin", name)
-        response = await self._dispatch(found.path, _OwnCall(self.token, request.SerializeToString(), self._source))
+        metadata = (("authorization", f"Bearer {self.token}"), *vhost_metadata(vhost))
+        response = await self._dispatch(found.path, _OwnCall(metadata, request.SerializeToString(), self._source))
         if isinstance(response, CallError):
             failure = Failure(response.code, response.reason, has_retry_delay=response.retry_after_s is not None)
             raise SyblineError(response.text) if failure.is_transient else response
@@ -38,13 +40,13 @@ class InProcessClient:
 class _OwnCall:
     """The part of gRPC's context that the API uses."""
 
-    def __init__(self, token: str, request: bytes, source: str) -> None:
-        self._token = token
+    def __init__(self, metadata: tuple[tuple[str, str], ...], request: bytes, source: str) -> None:
+        self._metadata = metadata
         self._request = request
         self._source = source
 
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
-        return (("authorization", f"Bearer {self._token}"),)
+        return self._metadata
 
     def time_remaining(self) -> float:
         return limits.CALL_DEADLINE_S_DEFAULT

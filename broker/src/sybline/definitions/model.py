@@ -12,35 +12,83 @@ users:
   shop: {roles: [clerk], password_file: shop.txt}
 settings:
   queues.lease_s: 60
+policies:
+  caches: {pattern: "^cache", definition: {max-length: 1000}}
+vhosts:
+  billing: {limits: {max_queues: 100}, queues: {invoices: {}}, users: {shop: {roles: [PRODUCER]}}}
 
-In memory and in exports, a limit has its released key (`Limit.key`), and other options are left out while they have
-their defaults. So release 0.2.0 can read the export of a cluster that uses only what it knows.
+The top level describes the default virtual host and what is global. In memory, a limit has its released key
+(`Limit.key`). An export leaves out what has its default, and spells the rest so that all members can read it.
 """
 
+import json
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from google.protobuf.message import Message
 
 from sybline import limits
 from sybline.exchange_kinds import kind_from_proto
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
+from sybline.queue_options.setting_names import documented_setting
 from sybline.role_names import own_role
-from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 
 Definition = dict[str, Any]
 
-SECTIONS: Final = ("queues", "exchanges", "roles", "users", "settings")
+POLICY_SECTIONS: Final = ("policies", "operator_policies")
+CONTENT_SECTIONS: Final = ("queues", "exchanges", *POLICY_SECTIONS)  # each virtual host has its own
+VHOST_SECTIONS: Final = (*CONTENT_SECTIONS, "users")  # of an entry of `vhosts`, where a user has only roles
+SECTIONS: Final = (*CONTENT_SECTIONS, "vhosts", "roles", "users", "settings")
+HASH_KEYS: Final = ("hash_header", "hash_property")  # of a consistent-hash exchange
+EXPRESSIONS: Final = ("configure", "write", "read")  # RabbitMQ's permissions, in the order of `Role.expressions`
+NO_LIMIT: Final = "no limit"  # the largest `max_messages`
+CONSUMERS: Final = "its consumers"  # They manage an exclusive or auto-delete queue.
+DECLARER: Final = "the program that declared it"  # It manages an auto-delete exchange.
+# The operator claims `NOUN/NAME`, and a binding as a JSON array. It claims virtual hosts in the default one.
+_CLAIMED_SECTIONS: Final = {
+    "vhost": "vhosts",
+    "exchange": "exchanges",
+    "binding": "bindings",
+    "policy": "policies",
+    "operator-policy": "operator_policies",
+}
+# State versions.
+EXCHANGES_SINCE: Final = 3  # Members also read the names of limits in files from then on.
+VHOSTS_SINCE: Final = 4  # The same for policies, tags, routing by headers, NO_LIMIT, and settings' new names.
 SIDES: Final = ("producers", "consumers")  # of an access list
 DEAD_LETTER_LIMITS: Final = tuple(each.key for each in LIMITS if each.applies_to_dead_letters)
 LIMIT_KEYS: Final = tuple(each.key for each in LIMITS)
+LIMIT_NAMES: Final = {each.key: each.name for each in LIMITS}
 OWNER_LIMITS: Final = tuple(each.key for each in LIMITS if not each.applies_to_dead_letters)
 
 
 class InvalidDefinitions(Exception):
     """Definitions cannot be used. The text is one line with the place and the reason."""
+
+
+class VhostCalling(Protocol):
+    """Calls a method of the API, like `Calling`, in a virtual host. The empty name stands for the default one."""
+
+    async def __call__(self, method: str, request: Any, *, vhost: str = "") -> Any: ...
+
+
+def name_object(section: str, name: str) -> str:
+    """Return an object's name in a sentence, such as `operator policy cap`."""
+    return f"{section.replace('_', ' ').replace('policies', 'policy').removesuffix('s')} {name}"
+
+
+def show_names(names: Iterable[str]) -> str:
+    """Return names as a sorted list without duplicates."""
+    return f"[{', '.join(sorted({*names}))}]"
+
+
+def show_differences(old: Mapping[str, str], new: Mapping[str, str]) -> str:
+    """Return the values that differ, such as `max_messages: 500 -> 600`, or "" if all are equal."""
+    pairs = ((key, old.get(key, "none"), new.get(key, "none")) for key in {**old, **new})
+    return "; ".join(f"{key}: {before} -> {after}" for key, before, after in pairs if before != after)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +99,11 @@ class Change:
     method: str
     request: Message = field(repr=False)  # may have a password
     details: str = ""  # old and new values, or what a deletion destroys
+    vhost: str = ""  # where to make the call; empty for the default one
+
+    def in_vhost(self, name: str) -> "Change":
+        """Return the same change in another virtual host than the default one."""
+        return replace(self, action=f"vhost {name}: {self.action}", vhost=name)
 
     @property
     def text(self) -> str:
@@ -59,22 +112,28 @@ class Change:
 
     @property
     def is_deletion(self) -> bool:
-        """Return whether it deletes a queue, an exchange, a user or a role."""
+        """Return whether it deletes a virtual host, a queue, an exchange, a policy, a user or a role."""
         return self.method.rpartition(".")[2].startswith("Delete")
 
 
 @dataclass(frozen=True, slots=True)
 class Definitions:
-    """The queues, exchanges, roles, users and settings of a cluster or a file, by name."""
+    """The objects of a cluster or a file, by name. An entry of `vhosts` has only the VHOST_SECTIONS and `options`."""
 
     queues: dict[str, Definition]
     roles: dict[str, Definition]
     users: dict[str, Definition] = field(repr=False)  # with passwords or their hashes
     settings: dict[str, str]
     exchanges: dict[str, Definition] = field(default_factory=dict)
-    # Only of a file:
-    sections: frozenset[str] = frozenset()  # the sections that it has; the others are left alone
+    policies: dict[str, Definition] = field(default_factory=dict)
+    operator_policies: dict[str, Definition] = field(default_factory=dict)
+    expressions: dict[str, Definition] = field(default_factory=dict)  # by role
+    vhosts: dict[str, "Definitions"] = field(default_factory=dict)  # The entry of the default one has only `options`.
+    options: Definition = field(default_factory=dict)  # description, tags, default queue type and limits, if set
+    # The sections that a file has; the others are left alone. In an entry of a cluster, those that the caller may read.
+    sections: frozenset[str] = frozenset()
     # Only of a cluster:
+    default_vhost: str = ""  # its name; empty while members do not support others
     chosen: frozenset[str] = frozenset()  # the settings that an administrator set
     stored: Mapping[str, int] = field(default_factory=dict)  # the number of messages in each queue
     pepper_ids: frozenset[str] = frozenset()  # its peppers, as password hashes name them; empty if unknown
@@ -84,11 +143,28 @@ class Definitions:
 
     def without(self, managers: Mapping[tuple[str, str], str]) -> "Definitions":
         """Return these definitions without the objects that controllers manage."""
-        queues, exchanges, roles, users = (
-            {name: each for name, each in getattr(self, section).items() if (section, name) not in managers}
-            for section in ("queues", "exchanges", "roles", "users")
-        )
-        return replace(self, queues=queues, exchanges=exchanges, roles=roles, users=users)
+        kept: dict[str, Any] = {
+            section: {name: each for name, each in getattr(self, section).items() if (section, name) not in managers}
+            for section in (*VHOST_SECTIONS, "roles")
+        }
+        return replace(self, **kept)
+
+    def with_policies(self, policies: Iterable[vhosts_pb2.Policy]) -> "Definitions":
+        """Return these definitions with these policies and operator policies."""
+        found: dict[bool, dict[str, Definition]] = {False: {}, True: {}}
+        for each in policies:
+            definition = json.loads(each.definition)
+            found[each.operator][each.name] = define_policy(each.pattern, definition, each.apply_to, each.priority)
+        return replace(self, policies=found[False], operator_policies=found[True])
+
+    def with_claims(self, claims: Iterable[vhosts_pb2.Claim]) -> "Definitions":
+        """Return these definitions with the controllers that have claimed names in this virtual host."""
+        managers = dict(self.managers)
+        for claim in claims:
+            noun, _, name = claim.name.partition("/")
+            if noun in _CLAIMED_SECTIONS:
+                managers[_CLAIMED_SECTIONS[noun], name] = claim.owner.name
+        return replace(self, managers=managers)
 
     def with_exchanges(
         self, exchanges: Iterable[exchanges_pb2.Exchange], bindings: Iterable[exchanges_pb2.Binding]
@@ -101,17 +177,19 @@ class Definitions:
         managers = dict(self.managers)
         for each in exchanges:
             if each.auto_delete:
-                managers["exchanges", each.name] = "the program that declared it"
+                managers["exchanges", each.name] = DECLARER
                 continue
             # Over AMQP, an exchange can be its own alternate. That has no effect, and CreateExchange rejects it.
             alternate = {"alternate": each.alternate} if each.alternate not in ("", each.name) else {}
             internal = {"internal": True} if each.internal else {}
-            defined[each.name] = {"kind": kind_from_proto(each.kind), **alternate, **internal, "bindings": []}
+            hashed = {key: value for key in HASH_KEYS if (value := getattr(each, key))}
+            defined[each.name] = {"kind": kind_from_proto(each.kind), **alternate, **internal, **hashed, "bindings": []}
         for binding in bindings:
             fields = {
                 "routing_key": binding.routing_key,
                 "queue": binding.queue,
                 "exchange": binding.destination_exchange,
+                "arguments": json.loads(binding.arguments or "{}"),
             }
             if binding.exchange in defined and (binding.queue in self.queues or fields["exchange"] in defined):
                 defined[binding.exchange]["bindings"].append({key: value for key, value in fields.items() if value})
@@ -123,19 +201,66 @@ class Definitions:
         return owner if owner != queue and self.queues.get(owner, {}).get("dead_letters") else None
 
     def as_content(self) -> dict[str, Any]:
-        """Return the content of a file that describes this cluster."""
-        settings = {name: _export_setting(value) for name, value in self.settings.items()}
+        """Return the content of a file that describes this cluster. Earlier releases reject the later sections."""
+        roles = {
+            name: rights | ({"expressions": self.expressions[name]} if name in self.expressions else {})
+            for name, rights in self.roles.items()
+        }
+        spell = documented_setting if self.state_version >= VHOSTS_SINCE else str
+        settings = {spell(name): _export_setting(value) for name, value in self.settings.items()}
+        content = {**self._export_contents(), "roles": roles, "users": self.users, "settings": settings}
+        vhosts = {
+            name: each.options
+            | ({} if name == self.default_vhost else {**each._export_contents(), "users": each.users})
+            for name, each in self.vhosts.items()
+            if each.options or name != self.default_vhost
+        }
+        return content | ({"vhosts": vhosts} if vhosts else {})
+
+    def _export_contents(self) -> dict[str, Any]:
+        """Return the CONTENT_SECTIONS of a file that describes this virtual host."""
         queues = {}
         for name, queue in self.queues.items():
             owner = self.find_owner(name)
             if owner is None:
-                # "No limit" must be written only where the settings would give the queue one.
-                implied = [key for key in LIMIT_KEYS if queue[key] == 0 and not settings.get(f"queues.{key}")]
+                # A limit of 0 must be written only where the settings would give the queue one.
+                unset = (key for key in LIMIT_KEYS if not _export_setting(self.settings.get(f"queues.{key}", "")))
+                implied = [key for key in unset if queue[key] == 0]
                 queues[name] = {key: value for key, value in queue.items() if key not in implied}
             elif not _is_implied(queue, self.queues[owner]):
                 queues[name] = {key: value for key, value in queue.items() if key not in OWNER_LIMITS and value != []}
-        exchanges = {"exchanges": self.exchanges} if self.exchanges else {}  # release 0.2.0 rejects the section
-        return {"queues": queues, **exchanges, "roles": self.roles, "users": self.users, "settings": settings}
+        later = {section: found for section in CONTENT_SECTIONS[1:] if (found := getattr(self, section))}
+        return {"queues": {name: self._spell_limits(queue) for name, queue in queues.items()}, **later}
+
+    def _spell_limits(self, queue: Definition) -> Definition:
+        if self.state_version < EXCHANGES_SINCE:
+            return queue
+        spelled = {LIMIT_NAMES.get(key, key): value for key, value in queue.items()}
+        if self.state_version >= VHOSTS_SINCE and spelled.get("max_messages") == limits.QUEUE_NUMBER_MAX:
+            spelled["max_messages"] = NO_LIMIT
+        return spelled
+
+
+def define_policy(pattern: str, definition: Definition, apply_to: str = "all", priority: int = 0) -> Definition:
+    """Return a policy without the fields that have their defaults."""
+    optional = {"apply_to": "" if apply_to == "all" else apply_to, "priority": priority}
+    return {"pattern": pattern, **{key: value for key, value in optional.items() if value}, "definition": definition}
+
+
+def write_definition(policy: Definition) -> str:
+    """Return the definition of a policy as the API takes it."""
+    return json.dumps(policy["definition"], ensure_ascii=False, separators=(",", ":"))
+
+
+def define_vhost_options(vhost: vhosts_pb2.Vhost) -> Definition:
+    """Return the options of a virtual host that are set."""
+    options = {
+        "description": vhost.description,
+        "tags": [*vhost.tags],
+        "default_queue_type": vhost.default_queue_type,
+        "limits": {described.name: value for described, value in vhost.limits.ListFields()},
+    }
+    return {key: value for key, value in options.items() if value}
 
 
 def _export_setting(value: str) -> str | int | float | None:
@@ -170,6 +295,9 @@ def define(
             for role in roles
             if not role.built_in and role.rights  # Only a managed user's own role can be empty.
         },
+        expressions={
+            role.name: dict(zip(EXPRESSIONS, role.expressions, strict=True)) for role in roles if role.expressions
+        },
         users={user.name: _define_user(user, empty_roles) for user in users.users},
         settings={setting.name: setting.value for setting in settings.settings},
         chosen=frozenset(
@@ -179,7 +307,7 @@ def define(
         pepper_ids=frozenset(users.pepper_ids),
         state_version=settings.state_version,
         managers={
-            **{("queues", name): "its consumers" for name in sorted(transient)},
+            **{("queues", name): CONSUMERS for name in sorted(transient)},
             **{("queues", queue.name): queue.owner.name for queue in queues if queue.owner.name},
             **{("users", user.name): user.owner.name for user in users.users if user.owner.name},
             **{("roles", own_role(user.name)): user.owner.name for user in users.users if user.owner.name},
@@ -205,7 +333,8 @@ def _define_queue(queue: queues_pb2.Queue) -> Definition:
 
 def _define_user(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     password_hash = {"password_hash": user.password_hash} if user.password_hash else {}
-    return {"roles": [role for role in user.roles if role not in empty_roles], **password_hash}
+    tags = {"tags": [*user.tags]} if user.tags else {}
+    return {"roles": [role for role in user.roles if role not in empty_roles], **tags, **password_hash}
 
 
 def _define_right(right: accounts_pb2.Right) -> Definition:

@@ -1,27 +1,116 @@
 """Reads the definitions of a cluster, and plans the changes after which they match a file."""
 
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
 from sybline.client.listing import Calling, list_all
 from sybline.definitions.changes import ChangePlan, compare
 from sybline.definitions.dry_run import dry_run_changes
-from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, define
-from sybline.state_machine.commands import DeclareExchange
-from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2
+from sybline.definitions.model import (
+    EXCHANGES_SINCE,
+    SECTIONS,
+    VHOST_SECTIONS,
+    VHOSTS_SINCE,
+    Definitions,
+    InvalidDefinitions,
+    VhostCalling,
+    define,
+    define_vhost_options,
+)
+from sybline.state_machine.actions import ANY, CLUSTER_ACTIONS, MONITORING, Action
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 
 
-async def fetch_definitions(call: Calling, *, password_hashes: bool = False) -> Definitions:
-    """Return the definitions of the cluster, optionally with the password hashes of its users."""
+async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False) -> Definitions:
+    """Return the definitions of the cluster, optionally with the password hashes of its users.
+
+    Of a virtual host that the caller may not read, they have only the users.
+    """
     accounts = accounts_pb2
-    queues = await list_all(call, "Queues.ListQueues", queues_pb2.ListQueuesRequest(), queues_pb2.ListQueuesResponse())
+    queues = await _list_queues(call)
     roles = await list_all(call, "Accounts.ListRoles", accounts.ListRolesRequest(), accounts.ListRolesResponse())
-    request = accounts.ListUsersRequest(password_hashes=password_hashes)
-    users = await list_all(call, "Accounts.ListUsers", request, accounts.ListUsersResponse())
-    defined = define(queues.queues, roles.roles, users, await call("ListSettings", admin_pb2.ListSettingsRequest()))
-    if defined.state_version < DeclareExchange.since:  # It has none, and the member may not know the calls.
+    users = await _list_users(call, password_hashes=password_hashes)
+    settings = await call("ListSettings", admin_pb2.ListSettingsRequest())
+    defined = define(queues, roles.roles, users, settings)
+    # Before these versions it has no such objects, and the member may not know the calls.
+    if defined.state_version >= EXCHANGES_SINCE:
+        defined = await _add_exchanges(call, defined)
+    if defined.state_version < VHOSTS_SINCE:
         return defined
+    me = await call("Accounts.WhoAmI", accounts.WhoAmIRequest())
+    is_monitor = MONITORING in defined.users.get(me.username, {}).get("tags", ())
+    with_users = {name for user in users.users for name in user.vhosts}
+    empty_roles = {role.name for role in roles.roles if not role.rights}
+    if is_monitor or _may_read(me):
+        defined = await _add_policies(call, defined, me)
+    vhosts = {}
+    for vhost in (await call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())).vhosts:
+        found = Definitions({}, {}, {}, {})
+        if not vhost.is_default:
+            inside = partial(call, vhost=vhost.name)
+            rights = await inside("Accounts.WhoAmI", accounts.WhoAmIRequest())
+            if is_monitor or _may_read(rights):
+                found = define(await _list_queues(inside), (), accounts.ListUsersResponse(), settings)
+                found = await _add_policies(inside, await _add_exchanges(inside, found), rights)
+                found = replace(found, sections=frozenset(VHOST_SECTIONS))
+            for user in (await _list_users(inside)).users if vhost.name in with_users else ():
+                if assigned := [role for role in user.roles if role not in empty_roles]:
+                    found.users[user.name] = {"roles": assigned}
+        vhosts[vhost.name] = replace(found, options=define_vhost_options(vhost))
+    return replace(defined, vhosts=vhosts, default_vhost=me.vhost)
+
+
+def _may_read(me: accounts_pb2.WhoAmIResponse) -> bool:
+    """Return whether the caller has a permission that concerns the virtual host, and so may list its policies."""
+    allowed = {right.action for right in me.rights if right.allow and ANY not in right.deny}
+    return bool(allowed - {action.value for action in CLUSTER_ACTIONS - {Action.MANAGE_CLUSTER}})
+
+
+async def _list_queues(call: Calling) -> list[queues_pb2.Queue]:
+    pb = queues_pb2
+    return [*(await list_all(call, "Queues.ListQueues", pb.ListQueuesRequest(), pb.ListQueuesResponse())).queues]
+
+
+async def _list_users(call: Calling, *, password_hashes: bool = False) -> accounts_pb2.ListUsersResponse:
+    request = accounts_pb2.ListUsersRequest(password_hashes=password_hashes)
+    return await list_all(call, "Accounts.ListUsers", request, accounts_pb2.ListUsersResponse())
+
+
+async def _add_exchanges(call: Calling, defined: Definitions) -> Definitions:
     pb = exchanges_pb2
     exchanges = await list_all(call, "Exchanges.ListExchanges", pb.ListExchangesRequest(), pb.ListExchangesResponse())
     bindings = await list_all(call, "Exchanges.ListBindings", pb.ListBindingsRequest(), pb.ListBindingsResponse())
     return defined.with_exchanges(exchanges.exchanges, bindings.bindings)
+
+
+async def _add_policies(call: Calling, defined: Definitions, me: accounts_pb2.WhoAmIResponse) -> Definitions:
+    """Add the policies of a virtual host, and the claims of controllers if the caller may list them."""
+    pb = vhosts_pb2
+    defined = defined.with_policies((await call("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies)
+    unlimited = {right.action for right in me.rights if ANY in right.allow and not right.deny}
+    if not unlimited >= {Action.CREATE_QUEUE.value, Action.DELETE_QUEUE.value}:
+        return defined
+    claims = await list_all(call, "Vhosts.ListClaims", pb.ListClaimsRequest(), pb.ListClaimsResponse())
+    return defined.with_claims(claims.claims)
+
+
+async def export_definitions(call: VhostCalling, *, password_hashes: bool) -> dict[str, Any]:
+    """Return the content of a file that describes the cluster.
+
+    Raises:
+        InvalidDefinitions: the caller may not read a virtual host, so the file would be incomplete.
+    """
+    current = await fetch_definitions(call, password_hashes=password_hashes)
+    _check_readable(current, current.vhosts)
+    return current.as_content()
+
+
+def _check_readable(current: Definitions, vhosts: Iterable[str]) -> None:
+    for name in vhosts:
+        if name != current.default_vhost and name in current.vhosts and not current.vhosts[name].sections:
+            raise InvalidDefinitions(f"vhost {name}: you have no role there; use a user that has one, or the role ROOT")
 
 
 def check_not_empty(where: str, wanted: Definitions) -> None:
@@ -34,7 +123,9 @@ def check_not_empty(where: str, wanted: Definitions) -> None:
         raise InvalidDefinitions(f"{where}: is empty; it needs at least one of the sections {', '.join(SECTIONS)}")
 
 
-async def plan_changes(call: Calling, wanted: Definitions, *, delete: bool, is_dry_run: bool = False) -> ChangePlan:
+async def plan_changes(
+    call: VhostCalling, wanted: Definitions, *, delete: bool, is_dry_run: bool = False
+) -> ChangePlan:
     """Return the changes to make, after all of them have succeeded on a copy of the cluster.
 
     Args:
@@ -50,10 +141,11 @@ async def plan_changes(call: Calling, wanted: Definitions, *, delete: bool, is_d
 
 
 async def plan_from(
-    call: Calling, current: Definitions, wanted: Definitions, *, delete: bool, is_dry_run: bool
+    call: VhostCalling, current: Definitions, wanted: Definitions, *, delete: bool, is_dry_run: bool
 ) -> ChangePlan:
     """Like `plan_changes`, for a caller that has fetched the cluster's definitions."""
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
+    _check_readable(current, wanted.vhosts)
     plan = compare(current, wanted, delete=delete, caller=me.username)
     await dry_run_changes(current, plan.changes, caller=None if is_dry_run else me.username)
     return plan

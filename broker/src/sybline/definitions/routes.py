@@ -8,16 +8,16 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from sybline.client.listing import Calling
+from sybline.client.vhosts import VHOST_KEY, vhost_metadata
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
-from sybline.definitions.model import Change, Definitions, InvalidDefinitions
-from sybline.definitions.planning import check_not_empty, fetch_definitions, plan_changes
+from sybline.definitions.model import SECTIONS, Change, Definitions, InvalidDefinitions, VhostCalling
+from sybline.definitions.planning import check_not_empty, export_definitions, plan_changes
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import read_json
 from sybline.rest.calls import Dispatch, call_method, read_body
 from sybline.rest.openapi import DEFAULT_RESPONSE
 from sybline.rest.operations import Operation, build_routes
-from sybline.service.errors import CallError, Word, build_text
+from sybline.service.errors import CallError, Word, build_text, call_error
 from sybline.service.validation import invalid
 from sybline.v1 import accounts_pb2
 
@@ -34,10 +34,11 @@ def definition_routes(dispatch: Dispatch) -> Iterator[Route]:
 
 
 async def _export(dispatch: Dispatch, request: Request) -> Response:
-    found = await fetch_definitions(
-        _bind_caller(dispatch, request), password_hashes=_read_switch(request, "password_hashes")
-    )
-    return JSONResponse(found.as_content())
+    call, password_hashes = _bind_caller(dispatch, request), _read_switch(request, "password_hashes")
+    try:
+        return JSONResponse(await export_definitions(call, password_hashes=password_hashes))
+    except InvalidDefinitions as error:
+        raise call_error("PERMISSION_DENIED", "{}", Word(error), reason="FORBIDDEN") from error
 
 
 async def _apply(dispatch: Dispatch, request: Request) -> Response:
@@ -73,10 +74,10 @@ def _reject_file(_name: str) -> bytes:
     raise InvalidDefinitions("password_file names the file of a password, which REST cannot read; give a password_hash")
 
 
-async def _apply_changes(call: Calling, changes: list[Change]) -> None:
+async def _apply_changes(call: VhostCalling, changes: list[Change]) -> None:
     for number, change in enumerate(changes):
         try:
-            await call(change.method, change.request)
+            await call(change.method, change.request, vhost=change.vhost)
         except CallError as error:
             text = f"{change.action}: {error.text}; {number} of {len(changes)} changes were made"
             raise _with_text(error, text) from error
@@ -89,9 +90,16 @@ def _with_text(error: CallError, text: str) -> CallError:
     return reworded
 
 
-def _bind_caller(dispatch: Dispatch, request: Request) -> Calling:
-    async def call(method: str, message: Any) -> Any:
-        return await call_method(dispatch, request, method if "." in method else f"Admin.{method}", message)
+def _bind_caller(dispatch: Dispatch, request: Request) -> VhostCalling:
+    if request.headers.get(VHOST_KEY):  # Otherwise a tenant's file would change the default virtual host.
+        raise invalid(VHOST_KEY, f"definitions describe all virtual hosts; leave out the header {VHOST_KEY}")
+    scope = request.scope
+    others = [(key, value) for key, value in request.headers.raw if key != VHOST_KEY.encode()]
+
+    async def call(method: str, request: Any, *, vhost: str = "") -> Any:
+        headers = [*others, *((key.encode(), value.encode()) for key, value in vhost_metadata(vhost))]
+        in_vhost = Request({**scope, "headers": headers})
+        return await call_method(dispatch, in_vhost, method if "." in method else f"Admin.{method}", request)
 
     return call
 
@@ -110,7 +118,7 @@ def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
     settings = {"type": "object", "additionalProperties": {"type": ["string", "number", "null"]}}
     definitions = {
         "type": "object",
-        "properties": {"queues": named, "exchanges": named, "roles": named, "users": named, "settings": settings},
+        "properties": dict.fromkeys(SECTIONS, named) | {"settings": settings},
         "additionalProperties": False,
     }
     lines = {"type": "array", "items": {"type": "string"}}

@@ -3,21 +3,34 @@
 A member calls this before it starts with a definitions file, and the operator before it lets members restart with one.
 """
 
+from sybline import limits
+from sybline.amqp_codec.policy_keys import read_definition
 from sybline.auth.password_hash_text import BadPasswordHash, read_password_hash
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
-from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
+from sybline.definitions.model import (
+    POLICY_SECTIONS,
+    Definition,
+    Definitions,
+    InvalidDefinitions,
+    name_object,
+    write_definition,
+)
 from sybline.service.errors import CallError, build_text
 from sybline.service.validation import (
     check_binding_key,
     check_dead_letter_target,
     check_exchange_name,
     check_new_exchange_name,
+    check_notes,
+    check_policy_name,
     check_queue_name,
     check_role_document,
     check_routing_key,
     check_user_name,
+    check_vhost_name,
 )
 from sybline.state_machine.commands import Permission
+from sybline.util.name_patterns import compile_pattern
 
 
 def check_rules(where: str, wanted: Definitions) -> None:
@@ -28,12 +41,33 @@ def check_rules(where: str, wanted: Definitions) -> None:
     """
     try:
         _check(wanted)
+        for name in wanted.vhosts:
+            check_vhost_name(name, field="name")
     except CallError as error:
         raise InvalidDefinitions(f"{where}: {error.text}") from error
     except BadRoleDocument as error:
         raise InvalidDefinitions(f"{where}: {build_text(error.template, *error.values)}") from error
-    except BadPasswordHash as error:
+    except (BadPasswordHash, InvalidDefinitions) as error:
         raise InvalidDefinitions(f"{where}: {error}") from error
+    for name, vhost in wanted.vhosts.items():
+        check_rules(f"{where}: vhost {name}", vhost)
+
+
+def _check_policy(section: str, name: str, policy: Definition) -> None:
+    check_policy_name(name)
+    named, definition = name_object(section, name), write_definition(policy)
+    if max(len(definition.encode()), len(policy["pattern"].encode())) > limits.POLICY_BYTES_MAX:
+        raise InvalidDefinitions(
+            f"{named}: its pattern and its definition may each have {limits.POLICY_BYTES_MAX} bytes"
+        )
+    try:
+        read_definition(definition, is_operator=section == "operator_policies")
+    except ValueError as error:
+        raise InvalidDefinitions(f"{named}: {error}") from error
+    try:
+        compile_pattern(policy["pattern"])
+    except ValueError as error:
+        raise InvalidDefinitions(f"{named}: the pattern is no usable regular expression: {error}") from error
 
 
 def _check_exchange(name: str, exchange: Definition) -> None:
@@ -49,6 +83,11 @@ def _check_exchange(name: str, exchange: Definition) -> None:
 
 
 def _check(wanted: Definitions) -> None:
+    notes = (wanted.options.get("description", ""), *wanted.options.get("tags", ()))
+    check_notes(notes, what="description with the tags", field="description")
+    for section in POLICY_SECTIONS:
+        for name, policy in getattr(wanted, section).items():
+            _check_policy(section, name, policy)
     for name, queue in wanted.queues.items():
         check_queue_name(name, dead_letter=bool(queue.get("dead_letters")))
         for key in queue.get("routing_keys") or ():
@@ -66,5 +105,6 @@ def _check(wanted: Definitions) -> None:
         parse_role_document(document)
     for name, user in wanted.users.items():
         check_user_name(name)
+        check_notes(user.get("tags", ()), what="tags", field="tags")
         if user.get("password_hash"):
             read_password_hash(user["password_hash"])

@@ -147,7 +147,7 @@ class ConfigurationApplier:
             plan = await plan_changes(client.call, wanted, delete=False)
             for change in plan.changes:
                 try:
-                    await client.call(change.method, change.request)
+                    await client.call(change.method, change.request, vhost=change.vhost)
                 except CallError as error:
                     raise InvalidDefinitions(f"{change.action}: {error.text}") from error
             if plan.warnings:

@@ -9,7 +9,7 @@ import pytest
 
 from sybline import limits
 from sybline.definitions.model import InvalidDefinitions
-from tests.support.rabbitmq_exports import EMPTY, ONE_VHOST, WHOLE_BROKER, imported
+from tests.support.rabbitmq_exports import EARLIER, EMPTY, ONE_VHOST, WHOLE_BROKER, imported
 
 NO_LIMITS = {"messages": limits.QUEUE_NUMBER_MAX, "bytes": 0, "deliveries": 0}
 
@@ -32,15 +32,18 @@ def test_a_real_export_is_converted() -> None:
         "transient": NO_LIMITS,
         "a,b": NO_LIMITS,
         "retry": NO_LIMITS | drops | {"message_ttl_ms": 5000, "dead_letter_routing_key": "mail"},
-        "cache.prices": NO_LIMITS
-        | counts_ready
-        | {"messages": 2000, "overflow": "drop_oldest", "message_ttl_ms": 60000},
+        "cache.prices": NO_LIMITS | counts_ready | {"overflow": "drop_oldest", "message_ttl_ms": 60000},
         "mail": NO_LIMITS
         | counts_ready
         | {"messages": 1000, "overflow": "skip", "max_priority": 5, "single_active_consumer": True},
     }
     assert wanted.exchanges == {
         "audit": {"kind": "direct", "bindings": [{"routing_key": "orders.paid", "queue": "mail"}]},
+        "by-header": {
+            "kind": "headers",
+            "bindings": [{"queue": "mail", "arguments": {"kind": "mail", "x-match": "all"}}],
+        },
+        "shards": {"kind": "consistent_hash", "bindings": []},
         "dead": {"kind": "fanout", "bindings": [{"queue": "orders.failed"}]},
         "amq.topic": {"kind": "topic", "bindings": [{"routing_key": "prices.*", "queue": "cache.prices"}]},
         "events": {
@@ -52,6 +55,18 @@ def test_a_real_export_is_converted() -> None:
             ],
         },
     }
+    caches = {"max-length": 5000, "message-ttl": 30000}
+    assert wanted.policies == {
+        "caches": {"pattern": r"^cache\.", "apply_to": "queues", "priority": 1, "definition": caches}
+    }
+    assert wanted.operator_policies["cap"]["definition"] == {"max-length": 2000}
+    assert {name: each.options for name, each in wanted.vhosts.items()} == {
+        "/": {"description": "Default virtual host", "default_queue_type": "classic", "limits": {"max_queues": 500}},
+        "staging": {"default_queue_type": "quorum"},
+    }
+    assert wanted.vhosts["staging"].queues == {"jobs": NO_LIMITS | {"deliveries": 21}}
+    assert wanted.users["grafana"]["tags"] == ["monitoring"]
+    assert wanted.expressions["rabbitmq.shop"]["read"] == "^orders"
 
 
 def test_everything_else_in_a_real_export_is_listed_without_its_secrets() -> None:
@@ -60,22 +75,14 @@ def test_everything_else_in_a_real_export_is_listed_without_its_secrets() -> Non
         "queue clicks": "streams",
         "queue scratch": "temporary",
         "queue transient": "durable here",
-        "queue cache.prices": "x-message-ttl stays 60000",
         "exchange amq.rabbitmq.log": "belongs to RabbitMQ",
         "exchange audit": "not auto-delete",
-        "exchange by-header": "topic exchange",
-        "exchange shards": "direct exchange",
         "exchange events": "alternate exchange unrouted is not in the export",
         "binding of queue clicks to events with the key #": "queue is not imported",
-        "binding of queue mail to by-header": "by-header is not imported",
-        "policy caches": "merged",
         "policy federated": "no federation",
-        "operator policy cap": "merged",
         "user guest": "localhost",
-        "user grafana": "monitoring",
+        "user grafana": "may miss later queues",
         "user shop": "no limits per user",
-        "virtual host staging, with all its contents": "--vhost",
-        "limits of virtual host /": "amqp.max_connections",
         "shovel drain": "no shovels",
         "federation-upstream west": "no federation",
         "global parameter cluster_name": "does not need it",
@@ -89,6 +96,11 @@ def test_the_export_of_one_virtual_host_gives_the_same_queues_and_exchanges() ->
     (whole, _), (one, reasons) = imported(WHOLE_BROKER.read_bytes()), imported(ONE_VHOST.read_bytes())
     assert one.exchanges.pop("unrouted")["kind"] == "fanout", "rabbitmqctl leaves out internal exchanges"
     assert (one.queues, one.exchanges, one.users) == (whole.queues, whole.exchanges, {})
+    assert (one.policies, one.operator_policies, one.vhosts["/"]) == (
+        whole.policies,
+        whole.operator_policies,
+        whole.vhosts["/"],
+    )
     assert not [item for item in reasons if item.startswith(("section", "field"))]
 
 
@@ -98,15 +110,49 @@ def test_an_export_that_an_editor_on_windows_saved_is_the_same() -> None:
     assert imported(saved)[0].queues == imported(raw)[0].queues
 
 
-def test_another_virtual_host_can_be_chosen() -> None:
+def test_one_virtual_host_can_be_chosen() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), vhost="staging")
-    assert (wanted.queues, wanted.exchanges, wanted.users) == ({"jobs": NO_LIMITS | {"deliveries": 21}}, {}, {})
+    assert (wanted.queues, [*wanted.vhosts], [*wanted.vhosts["staging"].queues]) == ({}, ["staging"], ["jobs"])
+    assert "--vhost" in reasons["virtual host /, with all its contents"]
+    assert "no permissions in an imported virtual host" in reasons["user shop"]
+
+
+def test_members_without_virtual_hosts_take_one_into_their_own() -> None:
+    wanted, reasons = imported(WHOLE_BROKER.read_bytes(), EARLIER, vhost="staging")
+    assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
     assert "amqp.virtual_host" in reasons["virtual host staging"]
-    assert "no permissions in this virtual host" in reasons["user shop"]
+    export = {"vhosts": [{"name": "/"}], "queues": [{"name": "q", "vhost": "a"}]}
+    assert [*imported(export, EARLIER)[0].queues] == ["q"]
+    with pytest.raises(InvalidDefinitions, match=r"several virtual hosts.*--vhost: a, b"):
+        imported({"queues": [{"name": "q", "vhost": each} for each in "ab"]}, EARLIER)
 
 
-def test_the_only_virtual_host_with_queues_is_the_default() -> None:
-    assert [*imported({"vhosts": [{"name": "/"}], "queues": [{"name": "q", "vhost": "a"}]})[0].queues] == ["q"]
+def test_a_policy_that_would_change_a_queue_outside_the_export_is_merged_instead() -> None:
+    current = replace(EMPTY, queues={"q.own": {"routing_keys": ["k"], **NO_LIMITS}})
+    wanted, reasons = imported({"queues": [{"name": "q"}], "policies": [policy("a", {"message-ttl": 90})]}, current)
+    assert (wanted.policies, wanted.queues) == ({}, {"q": NO_LIMITS | {"message_ttl_ms": 90}})
+    assert "q.own" in reasons["policy a"]
+
+
+def test_the_policies_and_limits_of_the_cluster_stay_as_they_are() -> None:
+    limited = replace(EMPTY, options={"limits": {"max_queues": 7}})
+    current = replace(EMPTY, policies={"a": {"pattern": "^q", "definition": {"expires": 9000}}}, vhosts={"/": limited})
+    vhost = {"name": "/", "limits": {"max-queues": 1, "max-connections": 0}}
+    wanted, reasons = imported({"vhosts": [vhost], "policies": [policy("a", {"expires": 5000})]}, current)
+    assert (wanted.policies, wanted.vhosts["/"].options) == ({}, {"limits": {"max_queues": 7, "max_connections": 0}})
+    assert "expires: 9000 -> 5000" in reasons["policy a"]
+    assert "max_queues: 7 -> 1" in reasons["virtual host /"]
+
+
+def test_users_share_a_role_only_where_it_allows_the_same() -> None:
+    def permission(user: str, vhost: str, expression: str) -> dict[str, str]:
+        return {"user": user, "vhost": vhost, **dict.fromkeys(("configure", "write", "read"), expression)}
+
+    permissions = [permission("ann", "a", ".*"), permission("bob", "b", ".*"), permission("ann", "b/c", "q$")]
+    wanted, _ = imported({"queues": [{"name": "q", "vhost": "b/c"}], "permissions": permissions})
+    assert wanted.vhosts["a"].users["ann"] == wanted.vhosts["b"].users["bob"]
+    assert wanted.vhosts["b/c"].users == {"ann": {"roles": ["rabbitmq/b%2Fc/ann"]}}
+    assert (len(wanted.roles), wanted.users["ann"]["roles"]) == (2, [])
 
 
 @pytest.mark.parametrize(
@@ -124,7 +170,6 @@ def test_the_only_virtual_host_with_queues_is_the_default() -> None:
             r"line 3: queues\[1]: expected `str`, got `int` in `name`",
         ),
         ({"exchanges": [{"name": "a"}]}, None, "missing required field `type`"),
-        ({"queues": [{"name": "q", "vhost": each} for each in "ab"]}, None, "several virtual hosts.*--vhost: a, b"),
         ({"original_vhost_name": "a"}, "b", "has no virtual host b"),
     ],
 )
@@ -170,12 +215,12 @@ def test_an_invalid_export_is_rejected_with_its_place(export: Any, vhost: str | 
         ("quorum", [policy("a", {"delivery-limit": -1})], {"delivery-limit": 3}, {"deliveries": 4}),
     ],
 )
-def test_policies_are_merged_as_rabbitmq_does(
+def test_members_without_policies_get_them_merged_as_rabbitmq_does(
     kind: str, policies: list[Any], operator: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     parameter = {"component": "operator_policy", "name": "o", "value": {"pattern": "", "definition": operator}}
     export = {"queues": [{"name": "q", "type": kind}], "policies": policies, "parameters": [parameter]}
-    assert imported(export)[0].queues == {"q": NO_LIMITS | expected}
+    assert imported(export, EARLIER)[0].queues == {"q": NO_LIMITS | expected}
 
 
 def test_a_quorum_queue_of_rabbitmq_3_has_no_delivery_limit() -> None:
@@ -184,9 +229,11 @@ def test_a_quorum_queue_of_rabbitmq_3_has_no_delivery_limit() -> None:
     assert imported(export | {"rabbit_version": "4.0.1"})[0].queues["q"]["deliveries"] == 21
 
 
-def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy() -> None:
+def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_a_merged_policy() -> None:
     exchange = {"name": "q", "type": "x-delayed-message", "arguments": {"x-delayed-type": "topic"}}
-    wanted, _ = imported({"exchanges": [exchange], "policies": [policy("a", {"alternate-exchange": "amq.fanout"})]})
+    export = {"exchanges": [exchange], "policies": [policy("a", {"alternate-exchange": "amq.fanout"})]}
+    assert imported(export)[0].exchanges == {"q": {"kind": "topic", "bindings": []}}
+    wanted, _ = imported(export, EARLIER)
     assert wanted.exchanges == {"q": {"kind": "topic", "alternate": "amq.fanout", "bindings": []}}
 
 
@@ -196,7 +243,7 @@ def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy
         ({"queues": [{"name": "q", "arguments": {"x-max-priority": 256}}]}, "queue q", "x-max-priority"),
         ({"queues": [{"name": "q", "arguments": {"x-message-ttl": "5"}}]}, "queue q", "must be an integer"),
         ({"queues": [{"name": "q", "arguments": {"x-own": 1}}]}, "queue q", "x-own is left out"),
-        ({"queues": [{"name": "q", "arguments": {"x-consumer-timeout": 9000}}]}, "queue q", "an hour"),
+        ({"queues": [{"name": "q", "arguments": {"x-consumer-timeout": 9000}}]}, "queue q", "in a policy"),
         ({"queues": [{"name": "q", "argumentz": {}}]}, "field argumentz in queues", "unknown"),
         ({"bindingz": []}, "section bindingz", "unknown"),
         ({"exchanges": [{"name": "a/b", "type": "topic"}]}, "exchange a/b", "must not contain '/'"),
@@ -211,11 +258,30 @@ def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_its_policy
             "binding of queue q to amq.direct with the key a\tb",
             "control",
         ),
-        ({"bindings": [binding("amq.match")]}, "binding of queue q to amq.match", "not imported"),
+        (
+            {"bindings": [binding("amq.match") | {"arguments": {"x-match": "no"}}]},
+            "binding of queue q to amq.match",
+            "x-match",
+        ),
+        (
+            {"exchanges": [{"name": "e", "type": "x-consistent-hash"}], "bindings": [binding("e", "5000")]},
+            "binding of queue q to e with the key 5000",
+            "weight from 1",
+        ),
+        ({"vhosts": [{"name": "/", "limits": {"max-things": 1}}]}, "virtual host /", "max-things is left out"),
+        ({"vhosts": [{"name": "/", "default_queue_type": "stream"}]}, "virtual host /", "classic or quorum"),
+        ({"vhosts": [{"name": "a\n"}]}, "virtual host a\n, with all its contents", "control"),
+        (
+            {"policies": [policy("a", {"overflow": "reject-publish-dlx"})]},
+            "queue q",
+            "policy a: invalid key 'overflow'",
+        ),
+        ({"policies": [policy("a", {"expires": 5000}, pattern="q(?!x)")]}, "queue q", "expires_ms as its own"),
+        ({"policies": [policy("a", {"delivery-limit": 1})]}, "queue q", "max_attempts is 2, not none"),
         ({"bindings": [binding("amq.fanout", "", "e", "exchange")]}, "binding of exchange e to amq.fanout", "internal"),
         ({"policies": [policy("a", {"expires": 5000}, pattern=r"\Qq\E")]}, "policy a", "PCRE"),
         ({"policies": [policy("a", {"expires": 5000}), policy("b", {"expires": 6000})]}, "queue q", "same priority"),
-        ({"policies": [policy("a", {"ha-mode": "all"})]}, "policy a", "ha-mode is not needed"),
+        ({"policies": [policy("a", {"ha-mode": "all", "expires": 5000})]}, "queue q", "does not apply to it here"),
     ],
 )
 def test_nothing_is_left_out_in_silence(sections: dict[str, Any], item: str, reason: str) -> None:
@@ -231,9 +297,9 @@ def test_an_internal_exchange_stays_internal_and_a_difference_from_the_cluster_i
     assert (wanted.exchanges, "accepts publishes" in reasons["exchange e"]) == (ordinary, True)
 
 
-def test_a_policy_gives_its_alternate_to_built_in_exchanges_and_not_to_the_alternate_itself() -> None:
+def test_a_merged_policy_gives_its_alternate_to_built_in_exchanges_and_not_to_the_alternate_itself() -> None:
     everything = policy("all", {"alternate-exchange": "rest"}, pattern=".*")
-    wanted, _ = imported({"exchanges": [{"name": "rest", "type": "fanout"}], "policies": [everything]})
+    wanted, _ = imported({"exchanges": [{"name": "rest", "type": "fanout"}], "policies": [everything]}, EARLIER)
     alternates = {name: each.get("alternate") for name, each in wanted.exchanges.items()}
     assert alternates == {"rest": None, "amq.direct": "rest", "amq.fanout": "rest", "amq.topic": "rest"}
 

@@ -9,22 +9,24 @@ from typing import Any, Final
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
-from sybline.client.listing import Calling
 from sybline.definitions.changes import ChangePlan
-from sybline.definitions.model import Change, Definitions, InvalidDefinitions
-from sybline.definitions.planning import fetch_definitions, plan_changes
+from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostCalling
+from sybline.definitions.planning import export_definitions, plan_changes
 from sybline.definitions.rabbitmq.accounts import Logins
-from sybline.definitions.rabbitmq.conversion import plan_import
-from sybline.definitions.rabbitmq.omissions import Omission, describe_omissions
+from sybline.definitions.rabbitmq.conversion import Conversion, plan_import
+from sybline.definitions.rabbitmq.omissions import describe_omissions
+from sybline.definitions.rabbitmq.readiness import assess
 from sybline.util.text import escape_controls
 from sybline.v1.accounts_pb2 import CreateUserRequest
 
 
 async def export(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return the definitions of the cluster."""
-    return CommandResult(
-        (await fetch_definitions(client.call, password_hashes=arguments.password_hashes)).as_content(), ""
-    )
+    try:
+        content = await export_definitions(_calling(client, arguments), password_hashes=arguments.password_hashes)
+    except InvalidDefinitions as error:
+        raise CommandFailed(str(error)) from error
+    return CommandResult(content, "")
 
 
 async def diff(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -32,9 +34,9 @@ async def diff(client: MemberClient, arguments: Namespace) -> CommandResult:
     if arguments.export is None:
         changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
     else:
-        changes, omissions = await _plan_import(client, arguments, Logins(), is_dry_run=True)
-        if omissions:
-            print(describe_omissions(omissions), file=sys.stderr)
+        changes, converted = await _plan_import(client, arguments, Logins(), is_dry_run=True)
+        if converted.omissions:
+            print(describe_omissions(converted.omissions), file=sys.stderr)
     return CommandResult([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
 
 
@@ -56,19 +58,20 @@ async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 async def import_export(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Add what a RabbitMQ export has and the cluster lacks, and return the changes and the omissions."""
-    changes, omissions = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
+    """Add what a RabbitMQ export has and the cluster lacks, and return the changes and the report."""
+    changes, converted = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
     if not arguments.dry_run:
         await _make(client, arguments, changes)
+    report, vhosts = assess(converted, arguments.traffic), [*converted.queues]
     data = {
-        "vhost": arguments.export.vhost,
+        "vhost": vhosts[0] or "/" if len(vhosts) == 1 else "/",  # Release 0.3.0 imports one, and scripts may read this.
         "dry_run": arguments.dry_run,
         "changes": [change.text for change in changes],
-        "omissions": [{"item": each.item, "partial": each.is_partial, "reason": each.reason} for each in omissions],
+        **report.as_data(),
     }
     parts = (
         _list(changes) or "nothing to change",
-        describe_omissions(omissions),
+        report.describe(),
         "This was a dry run; nothing was changed." if arguments.dry_run else "",
     )
     return CommandResult(data, "\n\n".join(filter(None, parts)))
@@ -78,16 +81,16 @@ async def _make(client: MemberClient, arguments: Namespace, changes: list[Change
     for number, change in enumerate(changes):
         client.extend(arguments.timeout)
         try:
-            await client.call_with_retries(change.method, change.request)
+            await client.call_with_retries(change.method, change.request, vhost=change.vhost)
         except CommandFailed as error:
             made = f"{number} of {len(changes)} changes were made; {arguments.action} the file again for the rest"
             raise CommandFailed(f"{change.action}: {error}; {made}") from error
 
 
-def _calling(client: MemberClient, arguments: Namespace) -> Calling:
-    async def call(method: str, request: Any) -> Any:
+def _calling(client: MemberClient, arguments: Namespace) -> VhostCalling:
+    async def call(method: str, request: Any, *, vhost: str = "") -> Any:
         client.extend(arguments.timeout)
-        return await client.call(method, request)
+        return await client.call(method, request, vhost=vhost)
 
     return call
 
@@ -102,7 +105,7 @@ async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool 
 
 async def _plan_import(
     client: MemberClient, arguments: Namespace, logins: Logins, *, is_dry_run: bool
-) -> tuple[list[Change], list[Omission]]:
+) -> tuple[list[Change], Conversion]:
     try:
         return await plan_import(_calling(client, arguments), arguments.export, logins, is_dry_run=is_dry_run)
     except InvalidDefinitions as error:

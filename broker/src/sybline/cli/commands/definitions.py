@@ -1,5 +1,6 @@
-"""`sybline definitions …`: queues, exchanges, roles, users and settings of a cluster as one YAML file."""
+"""`sybline definitions …`: the virtual hosts, topology, policies, users and settings of a cluster as one YAML file."""
 
+import os
 import sys
 from pathlib import Path
 from typing import Any, Final
@@ -7,16 +8,18 @@ from typing import Any, Final
 from sybline.cli.arguments import add_group
 from sybline.cli.connection import UsageError
 from sybline.cli.runner import add_action, add_confirmation
-from sybline.util.text import trim_path
+from sybline.util.text import trim, trim_path
 
 _MODULE: Final = "sybline.cli.commands.definition_commands"
+_PASSWORD_VARIABLE: Final = "RABBITMQ_PASSWORD"  # noqa: S105 - only its name
 _EXAMPLES: Final = """\
 examples:
   sybline definitions export > cluster.yaml
   sybline definitions diff cluster.yaml       show what apply would change; exit status 1 if it differs
   sybline definitions apply cluster.yaml      apply the file; a second run changes nothing
   sybline definitions apply - --delete --yes  read standard input; delete what its sections do not list
-  sybline definitions import rabbit.json --dry-run   show what a RabbitMQ export would add, and what it would not
+  sybline definitions import rabbit.json      add what a RabbitMQ export has
+  sybline definitions import http://admin@rabbit:15672 --dry-run   report what carries over from a running RabbitMQ
 
 The file has no messages and no passwords. A new user gets its password from `password_file: PATH` beside its roles,
 or from the `password_hash` that `export --password-hashes` writes. Protect such a file like the passwords.
@@ -27,7 +30,7 @@ More: docs/administration.md
 def add_to(commands: Any) -> None:
     """Add the `definitions` commands to the parser."""
     actions = add_group(
-        commands, "definitions", "export and apply queues, exchanges, roles, users and settings as a file", _EXAMPLES
+        commands, "definitions", "export and apply the topology, users and settings as a file", _EXAMPLES
     )
     export = add_action(actions, _MODULE, "export", "export the definitions of the cluster", outputs=("yaml", "json"))
     export.add_argument(
@@ -42,8 +45,8 @@ def add_to(commands: Any) -> None:
         parser.add_argument(
             "--delete",
             action="store_true",
-            help="delete the queues (with their messages), exchanges, bindings, roles and users that the file does not "
-            "name, and reset such settings; a section that the file leaves out is not touched",
+            help="delete the virtual hosts and queues (with their messages), exchanges, bindings, policies, roles and "
+            "users that the file does not name, and reset such settings; a section that it leaves out is not touched",
         )
         parser.set_defaults(prepare=_read, vhost=None, export=None)
         if name == "apply":
@@ -54,9 +57,20 @@ def add_to(commands: Any) -> None:
 
 
 def _add_import(actions: Any) -> None:
-    text = "add what a RabbitMQ definitions export has, and list what cannot be carried over"
+    text = "add the definitions of RabbitMQ, and report what carries over and what does not"
     parser = add_action(actions, _MODULE, "import", text, has_steps=True)
-    parser.add_argument("file", type=trim_path, metavar="FILE", help="the export, in JSON; - for standard input")
+    parser.add_argument(
+        "source",
+        metavar="SOURCE",
+        help="an export in JSON, - for standard input, or the URL of the management API, as http://USER@HOST:15672",
+    )
+    parser.add_argument(
+        "--rabbitmq-password-file",
+        type=trim_path,
+        metavar="FILE",
+        help=f"has the password of the URL's user (default: ${_PASSWORD_VARIABLE}, or the password in the URL)",
+    )
+    parser.add_argument("--rabbitmq-ca", type=trim_path, metavar="FILE", help="CA certificates of an https URL")
     _add_vhost(parser)
     parser.add_argument(
         "--passwords",
@@ -65,12 +79,12 @@ def _add_import(actions: Any) -> None:
         help="has password files named like new users; a user without one keeps its password from RabbitMQ",
     )
     parser.add_argument("--guest", action="store_true", help="also import guest, who can then log in from any address")
-    parser.add_argument("--dry-run", action="store_true", help="show the changes and the list, and change nothing")
+    parser.add_argument("--dry-run", action="store_true", help="show the changes and the report, and change nothing")
     parser.set_defaults(prepare=_read_export)
 
 
 def _add_vhost(parser: Any) -> None:
-    text = "virtual host of a RabbitMQ export (default: /, or the only one that has queues)"
+    text = "take only this virtual host of RabbitMQ (default: all)"
     parser.add_argument("--vhost", metavar="NAME", help=text)
 
 
@@ -108,11 +122,30 @@ def _read_export(arguments: Any) -> None:
     from sybline.definitions.rabbitmq.export import read_export
 
     try:
-        arguments.export = read_export(*_read_input(arguments.file), arguments.vhost)
+        arguments.export = read_export(*_read_source(arguments), arguments.vhost)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}
         arguments.logins = Logins(passwords, with_guest=arguments.guest)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
+
+
+def _read_source(arguments: Any) -> tuple[str, bytes]:
+    """Return the name and the content of an export. From a running RabbitMQ, also fetch `arguments.traffic`."""
+    from sybline.definitions.file import decode_password, read_password_file
+    from sybline.definitions.rabbitmq.management import ManagementApi
+
+    source, file, arguments.traffic = trim(arguments.source), arguments.rabbitmq_password_file, None
+    if "://" not in source:
+        if file or arguments.rabbitmq_ca:
+            raise UsageError("--rabbitmq-password-file and --rabbitmq-ca need the URL of a management API")
+        return _read_input(trim_path(arguments.source))
+    if not source.lower().startswith(("http://", "https://")):
+        raise UsageError("the URL must be that of RabbitMQ's management API, as http://USER@HOST:15672")
+    password = decode_password(str(file), read_password_file(file)) if file else os.environ.get(_PASSWORD_VARIABLE, "")
+    api = ManagementApi(source, password=password, ca=arguments.rabbitmq_ca, timeout_s=arguments.timeout)
+    raw = api.fetch_export()
+    arguments.traffic = api.fetch_traffic()
+    return api.where, raw
 
 
 def _read_input(path: Path) -> tuple[str, bytes]:

@@ -1,29 +1,32 @@
-"""Converts the users of an export. Each gets one role, and an existing user keeps its password and its other roles.
+"""Converts the users of an export. Each gets one role in each virtual host, and an existing user loses nothing.
 
 A new user gets the password in its password file or in the export, or else RabbitMQ's hash. If it has none of them, it
 gets a random password that nobody learns.
 """
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
+from urllib.parse import quote
 
 from sybline.auth.password_hash_text import write_password_hash
 from sybline.auth.rabbitmq_hashes import read_exported_hash
-from sybline.auth.rabbitmq_permissions import RoleConverter
+from sybline.auth.rabbitmq_permissions import SHARED_ROLE_PREFIX, Expressions, RoleConverter, build_shared_role
 from sybline.definitions.file import decode_password, read_password_file
-from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
-from sybline.definitions.rabbitmq.export import RabbitExport, RabbitTopicPermission, RabbitUser
+from sybline.definitions.model import VHOSTS_SINCE, Definition, Definitions, InvalidDefinitions
+from sybline.definitions.rabbitmq.export import RabbitExport, RabbitPermission, RabbitUser, RabbitVhost, split_tags
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.rules import check_rules
 from sybline.exchange_kinds import PREDECLARED
 from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.actions import MONITORING
+from sybline.state_machine.commands import Permission
 from sybline.state_machine.versions import IMPORTED_HASHES_SINCE
 
-_ROLE_PREFIX: Final = "rabbitmq."
+_EFFECTIVE_TAGS: Final = (MONITORING, "management")  # Every user may use the management API.
 _CANNOT_LOG_IN: Final = "so it cannot log in yet; set a password with `sybline users set-password NAME`"
 
 
@@ -41,7 +44,7 @@ def read_passwords(directory: Path, export: RabbitExport) -> dict[str, str]:
     Raises:
         InvalidDefinitions: there is no such file, or one cannot be read.
     """
-    users = {each.name for each in export.users} | {each.user for each in export.permissions}
+    users = {each.name for each in export.users} | {each.user for vhost in export.vhosts for each in vhost.permissions}
     try:
         files = [path for path in directory.iterdir() if path.name in users]
     except OSError as error:
@@ -51,39 +54,78 @@ def read_passwords(directory: Path, export: RabbitExport) -> dict[str, str]:
     return {path.name: decode_password(str(path), read_password_file(path)) for path in files}
 
 
-class RabbitAccounts:
-    """The users and roles that a cluster is to have."""
+class ConvertedVhost(NamedTuple):
+    """A virtual host of an export, with what the cluster has of it, and what it gets."""
 
-    def __init__(self, export: RabbitExport, topology: RabbitTopology, current: Definitions, logins: Logins) -> None:
-        self.users: dict[str, Definition] = {}
+    export: RabbitVhost
+    current: Definitions
+    topology: RabbitTopology
+
+
+class RabbitAccounts:
+    """The users and roles that a cluster is to have. The default virtual host has the empty name here."""
+
+    def __init__(
+        self, users: Sequence[RabbitUser], vhosts: Mapping[str, ConvertedVhost], current: Definitions, logins: Logins
+    ) -> None:
+        self.users: dict[str, Definition] = {}  # with their roles in the default virtual host
+        self.assignments: dict[str, dict[str, Definition]] = {name: {} for name in vhosts}  # in the others
         self.roles: dict[str, Definition] = {}
+        self.expressions: dict[str, Definition] = {}
         self.omissions: list[Omission] = []
+        self._vhosts = vhosts
         self._current = current
+        self._has_tags = current.state_version >= VHOSTS_SINCE
         self._passwords = logins.passwords
         self._with_guest = logins.with_guest or "guest" in logins.passwords
-        self._queues = topology.queue_names
-        self._exchanges = {**PREDECLARED, **{name: each["kind"] for name, each in topology.exchanges.items()}}
-        self._internal = [each.name for each in export.exchanges if each.internal]
-        self._permissions = {each.user: each for each in export.permissions}
-        self._topic_permissions: dict[str, list[RabbitTopicPermission]] = {}
-        for each in export.topic_permissions:
-            self._topic_permissions.setdefault(each.user, []).append(each)
-        named = (*self._permissions, *self._topic_permissions)
-        users = {name: RabbitUser(name=name) for name in named} | {each.name: each for each in export.users}
-        for name, user in sorted(users.items()):
+        self._permissions: dict[str, dict[str, RabbitPermission]] = {}  # by user and virtual host
+        for name, vhost in vhosts.items():
+            for each in vhost.export.permissions:
+                self._permissions.setdefault(each.user, {})[name] = each
+        named = (*self._permissions, *(each.user for one in vhosts.values() for each in one.export.topic_permissions))
+        for name, user in sorted(
+            ({name: RabbitUser(name=name) for name in named} | {each.name: each for each in users}).items()
+        ):
             try:
                 self._add(user)
             except InvalidDefinitions as error:
                 self.omissions.append(Omission(f"user {name}", str(error)))
 
     def _add(self, user: RabbitUser) -> None:
-        name, has = user.name, self._current.users.get(user.name)
-        role = _ROLE_PREFIX + name
-        if name not in self._permissions:
-            advice = "if it needs any, use `sybline users add`"
-            if has is not None and role in has["roles"]:
-                advice = f"it keeps the role {role} of an earlier import until `sybline users unassign`"
-            raise InvalidDefinitions(f"it has no permissions in this virtual host; {advice}")
+        name, has, tags = user.name, self._current.users.get(user.name), split_tags(user.tags)
+        permissions = self._permissions.get(name, {})
+        assigned = {key: vhost.current.users.get(name, {}).get("roles", []) for key, vhost in self._vhosts.items()}
+        earlier = {key: role for key, roles in assigned.items() for role in roles if _is_imported(role, name, key)}
+        notes = [
+            f"it keeps the role {role} of an earlier import until `sybline users unassign`"
+            for key, role in earlier.items()
+            if key not in permissions
+        ]
+        if not permissions and not (self._has_tags and MONITORING in tags):
+            advice = notes[0] if notes else "if it needs any, use `sybline users add`"
+            raise InvalidDefinitions(f"it has no permissions in an imported virtual host; {advice}")
+        self._check_user(name, has, tags)
+        self.users[name] = {"roles": has["roles"] if has else []}
+        if tags and self._has_tags:
+            self.users[name]["tags"] = [*dict.fromkeys((*(has or {}).get("tags", ()), *tags))]
+        for key, permission in permissions.items():
+            roles = [each for each in assigned[key] if not _is_imported(each, name, key)]
+            roles += self._add_role(key, permission)
+            (self.assignments[key].setdefault(name, {}) if key else self.users[name])["roles"] = roles
+        password = self._passwords.get(name)
+        if has is None:
+            notes += self._add_password(user, password or user.password)
+        elif password or not (earlier or has.get("tags")):
+            notes.append("it exists and keeps its password; change that with `sybline users set-password NAME`")
+        if shown := ", ".join(tag for tag in tags if not (self._has_tags and tag in _EFFECTIVE_TAGS)):
+            notes.append(
+                f"its tags ({shown}) give it no permissions; if it administers Sybline, assign it the role ADMIN"
+            )
+        if user.limits:
+            notes.append("Sybline has no limits per user; limit its virtual host, or set amqp.max_connections")
+        self.omissions += (Omission(f"user {name}", reason, is_partial=True) for reason in notes)
+
+    def _check_user(self, name: str, has: Definition | None, tags: list[str]) -> None:
         if name == "guest" and has is None and not self._with_guest:
             raise InvalidDefinitions(
                 "RabbitMQ admits it only from localhost by default, and Sybline has no such rule; "
@@ -93,23 +135,7 @@ class RabbitAccounts:
             raise InvalidDefinitions(f"the cluster has a user of this name, which belongs to {manager}")
         if has is not None and ROOT in has["roles"]:
             raise InvalidDefinitions(f"the cluster has a user of this name with the role {ROOT}, which stays as it is")
-        check_rules("it needs another name", Definitions({}, {}, {name: {}}, {}))
-        notes = self._add_role(name, role)
-        roles = [each for each in (has["roles"] if has else ()) if each != role]
-        self.users[name] = {"roles": [*roles, role] if role in self.roles else roles}
-        password = self._passwords.get(name)
-        if has is None:
-            notes += self._add_password(user, password or user.password)
-        elif password or role not in has["roles"]:
-            notes.append("it exists and keeps its password; change that with `sybline users set-password NAME`")
-        tags = user.tags.split(",") if isinstance(user.tags, str) else user.tags
-        if shown := ", ".join(filter(None, map(str.strip, tags))):
-            notes.append(
-                f"its tags ({shown}) give it no permissions; if it administers Sybline, assign it the role ADMIN"
-            )
-        if user.limits:
-            notes.append("Sybline has no limits per user; the setting amqp.max_connections limits all users together")
-        self.omissions += (Omission(f"user {name}", reason, is_partial=True) for reason in notes)
+        check_rules("it needs another name or fewer tags", Definitions({}, {}, {name: {"tags": tags}}, {}))
 
     def _add_password(self, user: RabbitUser, password: str) -> list[str]:
         """Give a new user its password or hash, and return why it cannot log in."""
@@ -131,19 +157,47 @@ class RabbitAccounts:
             raise ValueError("a member of an earlier release cannot verify RabbitMQ's password hashes")
         return write_password_hash(read_exported_hash(user.password_hash, user.hashing_algorithm))
 
-    def _add_role(self, user: str, role: str) -> list[str]:
-        """Add the role of a user, unless it would be empty or too large, and return where it allows less."""
+    def _add_role(self, key: str, permission: RabbitPermission) -> list[str]:
+        """Add the role of a user in a virtual host, and return its name, unless it would be empty or too large."""
+        vhost, role = self._vhosts[key], _name_role(permission.user, key)
+        expressions = Expressions(permission.configure, permission.write, permission.read)
         converted = RoleConverter(
-            self._permissions[user],
-            self._topic_permissions.get(user, ()),
-            queues=self._queues,
-            exchanges=self._exchanges,
-            internal=self._internal,
+            permission,
+            [each for each in vhost.export.topic_permissions if each.user == permission.user],
+            queues=vhost.topology.queue_names,
+            exchanges={**PREDECLARED, **{name: each["kind"] for name, each in vhost.topology.exchanges.items()}},
+            internal=[each.name for each in vhost.export.exchanges if each.internal],
         )
-        if converted.rights:
-            try:
-                check_rules("it gets no role", Definitions({}, {role: converted.rights}, {}, {}))
-            except InvalidDefinitions as error:
-                return [f"{error}; write one with prefixes, with `sybline roles put`"]
-            self.roles[role] = converted.rights
-        return [*converted.notes]
+        rights, notes = converted.rights, [*converted.notes]
+        if key:  # A role for each user in each virtual host would soon exceed the number of roles.
+            role = _find_shared_role(expressions, rights) or role
+        try:
+            check_rules("it gets no role", Definitions({}, {role: rights} if rights else {}, {}, {}))
+        except InvalidDefinitions as error:
+            rights, notes = {}, [f"{error}; write one with prefixes, with `sybline roles put`"]
+        self.omissions += (Omission(f"user {permission.user}", each, is_partial=True).in_vhost(key) for each in notes)
+        if not rights:
+            return []
+        self.roles[role] = rights
+        if self._has_tags:
+            self.expressions[role] = expressions._asdict()
+        return [role]
+
+
+def _name_role(user: str, vhost: str) -> str:
+    """Return a name that no other user and virtual host have."""
+    return f"rabbitmq/{quote(vhost, safe='')}/{user}" if vhost else f"rabbitmq.{user}"
+
+
+def _is_imported(role: str, user: str, vhost: str) -> bool:
+    return role == _name_role(user, vhost) or bool(vhost and role.startswith(SHARED_ROLE_PREFIX))
+
+
+def _find_shared_role(expressions: Expressions, rights: Definition) -> str | None:
+    """Return the name of the role that the management API gives these expressions, if it has exactly these rights."""
+    try:
+        shared = build_shared_role(expressions)
+    except ValueError:
+        return None
+    own = (Permission(action, tuple(each["allow"]), tuple(each.get("deny", ()))) for action, each in rights.items())
+    return shared.name if tuple(own) == shared.permissions else None

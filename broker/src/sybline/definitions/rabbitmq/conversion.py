@@ -1,31 +1,155 @@
 """Converts an export to definitions, and plans their changes like those of any definitions file."""
 
-from sybline.client.listing import Calling
-from sybline.definitions.model import Change, Definitions
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from sybline import limits
+from sybline.definitions.model import (
+    VHOSTS_SINCE,
+    Change,
+    Definition,
+    Definitions,
+    InvalidDefinitions,
+    VhostCalling,
+    show_differences,
+)
 from sybline.definitions.planning import fetch_definitions, plan_from
-from sybline.definitions.rabbitmq.accounts import Logins, RabbitAccounts
-from sybline.definitions.rabbitmq.export import RabbitExport
+from sybline.definitions.rabbitmq.accounts import ConvertedVhost, Logins, RabbitAccounts
+from sybline.definitions.rabbitmq.export import RabbitExport, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
+from sybline.definitions.rules import check_rules
+from sybline.definitions.vhosts import show_options
+
+_LIMITS: Final = {"max-connections": "max_connections", "max-queues": "max_queues"}
+_NOTHING: Final = Definitions({}, {}, {}, {})
 
 
-def convert(export: RabbitExport, current: Definitions, logins: Logins) -> tuple[Definitions, list[Omission]]:
-    """Return the definitions that add an export to a cluster, and what they leave out."""
-    topology = RabbitTopology(export, current)
-    accounts = RabbitAccounts(export, topology, current, logins)
-    wanted = Definitions(topology.queues, accounts.roles, accounts.users, {}, topology.exchanges)
-    return wanted, [*dict.fromkeys((*topology.omissions, *accounts.omissions, *export.omissions))]
+@dataclass(frozen=True, slots=True)
+class Conversion:
+    """The definitions that add an export to a cluster, and what they leave out."""
+
+    wanted: Definitions
+    omissions: list[Omission]
+    queues: dict[str, list[str]]  # those of the export that the cluster has afterwards, by the export's virtual host
+    counts: Mapping[str, int]  # of its other objects that the cluster has afterwards
+
+
+def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conversion:
+    """Convert an export for a cluster.
+
+    Raises:
+        InvalidDefinitions: the cluster can have only one virtual host, and it is unclear which one to import.
+    """
+    has_vhosts = current.state_version >= VHOSTS_SINCE
+    export = export if has_vhosts else export.choose_one()
+    vhosts: dict[str, ConvertedVhost] = {}  # The default one has the empty name.
+    entries: dict[str, Definitions] = {}
+    omissions: list[Omission] = []
+    for vhost in export.vhosts:
+        name = vhost.name or current.default_vhost
+        if not has_vhosts:
+            omissions += _omit_options(vhost)
+        else:
+            options = _VhostOptions(vhost, name, current)
+            omissions += options.omissions
+            if options.wanted is None:
+                continue
+            entries[name] = replace(_NOTHING, options=options.wanted)
+        key = name if has_vhosts and name != current.default_vhost else ""
+        has = current.vhosts.get(key, replace(_NOTHING, state_version=current.state_version)) if key else current
+        vhosts[key] = ConvertedVhost(vhost, has, RabbitTopology(vhost, has))
+        omissions += (each.in_vhost(key) for each in (*vhosts[key].topology.omissions, *vhost.omissions))
+    accounts = RabbitAccounts(export.users, vhosts, current, logins)
+    contents = {
+        key: Definitions(
+            each.queues,
+            {},
+            accounts.assignments[key],
+            {},
+            each.exchanges,
+            each.policies.wanted["policies"],
+            each.policies.wanted["operator_policies"],
+        )
+        for key, (_, _, each) in vhosts.items()
+    }
+    wanted = replace(
+        contents.pop("", _NOTHING),
+        roles=accounts.roles,
+        expressions=accounts.expressions,
+        users=accounts.users,
+        vhosts=entries | {name: replace(each, options=entries[name].options) for name, each in contents.items()},
+    )
+    queues = {each.export.name: sorted(each.topology.queue_names) for each in vhosts.values()}
+    counts: Counter[str] = Counter()
+    for converted in vhosts.values():
+        counts.update(converted.topology.counts)
+    return Conversion(wanted, [*dict.fromkeys((*omissions, *accounts.omissions, *export.omissions))], queues, counts)
+
+
+def _omit_options(vhost: RabbitVhost) -> Iterator[Omission]:
+    """Yield what members of an earlier release cannot take of their only virtual host."""
+    if vhost.name not in ("", "/"):
+        reason = "its name is a setting of the members: set amqp.virtual_host to it, unless you have already"
+        yield Omission(f"virtual host {vhost.name}", reason, is_partial=True)
+    if vhost.limits:
+        reason = "members of an earlier release have none; upgrade them, and import again"
+        yield Omission(f"limits of virtual host {vhost.name}", reason)
+
+
+class _VhostOptions:
+    """The options that a virtual host is to have, or None if it cannot be imported. Those that it has stay."""
+
+    def __init__(self, vhost: RabbitVhost, name: str, current: Definitions) -> None:
+        self.omissions: list[Omission] = []
+        self.wanted: Definition | None = None
+        self._item = f"virtual host {name}"
+        exported = self._convert(vhost)
+        try:
+            check_rules(
+                "change it in the export", replace(_NOTHING, vhosts={name: replace(_NOTHING, options=exported)})
+            )
+        except InvalidDefinitions as error:
+            self.omissions = [Omission(f"{self._item}, with all its contents", str(error))]
+            return
+        has = current.vhosts.get(name, _NOTHING).options
+        self.wanted = has
+        if ("vhosts", name) not in current.managers:
+            self.wanted = exported | has
+            if merged := exported.get("limits", {}) | has.get("limits", {}):
+                self.wanted["limits"] = merged
+        kept, asked = show_options(self.wanted), show_options(exported)
+        if differences := show_differences({key: kept[key] for key in asked if key in kept}, asked):
+            self._note(f"the cluster has it with other options, and keeps them ({differences})")
+
+    def _note(self, reason: str) -> None:
+        self.omissions.append(Omission(self._item, reason, is_partial=True))
+
+    def _convert(self, vhost: RabbitVhost) -> Definition:
+        options: Definition = {"description": vhost.description, "tags": vhost.tags, "limits": {}}
+        if vhost.default_queue_type in ("classic", "quorum"):
+            options["default_queue_type"] = vhost.default_queue_type
+        elif vhost.default_queue_type not in ("", "undefined"):
+            self._note(f"its default queue type {vhost.default_queue_type} is left out; it must be classic or quorum")
+        for key, value in vhost.limits.items():
+            if key not in _LIMITS or type(value) is not int:
+                self._note(f"its limit {key} is left out; {' and '.join(_LIMITS)} can be whole numbers")
+            elif value >= 0:  # Every negative number means no limit.
+                options["limits"][_LIMITS[key]] = min(value, limits.QUEUE_NUMBER_MAX)
+        return {key: value for key, value in options.items() if value}
 
 
 async def plan_import(
-    call: Calling, export: RabbitExport, logins: Logins, *, is_dry_run: bool
-) -> tuple[list[Change], list[Omission]]:
-    """Return the changes of an import, after all of them have succeeded on a copy of the cluster, and its omissions.
+    call: VhostCalling, export: RabbitExport, logins: Logins, *, is_dry_run: bool
+) -> tuple[list[Change], Conversion]:
+    """Return the changes of an import, after all of them have succeeded on a copy of the cluster, and their source.
 
     Raises:
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     current = await fetch_definitions(call)
-    wanted, omissions = convert(export, current, logins)
+    converted = convert(export, current, logins)
     # The plan's warnings are about what the conversion has already ruled out or listed.
-    return (await plan_from(call, current, wanted, delete=False, is_dry_run=is_dry_run)).changes, omissions
+    return (await plan_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)).changes, converted

@@ -1,11 +1,11 @@
-"""Reads a RabbitMQ definitions export, checks its types, and selects one virtual host.
+"""Reads a RabbitMQ definitions export, checks its types, and splits it by virtual host.
 
 An export has the whole broker or one virtual host. In the latter, the entries do not name their virtual host. No error
 or omission quotes the value of a parameter, because shovels and federation have passwords in their URIs.
 """
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from typing import Any, Final, Literal, TypeVar
 
 import msgspec
@@ -88,7 +88,7 @@ class RabbitPolicy(_InVhost, kw_only=True):
 class RabbitUser(_Named, kw_only=True):
     """An entry of `users`."""
 
-    tags: list[str] | str = []  # separated by commas before RabbitMQ 3.9
+    tags: list[str] | str = []
     limits: dict[str, Any] = {}
     password: str = ""  # only in files that people write
     password_hash: str = ""
@@ -119,38 +119,75 @@ class _Parameter(_InVhost, kw_only=True):
     value: Any = None
 
 
-class _Vhost(_Named, kw_only=True):
+class _Metadata(msgspec.Struct, kw_only=True):
     default_queue_type: str = ""
-    metadata: dict[str, Any] = {}
-    limits: dict[str, Any] = {}
     description: str = ""
     tags: list[str] | str = []
 
 
-@dataclass(frozen=True, slots=True, repr=False)
-class RabbitExport:
-    """One virtual host of an export, and all users."""
+class _Vhost(_Metadata, kw_only=True):
+    name: str
+    metadata: dict[str, Any] = {}
+    limits: dict[str, Any] = {}
 
-    vhost: str
+
+@dataclass(frozen=True, slots=True, repr=False)
+class RabbitVhost:
+    """One virtual host of an export."""
+
+    name: str  # empty if the export names none at all
+    description: str
+    tags: list[str]
     default_queue_type: str
+    limits: dict[str, Any]
     is_before_4: bool  # False if the file names no version
     queues: list[RabbitQueue]
     exchanges: list[RabbitExchange]
     bindings: list[RabbitBinding]
     policies: list[RabbitPolicy]
     operator_policies: list[RabbitPolicy]
-    users: list[RabbitUser]
     permissions: list[RabbitPermission]
     topic_permissions: list[RabbitTopicPermission]
+    omissions: list[Omission]  # its parameters
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class RabbitExport:
+    """The chosen virtual hosts of an export, and all users."""
+
+    where: str
+    vhosts: list[RabbitVhost]
+    users: list[RabbitUser]
     omissions: list[Omission]  # the rest of the file
+
+    def choose_one(self) -> "RabbitExport":
+        """Return the export with only `/`, or else with the only virtual host that has queues.
+
+        Raises:
+            InvalidDefinitions: it has neither.
+        """
+        candidates = [each for each in self.vhosts if each.queues] or self.vhosts
+        chosen = candidates if len(candidates) == 1 else [each for each in candidates if each.name == _DEFAULT_VHOST]
+        reason = "members of an earlier release have one virtual host; upgrade them, and import again"
+        if not chosen:
+            names = ", ".join(each.name for each in self.vhosts)
+            raise InvalidDefinitions(
+                f"{self.where}: has several virtual hosts, but {reason}, or choose one with --vhost: {names}"
+            )
+        others = (_omit_vhost(each.name, reason) for each in self.vhosts if each is not chosen[0])
+        return replace(self, vhosts=chosen, omissions=[*others, *self.omissions])
+
+
+def split_tags(tags: list[str] | str) -> list[str]:
+    """Return the tags of a user or a virtual host, which are separated by commas before RabbitMQ 3.9."""
+    return [*filter(None, map(str.strip, tags.split(",") if isinstance(tags, str) else tags))]
 
 
 _Entry = TypeVar("_Entry", bound=msgspec.Struct)
-_Scoped = TypeVar("_Scoped", bound=_InVhost)
 
 
 def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
-    """Return a virtual host of the export. Without `vhost`, that is `/`, or else the only one with queues.
+    """Return the export with all its virtual hosts, or only with `vhost`.
 
     Raises:
         InvalidDefinitions: the text is no export, or has no such virtual host. The message begins with `where`.
@@ -206,7 +243,7 @@ class _Reader:
         vhosts = {each.name: each for each in self._list("vhosts", _Vhost)}
         scoped = (*queues, *exchanges, *bindings, *policies, *permissions, *topic_permissions, *parameters)
         if not vhosts and all(each.vhost is None for each in scoped):
-            name = self._root.get("original_vhost_name") or wanted or _DEFAULT_VHOST
+            name = self._root.get("original_vhost_name") or wanted or ""
             described = {"name": name, **{key: self._root.get(key) for key in ("metadata", "limits")}}
             vhosts[name] = self._convert(described, _Vhost, ("metadata",))
         unnamed = next(iter(vhosts)) if len(vhosts) == 1 else _DEFAULT_VHOST
@@ -214,34 +251,51 @@ class _Reader:
             each.vhost = unnamed if each.vhost is None else each.vhost
             if each.vhost not in vhosts:
                 vhosts[each.vhost] = _Vhost(name=each.vhost)
-        vhost = self._choose(vhosts, {each.vhost for each in queues}, wanted)
-
-        def select(entries: list[_Scoped]) -> list[_Scoped]:
-            return [each for each in entries if each.vhost == vhost.name]
-
+        if wanted is not None and wanted not in vhosts:
+            names = ", ".join(sorted(vhosts))
+            raise InvalidDefinitions(f"{self._where}: has no virtual host {wanted}; choose one with --vhost: {names}")
+        for name in sorted(vhosts.keys() - {wanted}) if wanted is not None else ():
+            self._omissions.append(_omit_vhost(name, "--vhost names another one"))
+        self._omissions += _omit_global_parameters(self._list("global_parameters", _Parameter))
+        for key in (key for key in self._root if key not in self._read_keys):
+            self._omissions.append(Omission(f"section {key}", "it is unknown; check its spelling"))
         operator_policies = [
             self._read_operator_policy(each, number)
             for number, each in enumerate(parameters)
-            if each.component == "operator_policy" and each.vhost == vhost.name
+            if each.component == "operator_policy"
         ]
-        self._omissions += _omit_vhosts(vhost, vhosts)
-        self._omissions += _omit_parameters(vhost, select(parameters), self._list("global_parameters", _Parameter))
-        for key in (key for key in self._root if key not in self._read_keys):
-            self._omissions.append(Omission(f"section {key}", "it is unknown; check its spelling"))
+        sections: dict[str, Sequence[_InVhost]] = {
+            "queues": queues,
+            "exchanges": exchanges,
+            "bindings": bindings,
+            "policies": policies,
+            "operator_policies": operator_policies,
+            "permissions": permissions,
+            "topic_permissions": topic_permissions,
+            "parameters": parameters,
+        }
+        split: dict[str | None, dict[str, Any]] = {name: {section: [] for section in sections} for name in vhosts}
+        for section, entries in sections.items():
+            for entry in entries:
+                split[entry.vhost][section].append(entry)
+        chosen = [self._read_vhost(vhosts[name], split[name]) for name in sorted(vhosts) if wanted in (None, name)]
+        return RabbitExport(self._where, chosen, users, self._omissions)
+
+    def _read_vhost(self, vhost: _Vhost, sections: dict[str, Any]) -> RabbitVhost:
+        metadata, parameters = self._convert(vhost.metadata, _Metadata, ("vhosts",)), sections.pop("parameters")
+        limits = dict(vhost.limits)
+        for each in (each for each in parameters if each.component == "vhost-limits"):
+            limits |= each.value if isinstance(each.value, dict) else {each.name: each.value}
         version = str(self._root.get("rabbitmq_version") or self._root.get("rabbit_version"))
-        return RabbitExport(
-            vhost=vhost.name,
-            default_queue_type=vhost.default_queue_type or str(vhost.metadata.get("default_queue_type") or ""),
+        return RabbitVhost(
+            name=vhost.name,
+            description=vhost.description or metadata.description,
+            tags=split_tags(vhost.tags or metadata.tags),
+            default_queue_type=vhost.default_queue_type or metadata.default_queue_type,
+            limits=limits,
             is_before_4=version.startswith(("2.", "3.")),
-            queues=select(queues),
-            exchanges=select(exchanges),
-            bindings=select(bindings),
-            policies=select(policies),
-            operator_policies=operator_policies,
-            users=users,
-            permissions=select(permissions),
-            topic_permissions=select(topic_permissions),
-            omissions=self._omissions,
+            omissions=[*_omit_parameters(parameters)],
+            **sections,
         )
 
     def _list(self, section: str, kind: type[_Entry]) -> list[_Entry]:
@@ -270,33 +324,15 @@ class _Reader:
 
     def _read_operator_policy(self, parameter: _Parameter, number: int) -> RabbitPolicy:
         value = parameter.value
-        entry = {**value, "name": parameter.name} if isinstance(value, dict) else value
+        entry = {**value, "name": parameter.name, "vhost": parameter.vhost} if isinstance(value, dict) else value
         return self._convert(entry, RabbitPolicy, ("parameters", number))
 
-    def _choose(self, vhosts: Mapping[str, _Vhost], with_queues: set[str | None], wanted: str | None) -> _Vhost:
-        if wanted is None:
-            candidates = [name for name in vhosts if name in with_queues] or [*vhosts]
-            if len(candidates) == 1 or _DEFAULT_VHOST in candidates:
-                return vhosts[candidates[0] if len(candidates) == 1 else _DEFAULT_VHOST]
-        elif wanted in vhosts:
-            return vhosts[wanted]
-        problem = "has several virtual hosts" if wanted is None else f"has no virtual host {wanted}"
-        raise InvalidDefinitions(f"{self._where}: {problem}; choose one with --vhost: {', '.join(sorted(vhosts))}")
+
+def _omit_vhost(name: str, reason: str) -> Omission:
+    return Omission(f"virtual host {name}, with all its contents", reason)
 
 
-def _omit_vhosts(chosen: _Vhost, vhosts: Mapping[str, _Vhost]) -> Iterator[Omission]:
-    for name in sorted(vhosts.keys() - {chosen.name}):
-        reason = "a cluster has one virtual host; import each of the others into a cluster of its own, with --vhost"
-        yield Omission(f"virtual host {name}, with all its contents", reason)
-    if chosen.name != _DEFAULT_VHOST:
-        reason = "its name is a setting of the members: set amqp.virtual_host to it, unless you have already"
-        yield Omission(f"virtual host {chosen.name}", reason, is_partial=True)
-
-
-def _omit_parameters(vhost: _Vhost, parameters: list[_Parameter], global_ones: list[_Parameter]) -> Iterator[Omission]:
-    if vhost.limits or any(each.component == "vhost-limits" for each in parameters):
-        reason = "the number of queues has a fixed limit; limit connections with the setting amqp.max_connections"
-        yield Omission(f"limits of virtual host {vhost.name}", reason)
+def _omit_parameters(parameters: list[_Parameter]) -> Iterator[Omission]:
     for each in parameters:
         if each.component == "shovel":
             reason = "Sybline has no shovels; run the shovel on a RabbitMQ node, with Sybline's AMQP URL as one end"
@@ -307,8 +343,11 @@ def _omit_parameters(vhost: _Vhost, parameters: list[_Parameter], global_ones: l
         else:
             reason = "it configures a RabbitMQ plugin, and Sybline has no plugins"
         yield Omission(f"{each.component or 'parameter'} {each.name}", reason)
-    for each in global_ones:
-        if each.value not in (None, {}):
+
+
+def _omit_global_parameters(parameters: list[_Parameter]) -> Iterator[Omission]:
+    for each in parameters:
+        if each.value not in (None, {}) and each.name != "internal_cluster_id":  # Every cluster has one.
             yield Omission(
                 f"global parameter {each.name}", "it describes the RabbitMQ cluster; Sybline does not need it"
             )

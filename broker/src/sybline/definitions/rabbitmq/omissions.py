@@ -13,6 +13,10 @@ class Omission(NamedTuple):
     reason: str  # with what to do instead
     is_partial: bool = False
 
+    def in_vhost(self, name: str) -> "Omission":
+        """Return the same omission in a virtual host. The empty name stands for the default one."""
+        return self._replace(item=f"vhost {name}: {self.item}") if name else self
+
 
 def describe_omissions(omissions: Iterable[Omission]) -> str:
     """Return the list as text, or "" if it is empty. Items with the same reason share it."""

@@ -1,41 +1,38 @@
-"""Finds the policy and the operator policy of a queue or an exchange, and merges them as RabbitMQ 4.2 does."""
+"""Converts the policies of a virtual host, and finds what they make of a name in RabbitMQ and in the cluster.
 
+The two differ where a policy cannot be imported, and because an imported queue counts as a quorum queue.
+"""
+
+import json
 import re
 from collections.abc import Iterator
-from typing import Any, Final
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
 
+from sybline.amqp_codec import policy_keys
+from sybline.amqp_codec.policy_keys import ALTERNATE, CONSUMER_TIMEOUT, EXCHANGE, INERT_KEYS, QUEUE_KEYS
 from sybline.auth.rabbitmq_expressions import compile_expression
-from sybline.definitions.rabbitmq.export import RabbitExport, RabbitPolicy
+from sybline.definitions.model import (
+    POLICY_SECTIONS,
+    VHOSTS_SINCE,
+    Definition,
+    Definitions,
+    InvalidDefinitions,
+    define_policy,
+    name_object,
+    show_differences,
+    write_definition,
+)
+from sybline.definitions.rabbitmq.export import RabbitPolicy, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
+from sybline.definitions.rules import check_rules
+from sybline.definitions.vhosts import show_policy
+from sybline.state_machine.commands import Policy
+from sybline.state_machine.vhosts.policies import CompiledPolicy, Policies, compile_policy
 
-# The keys that have an argument of the same name after `x-`. Of two values of a limit, the lower one applies.
-LIMIT_KEYS: Final = ("message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit")
-QUEUE_KEYS: Final = (*LIMIT_KEYS, "overflow", "dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy")
-ALTERNATE: Final = "alternate-exchange"
-EXCHANGE: Final = "exchange"  # beside the types of queues
-
-_APPLIES_TO: Final = {
-    EXCHANGE: ("all", "exchanges"),
-    "classic": ("all", "queues", "classic_queues"),
-    "quorum": ("all", "queues", "quorum_queues"),
-}
-_STREAM_KEYS: Final = frozenset({"max-age", "stream-max-segment-size-bytes", "initial-cluster-size"})
-# A policy with one of these keys does not match a queue of that type at all, so one of a lower priority may.
-_UNSUPPORTED: Final = {
-    "classic": _STREAM_KEYS
-    | {"delivery-limit", "dead-letter-strategy", "max-in-memory-length", "max-in-memory-bytes", "target-group-size"},
-    "quorum": _STREAM_KEYS
-    | {"max-priority", "queue-mode", "queue-master-locator"}
-    | {"ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown", "ha-promote-on-failure"},
-}
-
-
-def stricter(first: Any, second: Any) -> Any:
-    """Return the lower of two limits. A negative one is no limit. An invalid one is returned, to be rejected later."""
-    for each in (first, second):
-        if type(each) is not int:
-            return each
-    return max(first, second) if min(first, second) < 0 else min(first, second)
+IMPORTED_TYPE: Final = "quorum"  # Policies take a queue that was not declared over AMQP for one of this type.
+_KNOWN_KEYS: Final = INERT_KEYS | {*QUEUE_KEYS, CONSUMER_TIMEOUT, ALTERNATE}
+_MERGED: Final = "what it matches now gets its values as options"
 
 
 def explain_unused(key: str) -> str:
@@ -43,79 +40,123 @@ def explain_unused(key: str) -> str:
     name = key.removeprefix("x-")
     if name.startswith("federation-"):
         return f"{key} is left out: Sybline has no federation; republish the messages with a program of your own"
-    if name == "consumer-timeout":
-        return f"{key} is left out: a consumer may hold a message for an hour; ack it within that time"
+    if name == CONSUMER_TIMEOUT:
+        return f"{key} is left out: only a declaration over AMQP can have it; set {name} in a policy"
     if name.startswith(("ha-", "queue-", "quorum-", "max-in-memory-")) or name.endswith("-size"):
         return f"{key} is not needed: every queue is on disk on all members"
     return f"{key} is left out: it has no meaning in Sybline; check whether your programs rely on it"
 
 
+class _Exported(NamedTuple):
+    """A policy as RabbitMQ matches it."""
+
+    policy: RabbitPolicy
+    pattern: re.Pattern[bytes]
+    kinds: tuple[str, ...]
+
+
 class RabbitPolicies:
-    """The policies of a virtual host. It remembers which ones have matched."""
+    """The policies to add to a virtual host, in `wanted` by section."""
 
-    def __init__(self, export: RabbitExport) -> None:
-        self._levels = (_Level("policy", export.policies), _Level("operator policy", export.operator_policies))
+    def __init__(self, vhost: RabbitVhost, current: Definitions) -> None:
+        self.wanted: dict[str, dict[str, Definition]] = {section: {} for section in POLICY_SECTIONS}
+        self.omissions: dict[Omission, None] = {}
+        self.count = 0  # of those in the export that the cluster has afterwards
+        self._current = current
+        self._exported: dict[str, list[_Exported]] = {section: [] for section in POLICY_SECTIONS}
+        self._afterwards = Policies()
+        self._foreign_queues = sorted(current.queues.keys() - {each.name for each in vhost.queues})
+        for section in POLICY_SECTIONS:
+            for name, policy in getattr(current, section).items():
+                self._afterwards.put(_compile(section, name, policy))
+            for exported in sorted(getattr(vhost, section), key=lambda each: (-each.priority, each.name)):
+                self.omissions |= dict.fromkeys(self._add(section, exported))
 
-    def find(self, name: str, kind: str) -> dict[str, Any]:
-        """Return the effective definition for a queue of the type `kind`, or for an EXCHANGE."""
-        definition, operators = (level.find(name, kind) for level in self._levels)
-        both = (key for key in LIMIT_KEYS if key in definition and key in operators)
-        return definition | operators | {key: stricter(definition[key], operators[key]) for key in both}
+    def _add(self, section: str, policy: RabbitPolicy) -> Iterator[Omission]:
+        item, pattern = name_object(section, policy.name), compile_expression(policy.pattern)
+        if pattern is None:
+            yield Omission(item, "its pattern is invalid, or has syntax that only PCRE knows; rewrite it in the export")
+            return
+        kinds = policy_keys.list_kinds(policy.apply_to, policy.definition)
+        self._exported[section].append(_Exported(policy, pattern, kinds))
+        definition, is_imported = _convert_keys(policy), False
+        if definition:
+            try:
+                self._define(
+                    section, policy.name, define_policy(policy.pattern, definition, policy.apply_to, policy.priority)
+                )
+                is_imported = True
+                self.count += 1
+            except InvalidDefinitions as error:
+                yield Omission(item, str(error))
+        for key in (key for key in policy.definition if key not in definition):
+            yield Omission(item, explain_unused(key), is_imported)
 
-    def list_omissions(self) -> Iterator[Omission]:
-        """Yield what is left out, once all queues and exchanges have been looked up."""
-        for level in self._levels:
-            yield from level.list_omissions()
+    def _define(self, section: str, name: str, policy: Definition) -> None:
+        current = self._current
+        if (has := getattr(current, section).get(name)) is not None:
+            if differences := show_differences(show_policy(has), show_policy(policy)):
+                raise InvalidDefinitions(f"the cluster has it with other values, and keeps them ({differences})")
+            return
+        if manager := current.managers.get((section, name)):
+            raise InvalidDefinitions(f"its name belongs to {manager}")
+        if current.state_version < VHOSTS_SINCE:
+            raise InvalidDefinitions(f"members of an earlier release have no policies, so {_MERGED}")
+        sections: dict[str, Any] = {section: {name: policy}}
+        check_rules("rewrite it in the export", replace(Definitions({}, {}, {}, {}), **sections))
+        compiled = _compile(section, name, policy)
+        # A TTL or a length limit would delete messages of queues that have nothing to do with the export.
+        may_match_queues = {*compiled.kinds} - {EXCHANGE} and not INERT_KEYS.issuperset(policy["definition"])
+        for queue in filter(compiled.pattern.matches, self._foreign_queues if may_match_queues else ()):
+            raise InvalidDefinitions(
+                f"it would also change the cluster's queue {queue}, which the export lacks, so {_MERGED}"
+            )
+        self.wanted[section][name] = policy
+        self._afterwards.put(compiled)
 
+    def find_here(self, name: str, kind: str) -> dict[str, Any]:
+        """Return the effective definition that a queue of this type, or an EXCHANGE, has after the import."""
+        return self._afterwards.match(name, kind).definition()
 
-class _Level:
-    """The policies, or the operator policies. One of each applies."""
+    def find_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:
+        """Like `find_here`, for RabbitMQ.
 
-    def __init__(self, title: str, policies: list[RabbitPolicy]) -> None:
-        self._title = title
-        ranked = sorted(policies, key=lambda each: -each.priority)
-        self._ranked: list[tuple[RabbitPolicy, re.Pattern[bytes] | None]] = [
-            (each, compile_expression(each.pattern)) for each in ranked
-        ]
-        self._used: set[str] = set()
-        self._ties: dict[Omission, None] = {}
+        Raises:
+            ValueError: a policy that matches has a value which Sybline does not support.
+        """
+        return policy_keys.combine(*(self._find(section, name, kind) for section in POLICY_SECTIONS))
 
-    def find(self, name: str, kind: str) -> dict[str, Any]:
+    def _find(self, section: str, name: str, kind: str) -> policy_keys.Definition:
         matching = [
-            policy
-            for policy, pattern in self._ranked
-            if policy.apply_to in _APPLIES_TO.get(kind, ())
-            and _UNSUPPORTED.get(kind, frozenset()).isdisjoint(policy.definition)
-            and pattern is not None
-            and pattern.search(name.encode())
+            each.policy for each in self._exported[section] if kind in each.kinds and each.pattern.search(name.encode())
         ]
         if not matching:
             return {}
-        chosen = matching[0]
-        self._used.add(chosen.name)
+        chosen, named = matching[0], name_object(section, matching[0].name)
         for other in matching[1:]:
             if other.priority == chosen.priority and other.definition != chosen.definition:
                 reason = (
-                    f"{self._title} {chosen.name} is used, but {other.name} has the same priority, and RabbitMQ may "
-                    "use either; give them different priorities in the export"
+                    f"{named} is used, but {other.name} has the same priority, and RabbitMQ may use either; give them "
+                    "different priorities"
                 )
                 item = f"{EXCHANGE if kind == EXCHANGE else 'queue'} {name}"
-                self._ties[Omission(item, reason, is_partial=True)] = None
-        return chosen.definition
+                self.omissions[Omission(item, reason, is_partial=True)] = None
+        effective = (ALTERNATE,) if kind == EXCHANGE else QUEUE_KEYS
+        definition = {key: value for key, value in _convert_keys(chosen).items() if key in effective}
+        try:
+            return definition and policy_keys.read_definition(json.dumps(definition), is_operator=False)
+        except ValueError as error:
+            raise ValueError(f"{named}: {error}") from error
 
-    def list_omissions(self) -> Iterator[Omission]:
-        yield from self._ties
-        later = "Sybline has no policies, so declare later queues and exchanges with these arguments"
-        for policy, pattern in self._ranked:
-            item = f"{self._title} {policy.name}"
-            unused = [key for key in policy.definition if key not in (*QUEUE_KEYS, ALTERNATE)]
-            is_carried = policy.name in self._used and len(unused) < len(policy.definition)
-            if pattern is None:
-                yield Omission(
-                    item, "its pattern is invalid, or has syntax that only PCRE knows; rewrite it in the export"
-                )
-            elif is_carried:
-                yield Omission(item, f"it is merged into what it matches now; {later}", is_partial=True)
-            elif policy.name not in self._used:
-                yield Omission(item, f"it applies to nothing that is imported; {later}")
-            yield from (Omission(item, explain_unused(key), is_carried) for key in unused)
+
+def _convert_keys(policy: RabbitPolicy) -> Definition:
+    """Return the part of a definition that a policy can have here."""
+    definition = {key: value for key, value in policy.definition.items() if key in _KNOWN_KEYS}
+    if type(limit := definition.get("delivery-limit")) is int:
+        definition["delivery-limit"] = max(limit, -1)  # Every negative number means no limit.
+    return definition
+
+
+def _compile(section: str, name: str, policy: Definition) -> CompiledPolicy:
+    fields = policy | {"definition": write_definition(policy)}
+    return compile_policy(Policy(name=name, is_operator=section == "operator_policies", **fields))

@@ -4,6 +4,7 @@ Arguments are mapped by the functions of the AMQP listener, so that a client's d
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from sybline import limits
@@ -12,45 +13,43 @@ from sybline.amqp_codec.arguments import (
     QUEUE_TYPE,
     alternate_exchange,
     exchange_kind,
+    hashed_value,
     queue_options,
 )
-from sybline.definitions.model import Definition, Definitions, InvalidDefinitions
-from sybline.definitions.rabbitmq.export import RabbitBinding, RabbitExchange, RabbitExport, RabbitQueue
+from sybline.amqp_codec.binding_arguments import write_arguments
+from sybline.amqp_codec.policy_keys import ALTERNATE, EXCHANGE, apply_definition
+from sybline.definitions.model import HASH_KEYS, VHOSTS_SINCE, Definition, Definitions, InvalidDefinitions
+from sybline.definitions.rabbitmq.export import RabbitBinding, RabbitExchange, RabbitQueue, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
-from sybline.definitions.rabbitmq.policies import (
-    ALTERNATE,
-    EXCHANGE,
-    LIMIT_KEYS,
-    QUEUE_KEYS,
-    RabbitPolicies,
-    explain_unused,
-    stricter,
-)
+from sybline.definitions.rabbitmq.policies import IMPORTED_TYPE, RabbitPolicies, explain_unused
 from sybline.definitions.rules import check_rules
-from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
+from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.queue_options import FIELDS, QueueOptions, check_combination
-from sybline.state_machine.queues import topics
+from sybline.state_machine.queues import matching, topics
 
 _NO_LIMITS: Final = QueueOptions(max_messages=limits.QUEUE_NUMBER_MAX, max_bytes=0, max_attempts=0)
 _QUORUM_DELIVERY_LIMIT: Final = 20  # the default from RabbitMQ 4.0 on
 _QUEUE_ARGUMENTS: Final = frozenset(COMPARED_ARGUMENTS)  # those that become options
+# A policy's keys alone do not set these, because their defaults differ for a queue that AMQP has not declared.
+_IMPLIED_OPTIONS: Final = ("overflow", "limits_exclude_unacked", "drop_unroutable_dead_letters")
 _DURABLE: Final = "it is transient in RabbitMQ and durable here; delete it when you no longer need it"
 
 
 class RabbitTopology:
-    """The queues and exchanges to add to a cluster.
+    """The queues, exchanges and policies to add to a virtual host.
 
     An exchange that the cluster has is listed as it is, with the new bindings after its own.
     """
 
-    def __init__(self, export: RabbitExport, current: Definitions) -> None:
+    def __init__(self, export: RabbitVhost, current: Definitions) -> None:
         self.queues: dict[str, Definition] = {}
         self.exchanges: dict[str, Definition] = {}
         self.omissions: list[Omission] = []
         self.queue_names: set[str] = set()  # those of the export that the cluster has afterwards
         self._export = export
         self._current = current
-        self._policies = RabbitPolicies(export)
+        self._bindings = 0
+        self.policies = RabbitPolicies(export, current)
         self._exported_exchanges = {each.name for each in export.exchanges}
         # An export leaves out the built-in exchanges, but policies match them too.
         built_in = (RabbitExchange(name=name, type=kind) for name, kind in PREDECLARED.items())
@@ -72,7 +71,9 @@ class RabbitTopology:
                 item = f"binding of {binding.destination_type} {binding.destination} to {binding.source}{key}"
                 self.omissions.append(Omission(item, str(error)))
         self._check_targets()
-        self.omissions += self._policies.list_omissions()
+        exchanges = self._exported_exchanges.intersection(self.exchanges)
+        self.counts = {"exchanges": len(exchanges), "bindings": self._bindings, "policies": self.policies.count}
+        self.omissions += self.policies.omissions
 
     def _note(self, item: str, reason: str) -> None:
         self.omissions.append(Omission(item, reason, is_partial=True))
@@ -86,9 +87,7 @@ class RabbitTopology:
             raise ValueError(
                 f"the cluster has a queue of this name, which belongs to {self._current.managers['queues', name]}"
             )
-        kind = self._find_type(queue)
-        arguments, notes = self._merge_arguments(queue, kind)
-        options = queue_options(arguments).with_defaults(_NO_LIMITS)
+        declared, options, notes = self._convert_arguments(queue)
         options.check()
         check_combination(options, dead_letters=False)
         defined = options.to_keys()
@@ -96,10 +95,12 @@ class RabbitTopology:
         self.queue_names.add(name)
         if name not in self._current.queues:
             self.queues[name] = defined
-        elif differences := _show_differences(QueueOptions.from_keys(self._current.queues[name]), options):
-            raise ValueError(
-                f"the cluster has it with other options, and keeps them ({differences}); change or delete it"
-            )
+        else:
+            has = QueueOptions.from_keys(self._current.queues[name])
+            if (differences := _show_differences(has, options)) and _show_differences(has, declared):
+                raise ValueError(
+                    f"the cluster has it with other options, and keeps them ({differences}); change or delete it"
+                )
         notes += (explain_unused(key) for key in queue.arguments if key not in _QUEUE_ARGUMENTS)
         for reason in notes if queue.durable else (*notes, _DURABLE):
             self._note(item, reason)
@@ -109,37 +110,56 @@ class RabbitTopology:
         kind = str(next(each for each in named if each and each != "undefined"))
         return kind.removeprefix("rabbit_").removesuffix("_queue")  # Some versions export the name of the module.
 
-    def _merge_arguments(self, queue: RabbitQueue, kind: str) -> tuple[dict[str, Any], list[str]]:
-        """Return the arguments with what policies and defaults add, and notes on what they would have overridden."""
-        policy = self._policies.find(queue.name, kind)
-        arguments = (
-            {f"x-{key}": policy[key] for key in QUEUE_KEYS if key in policy} | queue.arguments | {QUEUE_TYPE: kind}
-        )
-        if "x-dead-letter-exchange" not in arguments and "x-dead-letter-routing-key" not in queue.arguments:
-            arguments.pop("x-dead-letter-routing-key", None)  # In a policy, it has no effect without an exchange.
-        if kind == "quorum" and not self._export.is_before_4:
-            arguments.setdefault("x-delivery-limit", _QUORUM_DELIVERY_LIMIT)
+    def _convert_arguments(self, queue: RabbitQueue) -> tuple[QueueOptions, QueueOptions, list[str]]:
+        """Return the options that a declaration gives a queue, those to import, and notes on what differs.
+
+        The import adds what the queue's policies do in RabbitMQ and not here. It never changes the value of an
+        argument, so that the declarations of programs still match.
+        """
+        kind = self._find_type(queue)
+        arguments = queue.arguments | {QUEUE_TYPE: kind}
         if type(limit := arguments.get("x-delivery-limit")) is int:
             arguments["x-delivery-limit"] = max(limit, -1)  # Every negative number means no limit.
-        notes = []
-        for key in (key for key in QUEUE_KEYS if key in policy and f"x-{key}" in queue.arguments):
-            declared = arguments[f"x-{key}"]
-            if key in LIMIT_KEYS:
-                effective = stricter(declared, policy[key])
-            else:
-                effective = policy[key] if (key, kind) == ("overflow", "quorum") else declared
-            if effective != declared:
-                notes.append(
-                    f"x-{key} stays {declared}, so that your programs' declarations match, but a policy made it "
-                    f"{effective}; to keep that, change the argument in the programs and in the export"
-                )
-        return arguments, notes
+        given = queue_options(arguments)
+        own = declared = given.with_defaults(_NO_LIMITS).completed()
+        there, here = (
+            self.policies.find_in_rabbitmq(queue.name, kind),
+            self.policies.find_here(queue.name, IMPORTED_TYPE),
+        )
+        has_limit = "delivery-limit" in there or given.max_attempts is not None
+        if kind == "quorum" and not (has_limit or self._export.is_before_4):
+            own = replace(own, max_attempts=_QUORUM_DELIVERY_LIMIT + 1)
+        expected = apply_definition(own, arguments, there, has_dead_letter_queue=False).specified()
+
+        def find_differences() -> dict[str, Any]:
+            effective = apply_definition(own, {}, here, has_dead_letter_queue=False).specified()
+            return {name: value for name, value in effective.items() if value != expected[name]}
+
+        implied = {name: expected[name] for name in find_differences() if name in _IMPLIED_OPTIONS}
+        own = replace(own, **implied)
+        merged = {
+            name: expected[name]
+            for name in find_differences()
+            if getattr(given, name) is None and expected[name] != getattr(own, name)
+        }
+        own, notes = replace(own, **merged), []
+        if merged:
+            notes.append(
+                f"its policy does not apply to it here, so it has {', '.join(merged)} as its own; change that with "
+                "`sybline queues update`"
+            )
+        notes += (
+            f"with the policies that match it here, {name} is {value or 'none'}, not {expected[name] or 'none'}; an "
+            "imported queue counts as a quorum queue"
+            for name, value in find_differences().items()
+        )
+        return declared, own, notes
 
     # --- exchanges ---
     def _add_exchange(self, exchange: RabbitExchange) -> None:
         name, item = exchange.name, f"exchange {exchange.name}"
         if not name or name in PREDECLARED:  # AMQP clients always find it, and it is created with its first binding.
-            if name and ALTERNATE in self._policies.find(name, EXCHANGE):
+            if name and self._find_alternate(name, {}):
                 self._define_exchange(name, PREDECLARED[name], {})
             return
         if name.startswith("amq."):
@@ -147,28 +167,39 @@ class RabbitTopology:
         if name == ROUTING_KEYS_ALIAS:
             raise ValueError("over AMQP, this name stands for the routing keys of queues; rename the exchange")
         kind = exchange_kind(exchange.type, exchange.arguments)
-        self._define_exchange(name, kind, exchange.arguments, is_internal=exchange.internal)
+        hashed = hashed_value(kind, exchange.arguments)
+        options = {key.replace("-", "_"): value for key, value in hashed.items()} | {"internal": exchange.internal}
+        self._define_exchange(name, kind, exchange.arguments, options)
         if exchange.auto_delete:
             self._note(item, "it is not auto-delete here; delete it when you no longer need it")
         elif not exchange.durable:
             self._note(item, _DURABLE)
-        for key in (key for key in exchange.arguments if key not in (ALTERNATE, "x-delayed-type")):
+        for key in (key for key in exchange.arguments if key not in (ALTERNATE, "x-delayed-type", *hashed)):
             self._note(item, explain_unused(key))
 
+    def _find_alternate(self, name: str, arguments: Mapping[str, Any]) -> str:
+        """Return the exchange's own alternate. That is its policy's, if the policy does not apply here."""
+        there, here = self.policies.find_in_rabbitmq(name, EXCHANGE), self.policies.find_here(name, EXCHANGE)
+        is_applied = there.get(ALTERNATE) == here.get(ALTERNATE)
+        alternate = alternate_exchange({**({} if is_applied else there), **arguments})
+        return "" if alternate == name else alternate  # A policy for all exchanges also matches their alternate.
+
     def _define_exchange(
-        self, name: str, kind: str, arguments: Mapping[str, Any], *, is_internal: bool = False
+        self, name: str, kind: str, arguments: Mapping[str, Any], options: Mapping[str, Any] | None = None
     ) -> None:
+        if kind not in FIRST_KINDS and self._current.state_version < VHOSTS_SINCE:
+            raise ValueError(f"members of an earlier release have no {kind} exchanges; upgrade them, and import again")
         if manager := self._current.managers.get(("exchanges", name)):
             raise ValueError(f"the cluster has an exchange of this name, which belongs to {manager}")
-        alternate = alternate_exchange({**self._policies.find(name, EXCHANGE), **arguments})
-        if alternate == name:  # A policy for all exchanges also matches their alternate, where it has no effect.
-            alternate = ""
-        options = {"alternate": alternate, "internal": is_internal}
+        options = {"alternate": self._find_alternate(name, arguments), **(options or {})}
+        alternate, is_internal = options["alternate"], options.get("internal", False)
         defined: Definition = {"kind": kind, **{key: value for key, value in options.items() if value}, "bindings": []}
         _check_names(Definitions({}, {}, {}, {}, {name: defined}))
         has = self._current.exchanges.get(name, defined)
         if has["kind"] != kind:
             raise ValueError(f"the cluster has it as a {has['kind']} exchange, not {kind}; delete that one first")
+        if name in self._exported_exchanges and any(has.get(key) != defined.get(key) for key in HASH_KEYS):
+            raise ValueError("the cluster has it, and hashes another value; delete that one first")
         self.exchanges[name] = {**has, "bindings": [*has["bindings"]]}
         if alternate and has.get("alternate") != alternate:
             reason = f"the cluster has it without the alternate {alternate}; set that with `sybline exchanges update`"
@@ -179,8 +210,13 @@ class RabbitTopology:
 
     def _check_targets(self) -> None:
         """Report dead-letter and alternate exchanges that the cluster will not have."""
-        targets = [("queue", name, each.get("dead_letter_exchange")) for name, each in self.queues.items()]
-        targets += (("exchange", name, each.get("alternate")) for name, each in self.exchanges.items())
+        find = self.policies.find_here
+        targets = [
+            ("queue", name, each.get("dead_letter_exchange") or find(name, IMPORTED_TYPE).get("dead-letter-exchange"))
+            for name, each in self.queues.items()
+        ]
+        for name, each in self.exchanges.items():
+            targets.append(("exchange", name, each.get("alternate") or find(name, EXCHANGE).get(ALTERNATE)))
         known = {BY_QUEUE_NAME, *PREDECLARED, *self.exchanges, *self._current.exchanges}
         for what, name, target in targets:
             if target and target not in known:
@@ -189,9 +225,7 @@ class RabbitTopology:
 
     def _explain_missing(self, exchange: str) -> str:
         if exchange in self._exported_exchanges or exchange.startswith("amq."):
-            return (
-                f"exchange {exchange} is not imported; route these messages through a direct, fanout or topic exchange"
-            )
+            return f"exchange {exchange} is not imported; route these messages through another one"
         return (
             f"exchange {exchange} is not in the export, perhaps because rabbitmqctl leaves out internal exchanges; "
             "import the management UI's export, which has them"
@@ -208,15 +242,20 @@ class RabbitTopology:
         if "" in ends:
             raise ValueError("the default exchange has no bindings; remove this one from the export")
         kinds = {name: self._find_kind(name) for name in ends}
-        defined = {"routing_key": key} if key else {}
+        defined: Definition = {"routing_key": key} if key else {}
         defined[binding.destination_type] = destination
-        _check_names(Definitions({}, {}, {}, {}, {source: {"bindings": [defined]}}))
+        if binding.arguments and self._current.state_version >= VHOSTS_SINCE:
+            defined["arguments"] = binding.arguments
+        _check_names(Definitions({}, {}, {}, {}, {source: {"kind": kinds[source], "bindings": [defined]}}))
         if kinds[source] == "topic" and (exceeded := topics.exceeded_limit(key)):
             raise ValueError(f"a pattern may have at most {exceeded[1]} {exceeded[0]}; use a simpler one")
+        if why := _explain_invalid(kinds[source], binding):
+            raise ValueError(f"{why}; change it in the export")
         for name in (name for name in kinds if name not in self.exchanges):
             self._define_exchange(name, kinds[name], {})
         self.exchanges[source]["bindings"].append(defined)
-        if binding.arguments:
+        self._bindings += 1
+        if binding.arguments and "arguments" not in defined:
             item = f"binding of {binding.destination_type} {destination} to {source}"
             self._note(item, f"its arguments are left out, as a {kinds[source]} exchange routes by the key alone")
 
@@ -229,6 +268,12 @@ class RabbitTopology:
         if found is None:
             raise ValueError(self._explain_missing(exchange))
         return str(found["kind"])
+
+
+def _explain_invalid(kind: str, binding: RabbitBinding) -> str:
+    if kind == "consistent_hash":
+        return matching.explain_invalid_weight(binding.routing_key)
+    return matching.explain_invalid_rule(write_arguments(binding.arguments)) if kind == "headers" else ""
 
 
 def _check_names(definitions: Definitions) -> None:

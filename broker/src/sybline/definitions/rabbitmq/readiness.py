@@ -1,0 +1,63 @@
+"""The report of an import: what carries over from RabbitMQ, and what does not."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from sybline.definitions.rabbitmq.conversion import Conversion
+from sybline.definitions.rabbitmq.management import Traffic
+from sybline.definitions.rabbitmq.omissions import Omission, describe_omissions
+
+_AMQP: Final = ("AMQP 0-9-1", "AMQP 0-9")
+_INTERNAL: Final = "Direct"  # The connections of shovels and federation, which are listed by their parameters.
+
+
+@dataclass(frozen=True, slots=True)
+class Readiness:
+    """What an import carries over, whether or not the cluster has it already."""
+
+    counts: dict[str, int]
+    queues: list[dict[str, Any]]  # `vhost`, `name`, and `messages`, which is None if it is unknown
+    omissions: list[Omission]
+
+    def as_data(self) -> dict[str, Any]:
+        """Return the report for scripts."""
+        omissions = [{"item": each.item, "partial": each.is_partial, "reason": each.reason} for each in self.omissions]
+        return {"counts": self.counts, "queues": self.queues, "omissions": omissions}
+
+    def describe(self) -> str:
+        """Return the report as text."""
+        lines = ["Carries over:", *(f"  {what}: {count:,}" for what, count in self.counts.items())]
+        backlog = [each["messages"] for each in self.queues if each["messages"]]
+        messages = f"Messages are not imported. To move: {sum(backlog):,}, in {len(backlog):,} of the queues."
+        parts = ("\n".join(lines), describe_omissions(self.omissions), messages if backlog else "")
+        return "\n\n".join(filter(None, parts))
+
+
+def assess(converted: Conversion, traffic: Traffic | None) -> Readiness:
+    """Return the report of a conversion, with the traffic if RabbitMQ is running."""
+    wanted = converted.wanted
+    messages = {(each.vhost, each.name): each.messages for each in traffic.queues} if traffic else {}
+    queues = [
+        {"vhost": vhost, "name": name, "messages": messages.get((vhost, name))}
+        for vhost, names in converted.queues.items()
+        for name in names
+    ]
+    counts = {"vhosts": len(converted.queues), "queues": len(queues), **converted.counts, "users": len(wanted.users)}
+    return Readiness(counts, queues, [*converted.omissions, *(_omit_traffic(converted, traffic) if traffic else ())])
+
+
+def _omit_traffic(converted: Conversion, traffic: Traffic) -> Iterator[Omission]:
+    imported = {vhost: {*names} for vhost, names in converted.queues.items()}
+    for queue in traffic.queues:
+        if queue.messages and queue.vhost in imported and queue.name not in imported[queue.vhost]:
+            item = f"vhost {queue.vhost}: messages of queue {queue.name} ({queue.messages:,})"
+            yield Omission(item, "their queue is not imported; let its consumers drain it on RabbitMQ")
+    connections = Counter(
+        (each.vhost, each.user, each.protocol) for each in traffic.connections if each.vhost in imported
+    )
+    for (vhost, user, protocol), count in connections.items():
+        if protocol and protocol not in _AMQP and not protocol.startswith(_INTERNAL):
+            item = f"vhost {vhost}: {protocol} connections of user {user} ({count:,})"
+            yield Omission(item, "of RabbitMQ's protocols, Sybline has only AMQP 0-9-1; change these programs")

@@ -1,0 +1,124 @@
+"""Plans the calls that give a cluster the virtual hosts, policies and role assignments of a file. Pure."""
+
+import json
+from collections.abc import Iterator
+
+from sybline import limits
+from sybline.definitions.model import (
+    CONSUMERS,
+    DECLARER,
+    POLICY_SECTIONS,
+    VHOSTS_SINCE,
+    Change,
+    Definition,
+    Definitions,
+    InvalidDefinitions,
+    name_object,
+    show_differences,
+    show_names,
+    write_definition,
+)
+from sybline.v1 import accounts_pb2
+from sybline.v1 import vhosts_pb2 as pb
+
+
+def check_vhosts(current: Definitions, wanted: Definitions) -> None:
+    """Check the entries of `vhosts` against a cluster.
+
+    Raises:
+        InvalidDefinitions: the cluster has no virtual hosts yet, or the file describes the default one twice.
+    """
+    if wanted.vhosts and current.state_version < VHOSTS_SINCE:
+        raise InvalidDefinitions(
+            "vhosts: some members run an earlier version of Sybline; `sybline members list` names them"
+        )
+    default = wanted.vhosts.get(current.default_vhost)
+    if default is not None and default.sections:
+        raise InvalidDefinitions(
+            f"vhost {current.default_vhost} is the default one: move its {', '.join(sorted(default.sections))} to the "
+            "top level of the file"
+        )
+
+
+def change_vhost(cluster: Definitions, file: Definitions, name: str) -> tuple[list[Change], list[Change]]:
+    """Return the changes of a virtual host's options: those before the changes of its queues, and those after them.
+
+    A lower limit removes no queue, so an export may have more queues than its `max_queues`. That limit then comes last.
+    """
+    if name not in file.vhosts or ("vhosts", name) in cluster.managers:
+        return [], []
+    has, options = cluster.vhosts.get(name), file.vhosts[name].options
+    old = None if has is None else has.options
+    current, wanted = (cluster, file) if name == cluster.default_vhost else (has, file.vhosts[name])
+    queues = {**(current.queues if current else {}), **wanted.queues}
+    count = len(
+        queues.keys() | {each + limits.DEAD_LETTER_SUFFIX for each in queues if queues[each].get("dead_letters")}
+    )
+    most = options.get("limits", {}).get("max_queues", count)
+    if most >= count or most == (old or {}).get("limits", {}).get("max_queues"):
+        return [*_put_vhost(name, old, options)], []
+    unlimited = options | {"limits": {key: value for key, value in options["limits"].items() if key != "max_queues"}}
+    return [*_put_vhost(name, old, unlimited)], [*_put_vhost(name, unlimited, options)]
+
+
+def _put_vhost(name: str, old: Definition | None, new: Definition) -> Iterator[Change]:
+    request = pb.PutVhostRequest(name=name, **new)
+    if old is None:
+        yield Change(f"create vhost {name}", "Vhosts.PutVhost", request)
+    elif differences := show_differences(show_options(old), show_options(new)):
+        yield Change(f"options of vhost {name}", "Vhosts.PutVhost", request, differences)
+
+
+def show_options(options: Definition) -> dict[str, str]:
+    """Return the options of a virtual host as texts, with its limits among them."""
+    flat = {key: value for key, value in options.items() if key != "limits"} | options.get("limits", {})
+    return {key: show_names(value) if key == "tags" else str(value) for key, value in flat.items()}
+
+
+def delete_vhosts(current: Definitions, wanted: Definitions) -> Iterator[Change]:
+    """Yield the deletions of the virtual hosts that the file does not name, unless a controller has something there."""
+    if "vhosts" not in wanted.sections:
+        return
+    for name in sorted(current.vhosts.keys() - wanted.vhosts.keys() - {current.default_vhost}):
+        vhost = current.vhosts[name]
+        if ("vhosts", name) in current.managers or {*vhost.managers.values()} - {CONSUMERS, DECLARER}:
+            continue
+        held = f"with queues: {len(vhost.queues):,}; messages: {sum(vhost.stored.values()):,}"
+        details = held if "queues" in vhost.sections else "with all its queues and messages"
+        yield Change(f"delete vhost {name}", "Vhosts.DeleteVhost", pb.DeleteVhostRequest(name=name), details)
+
+
+def change_policies(current: Definitions, wanted: Definitions, *, delete: bool) -> Iterator[Change]:
+    """Yield the changes of the policies and operator policies of one virtual host."""
+    for section in POLICY_SECTIONS:
+        is_operator, has, listed = section == "operator_policies", getattr(current, section), getattr(wanted, section)
+        for name, policy in listed.items():
+            fields = policy | {"name": name, "operator": is_operator, "definition": write_definition(policy)}
+            request, named = pb.PutPolicyRequest(policy=pb.Policy(**fields)), name_object(section, name)
+            if name not in has:
+                yield Change(f"create {named}", "Vhosts.PutPolicy", request)
+            elif differences := show_differences(show_policy(has[name]), show_policy(policy)):
+                yield Change(f"replace {named}", "Vhosts.PutPolicy", request, differences)
+        for name in sorted(has.keys() - listed.keys()) if delete and section in wanted.sections else ():
+            deletion = pb.DeletePolicyRequest(name=name, operator=is_operator)
+            yield Change(f"delete {name_object(section, name)}", "Vhosts.DeletePolicy", deletion)
+
+
+def show_policy(policy: Definition) -> dict[str, str]:
+    """Return the fields of a policy and the keys of its definition as texts."""
+    fields = {"apply_to": "all", "priority": 0} | {key: value for key, value in policy.items() if key != "definition"}
+    return {key: json.dumps(value, ensure_ascii=False) for key, value in (policy["definition"] | fields).items()}
+
+
+def change_assignments(current: Definitions, wanted: Definitions, *, delete: bool) -> tuple[list[Change], list[Change]]:
+    """Return the changes that assign roles in a virtual host other than the default one, and those that unassign."""
+    assigned, unassigned = [], []
+    for name in {**wanted.users, **(current.users if delete and "users" in wanted.sections else {})}:
+        has, listed = (dict.fromkeys(each.users.get(name, {}).get("roles", ())) for each in (current, wanted))
+        for role in (role for role in listed if role not in has):
+            assign = accounts_pb2.AssignRoleRequest(username=name, role=role)
+            assigned.append(Change(f"give user {name} the role {role}", "Accounts.AssignRole", assign))
+        for role in (role for role in has if role not in listed):
+            unassign = accounts_pb2.UnassignRoleRequest(username=name, role=role)
+            unassigned.append(Change(f"take the role {role} from user {name}", "Accounts.UnassignRole", unassign))
+    return assigned, unassigned
