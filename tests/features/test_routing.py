@@ -1,5 +1,7 @@
 """The rules of docs/routing.md."""
 
+import asyncio
+
 import pytest
 
 from sybline import Broker, PublishError
@@ -59,3 +61,31 @@ async def test_a_cycle_of_exchanges_delivers_once(broker: Broker) -> None:
     await broker.bind("q", "k", exchange="y")
     await broker.publish("k", b"1", exchange="x")
     assert await drain(broker, "q") == [b"1"]
+
+
+@pytest.mark.parametrize(("mode", "bodies"), [("all", [b"both"]), ("any", [b"both", b"one"])])
+async def test_a_headers_binding_needs_all_or_any_of_its_arguments(
+    broker: Broker, mode: str, bodies: list[bytes]
+) -> None:
+    await broker.create_exchange("x", "headers")
+    await broker.create_queue("q")
+    await broker.bind("q", exchange="x", arguments={"x-match": mode, "a": "1", "b": "2"})
+    for body, headers in ((b"both", {"a": "1", "b": "2"}), (b"one", {"a": "1"}), (b"none", {"a": "2"})):
+        await broker.publish("k", body, headers, exchange="x", mandatory=False)
+    assert await drain(broker, "q") == bodies
+
+
+async def test_adding_a_consistent_hash_binding_moves_no_key_between_the_others(broker: Broker) -> None:
+    keys = [b"%d" % number for number in range(20)]
+    await broker.create_exchange("x", "consistent_hash")
+    shares = []
+    for added in ("ab", "c"):
+        for queue in added:
+            await broker.create_queue(queue)
+            await broker.bind(queue, "1", exchange="x")
+        await asyncio.gather(*(broker.publish(key.decode(), key, exchange="x") for key in keys))
+        shares.append([set(await drain(broker, queue)) for queue in "ab"])
+    (a, b), (later_a, later_b) = shares
+    assert a ^ b == set(keys)
+    assert later_a < a
+    assert later_b < b
