@@ -20,7 +20,7 @@ from urllib.parse import unquote, urlsplit
 from tests.amqp_suites.brokers import GUEST
 from tests.amqp_suites.differential import frames
 
-REPLY_S = 10.0
+REPLY_S = 60.0  # only ends a hang; on a busy machine, RabbitMQ has taken more than 10 s to delete a queue
 EVENT_S = 5.0
 QUIET_S = 0.3  # how long to watch for a frame that must not come
 FRAME_MAX = 131_072

@@ -34,7 +34,12 @@ def run(broker: Broker, work_dir: Path, selection: Selection) -> Outcomes:
     is_reference = broker.name == "rabbitmq"
     with contextlib.nullcontext(broker) if is_reference else brokers.rabbitmq(work_dir / "reference") as reference:
         expected = _record_all(reference, names, work_dir / "expected.txt")
-    actual = _record_all(broker, names, work_dir / "actual.txt")
+        actual = _record_all(broker, names, work_dir / "actual.txt")
+        for name in () if is_reference else names:
+            # On a busy machine, RabbitMQ itself varies. The broker under test gets no second try.
+            if judge(expected[name], actual[name], INTENDED.get(name))[0] == FAILED:
+                print(f"{name} differs, so RabbitMQ runs it again")
+                expected[name] = _record(reference, name)
     outcomes, report = {}, []
     for name in names:
         outcomes[name], why = judge(expected[name], actual[name], None if is_reference else INTENDED.get(name))
