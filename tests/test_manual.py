@@ -49,6 +49,7 @@ def test_each_feature_page_has_a_file_of_example_tests() -> None:
     assert [page for page in pages if page.removesuffix(".md") not in tested] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", MODEL_PAGES)
 def test_the_examples_of_a_page_print_what_their_comments_say(page: str) -> None:
     check_examples(page)

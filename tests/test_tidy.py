@@ -48,9 +48,8 @@ def test_no_two_classes_of_a_member_share_a_name() -> None:
     places: dict[str, list[str]] = {}
     for path in tracked("broker/src/sybline/*.py"):
         if path.parent.name not in ("v1", "client"):
-            for node in ast.parse(path.read_text(encoding="utf-8")).body:
-                if isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
-                    places.setdefault(node.name, []).append(str(path.relative_to(ROOT)))
+            for name in re.findall(r"\nclass ([^\W_]\w*)[(:]", "\n" + path.read_text(encoding="utf-8")):
+                places.setdefault(name, []).append(str(path.relative_to(ROOT)))
     assert {name: found for name, found in places.items() if len(found) > 1} == {}
     assert len(places) > 200
 
@@ -90,6 +89,7 @@ def test_every_cited_decision_exists() -> None:
     assert missing == []
 
 
+@pytest.mark.slow
 def test_every_cited_rule_is_written_down() -> None:
     rules = (ROOT / "docs/internals/rules.md").read_text(encoding="utf-8")
     wire = (ROOT / "docs/internals/wire.md").read_text(encoding="utf-8")
@@ -107,6 +107,7 @@ def test_every_cited_rule_is_written_down() -> None:
     assert missing == set()
 
 
+@pytest.mark.slow
 def test_no_rule_is_cited_by_a_number_that_no_page_explains() -> None:
     """Rules are cited as in C-8 (docs/internals/rules.md). Numbers of other lists mean nothing to a reader."""
     number = re.compile(r"\bREG-[A-Z]|[(,] ?[A-Z]\d{1,2}[a-z]?(?=[,;)])")
@@ -142,6 +143,7 @@ def test_every_link_between_documents_leads_somewhere() -> None:
     assert broken == []
 
 
+@pytest.mark.slow
 def test_unfinished_work_is_not_left_in_the_code() -> None:
     words = re.compile(r"\b(TODO|FIXME|XXX)\b|pytest\.(skip|xfail)|mark\.(skip|xfail)\b|NotImplementedError")
     # What a machine lacks is told in one place, where CI makes it a failure.

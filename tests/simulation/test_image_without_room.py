@@ -113,6 +113,7 @@ def test_a_member_that_goes_away_keeps_no_old_files_at_the_leader(stage: Stage) 
     assert installs(stage)
 
 
+@pytest.mark.slow
 def test_a_member_arrives_although_a_checkpoint_takes_less_time_than_its_image(stage: Stage) -> None:
     leader, behind = stage.nodes[LEADER], stage.nodes[BEHIND]
     for _ in range(100):

@@ -39,7 +39,7 @@ class Ended:
 
 def parse(*arguments: str) -> argparse.Namespace:
     """Return the arguments of `sybline members`, as its parser has them."""
-    return build_parser().parse_args(["members", *arguments])
+    return build_parser(is_lazy=True).parse_args(["members", *arguments])
 
 
 async def run_members(server: str, *arguments: str, deadline_s: float = COMMAND_S) -> Ended:

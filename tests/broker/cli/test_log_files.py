@@ -13,6 +13,7 @@ from sybline.storage.journal import COMMAND, Entry, Journal, JournalOptions
 from tests.support.checkpoints import RootOnlyCapture
 from tests.support.paged_bytes import remove_dead
 
+pytestmark = pytest.mark.slow
 OPTIONS = JournalOptions(segment_bytes=8_192, margin_entries=4, margin_bytes=8_192)
 
 

@@ -34,6 +34,7 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.manual_clock import ManualClock
 from tests.support.python_client import connect
 
+pytestmark = pytest.mark.slow
 SET_DEFAULTS = "settings set queues.deliveries=5 queues.messages=500 queues.bytes=9000"
 DEFAULTS = QueueOptions(max_messages=500, max_bytes=9000, max_attempts=5).completed()
 POLICY: dict[str, Any] = {
@@ -79,7 +80,6 @@ def create_as_the_old_client(api: Api, name: str, *, dead_letters: bool = False)
     api.log.apply(DeclareQueue(api.admin, name, name, size=100_000, retry_limit=0, dead_letter=dead_letters))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"max_messages": 7}, {"max_attempts": 0}, {"max_attempts": 2, "max_bytes": 0}])
 async def test_all_entry_points_create_the_same_queue(
     api: Api, site: Site, typed: Typed, tmp_path: Path, options: dict[str, Any]
@@ -152,7 +152,6 @@ async def test_the_original_api_accepts_a_queue_that_the_command_created(api: Ap
         await client.create_queue("a", size=100_000, retry_limit=0)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_old_member", [False, True])
 async def test_programs_keep_declaring_queues_that_the_old_client_created(
     api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch, is_old_member: bool

@@ -27,6 +27,8 @@ from tests.support.admin_cli import Typed
 from tests.support.api_server import Api, serving_api
 from tests.support.python_client import connect
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def broker(api: Api) -> AsyncIterator[sybline.Broker]:
@@ -168,7 +170,6 @@ async def test_an_old_member_serves_limits_and_never_gets_to_ignore_a_policy(mon
 
 
 # --- the command line ---
-@pytest.mark.slow
 async def test_commands_change_show_and_audit_options(api: Api, broker: sybline.Broker, typed: Typed) -> None:
     await broker.create_queue("q", single_active_consumer=True, dead_letter_exchange="failed", max_attempts=3)
     assert "go to the exchange failed at failure 3" in (await typed("queues show q"))[1]
@@ -250,7 +251,6 @@ async def test_a_file_resets_the_options_that_it_leaves_out(
     assert "options of queue q (overflow: reject -> skip; message_ttl_ms: 1m -> 0)" in text
 
 
-@pytest.mark.slow
 async def test_an_invalid_file_changes_nothing(api: Api, broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
     await broker.create_queue("q", max_priority=2)
     cases: list[tuple[dict[str, Any], str]] = [

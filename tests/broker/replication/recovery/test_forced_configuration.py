@@ -267,6 +267,7 @@ def test_each_recovery_begins_another_cluster(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("power", [False, True], ids=["process crash", "power loss"])
+@pytest.mark.slow
 def test_a_crash_at_any_file_operation_leaves_the_old_member_or_one_to_recover_again(power: bool) -> None:
     seen = set()
     for crash_at in range(1, 200):

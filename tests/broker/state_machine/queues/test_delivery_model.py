@@ -291,15 +291,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
             self.pass_time(rng)
 
 
-class LongerDeliveryAgainstModel(DeliveryAgainstModel):
-    """The same with more and longer examples."""
-
-
 DeliveryAgainstModel.TestCase.settings = settings(
-    max_examples=4, stateful_step_count=12, suppress_health_check=list(HealthCheck)
-)
-LongerDeliveryAgainstModel.TestCase.settings = settings(
     max_examples=settings().max_examples // 5, stateful_step_count=30, suppress_health_check=list(HealthCheck)
 )
-TestDeliveryAgainstModel = DeliveryAgainstModel.TestCase
-TestLongerDeliveryAgainstModel = pytest.mark.slow(LongerDeliveryAgainstModel.TestCase)
+TestDeliveryAgainstModel = pytest.mark.slow(DeliveryAgainstModel.TestCase)
