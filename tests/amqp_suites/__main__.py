@@ -18,6 +18,7 @@ from tests.amqp_suites import brokers, go_suite, outcomes, python_suites
 from tests.amqp_suites.brokers import BROKERS, BUILD, Broker
 from tests.amqp_suites.differential import comparing
 from tests.amqp_suites.management import suite as management
+from tests.amqp_suites.migration import suite as migration
 from tests.amqp_suites.outcomes import Outcomes, Selection
 from tests.amqp_suites.programs import suite as programs
 from tests.amqp_suites.sequences import suite as sequences
@@ -31,6 +32,7 @@ SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
     "aio-pika": python_suites.run_aio_pika,
     "programs": programs.run,
     "management": management.run,
+    "migration": migration.run,
 }
 SEQUENCES = "sequences"  # This suite also takes a plan.
 NAMES = (SEQUENCES, *SUITES)

@@ -20,7 +20,7 @@ BUILD = ROOT / "build/amqp-suites"
 BIN = BUILD / "venv/bin"  # has the dependency group `amqp-suites`
 GUEST = "guest"  # user name and password; some suites cannot log in with others
 # One scheduler that never waits busily takes little CPU, and runs Erlang's processes in much the same order each time.
-_ERLANG_FLAGS = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none +SDio 1 +SDcpu 1"
+ERLANG_FLAGS = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none +SDio 1 +SDcpu 1"
 
 
 class Broker(Protocol):
@@ -101,7 +101,7 @@ def sybline(
 def rabbitmq(directory: Path, *, management: bool = False) -> Iterator[RabbitMQ]:
     """Run RabbitMQ with its data and logs in `directory`, after installing it if it is missing."""
     directory.mkdir(parents=True)
-    nodes = RabbitMQNodes(install_rabbitmq(print), size=1, erlang_flags=_ERLANG_FLAGS, management=management)
+    nodes = RabbitMQNodes(install_rabbitmq(print), size=1, erlang_flags=ERLANG_FLAGS, management=management)
     try:
         nodes.start_all(directory)
         asyncio.run(wait_for(nodes.all_listen, what="RabbitMQ listens", poll_s=0.2))
