@@ -15,7 +15,7 @@ from kombu.utils.uuid import uuid
 
 from sybline.celery import countdowns, results
 from sybline.celery.arguments import read_queue_arguments
-from sybline.celery.declarations import Declaration, Declarations
+from sybline.celery.declarations import Declarations, KombuDeclaration
 from sybline.celery.envelope import read_message
 from sybline.celery.fetching import Fetched, fetch
 from sybline.celery.leases import Lease, Subscription
@@ -66,7 +66,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
             if not passive:
                 options = read_queue_arguments(queue, arguments or {})
                 is_auto_delete = auto_delete or self._declared[queue].is_auto_delete
-                self._declared.declare(broker, Declaration(queue, is_auto_delete, durable, options))
+                self._declared.declare(broker, KombuDeclaration(queue, is_auto_delete, durable, options))
                 return queue_declare_ok_t(queue, 0, 0)
             try:
                 return queue_declare_ok_t(queue, broker.queue_info(self._name(queue)).ready, 0)

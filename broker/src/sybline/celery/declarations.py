@@ -19,7 +19,7 @@ _FIXED: Final = {each.name for each in POLICY_FIELDS if each.is_fixed}
 
 
 @dataclass(slots=True)
-class Declaration:
+class KombuDeclaration:
     """What kombu has declared for one queue."""
 
     queue: str
@@ -44,15 +44,15 @@ class Declarations:
 
     def __init__(self, queue_size: int | None) -> None:
         self._queue_size = queue_size  # None: the cluster's default
-        self._queues: dict[str, Declaration] = {}
+        self._queues: dict[str, KombuDeclaration] = {}
         self._bound: dict[str, set[str]] = {}  # queues, by exchange
 
     def __contains__(self, queue: str) -> bool:
         return queue in self._queues
 
-    def __getitem__(self, queue: str) -> Declaration:
+    def __getitem__(self, queue: str) -> KombuDeclaration:
         """Return the declaration of a queue, or that of a plain queue if there is none."""
-        return self._queues.get(queue) or Declaration(queue)
+        return self._queues.get(queue) or KombuDeclaration(queue)
 
     def forget(self, queue: str) -> None:
         """Forget a queue that was deleted."""
@@ -64,7 +64,7 @@ class Declarations:
         """Remember that an exchange routes to a queue."""
         self._bound.setdefault(exchange, set()).add(queue)
 
-    def declare(self, broker: BlockingBroker, declared: Declaration) -> None:
+    def declare(self, broker: BlockingBroker, declared: KombuDeclaration) -> None:
         """Create a queue unless it exists. If it cannot have its options, it is used without them, as in 0.2.0."""
         self._queues[declared.queue] = declared
         options, size = declared.options, self._size_of(broker, declared)
@@ -84,7 +84,7 @@ class Declarations:
         if declared.holds_results:
             results.delete_at_exit(declared.name, broker)
 
-    def _size_of(self, broker: BlockingBroker, declared: Declaration) -> int | None:
+    def _size_of(self, broker: BlockingBroker, declared: KombuDeclaration) -> int | None:
         if declared.is_auto_delete and not declared.holds_results:
             return TEMPORARY_QUEUE_SIZE
         if self._queue_size is None and broker.queue_defaults().max_messages == limits.QUEUE_MESSAGES_DEFAULT:
@@ -97,7 +97,7 @@ class Declarations:
         return all(_can_requeue(broker, self[queue]) for queue in queues if queue in self)
 
 
-def _can_requeue(broker: BlockingBroker, declared: Declaration) -> bool:
+def _can_requeue(broker: BlockingBroker, declared: KombuDeclaration) -> bool:
     if declared.can_requeue is None:
         try:
             declared.can_requeue = countdowns.can_requeue(broker.queue_info(declared.name))
@@ -108,7 +108,7 @@ def _can_requeue(broker: BlockingBroker, declared: Declaration) -> bool:
     return declared.can_requeue
 
 
-def _create(broker: BlockingBroker, declared: Declaration, size: int | None, options: dict[str, Any]) -> bool:
+def _create(broker: BlockingBroker, declared: KombuDeclaration, size: int | None, options: dict[str, Any]) -> bool:
     """Create a queue. Return False if it exists with another size, routing key or option."""
     try:
         broker.create_queue(declared.name, key=declared.queue, max_messages=size, **options)
@@ -119,7 +119,7 @@ def _create(broker: BlockingBroker, declared: Declaration, size: int | None, opt
     return True
 
 
-def _report_differences(broker: BlockingBroker, declared: Declaration, options: dict[str, Any]) -> None:
+def _report_differences(broker: BlockingBroker, declared: KombuDeclaration, options: dict[str, Any]) -> None:
     try:
         actual = broker.queue_info(declared.name).options
     except BrokerError as error:
@@ -143,7 +143,7 @@ def _describe(options: dict[str, Any]) -> str:
     return ", ".join(f"{name}={value}" for name, value in options.items())
 
 
-def _report(declared: Declaration, text: str) -> None:
+def _report(declared: KombuDeclaration, text: str) -> None:
     """Warn, unless the options are those that Celery itself gives its queues for results, events and commands."""
     is_celerys = declared.is_auto_delete and "max_priority" not in declared.options
     level = logging.INFO if is_celerys else logging.WARNING
