@@ -33,8 +33,10 @@ async def test_the_blocking_broker_manages_exchanges_and_bindings(api: Api) -> N
 
 async def test_errors_have_their_reason() -> None:
     async with sybline.testing.broker() as broker:
-        with pytest.raises(ValueError, match="kind must be one of direct, fanout, topic, not 'headers'"):
-            await broker.create_exchange("x", "headers")  # type: ignore[arg-type]  # the invalid kind is the point
+        with pytest.raises(
+            ValueError, match="kind must be one of direct, fanout, topic, headers, consistent_hash, not 'random'"
+        ):
+            await broker.create_exchange("x", "random")  # type: ignore[arg-type]  # the invalid kind is the point
         await broker.create_exchange("x", "topic")
         with pytest.raises(BrokerError, match="exists with kind 'topic'") as exists:
             await broker.create_exchange("x", "direct")
