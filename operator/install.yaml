@@ -19,7 +19,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   podSelector:
@@ -47,7 +47,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   maxUnavailable: 1
@@ -66,7 +66,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 ---
 # Source: sybline-operator/templates/crd.yaml
@@ -3620,7 +3620,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -3645,7 +3645,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -3665,7 +3665,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -3752,7 +3752,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator}
 subjects:
@@ -3767,7 +3767,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [coordination.k8s.io]
@@ -3787,7 +3787,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sybline-operator-lease}
 subjects:
@@ -3803,7 +3803,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -3822,7 +3822,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -3840,7 +3840,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   replicas: 2
@@ -3858,7 +3858,7 @@ spec:
         app.kubernetes.io/instance: sybline-operator
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.3.0
+        app.kubernetes.io/version: 0.4.0
     spec:
       serviceAccountName: sybline-operator
       # A running reconcile finishes within its own timeouts. Then the Lease is released.
@@ -3888,7 +3888,7 @@ spec:
                     app.kubernetes.io/instance: sybline-operator
       containers:
         - name: operator
-          image: sybline-operator:0.3.0
+          image: sybline-operator:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -3897,7 +3897,7 @@ spec:
             - --log-level=info
             - --lease=sybline-operator
           env:
-            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.3.0"}
+            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.4.0"}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
