@@ -142,9 +142,11 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	  -e '.[celery]' --group celery-suites
 	$(BIN)/python -m tests.celery_suites $(ONLY)
 
+# Ansible is large, and only the suite `management` needs it.
 test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences: SEED=n, N=sequences
 	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv
-	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites
+	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites \
+	  $(if $(filter management,$(or $(ONLY),management)),,--excludes <(echo ansible))
 	$(BIN)/python -m tests.amqp_suites $(if $(BROKER),--broker $(BROKER)) $(if $(K),-k '$(K)') $(if $(FAILED),--failed) \
 	  $(if $(RELEASE),--release $(RELEASE)) $(if $(SEED),--seed $(SEED)) $(if $(N),--sequences $(N)) $(ONLY)
 

@@ -18,6 +18,7 @@ from tests.amqp_suites.differential.intended import INTENDED
 from tests.amqp_suites.outcomes import FAILED, PASSED, Outcomes, Selection
 
 CONCURRENT_PROBES = 8
+REFERENCE_RERUNS = 2
 STOPPED = "STOPPED"
 AS_INTENDED = "differs as intended"
 PROBES: dict[str, Callable[[Probe], None]] = {
@@ -37,7 +38,9 @@ def run(broker: Broker, work_dir: Path, selection: Selection) -> Outcomes:
         actual = _record_all(broker, names, work_dir / "actual.txt")
         for name in () if is_reference else names:
             # On a busy machine, RabbitMQ itself varies. The broker under test gets no second try.
-            if judge(expected[name], actual[name], INTENDED.get(name))[0] == FAILED:
+            for _ in range(REFERENCE_RERUNS):
+                if judge(expected[name], actual[name], INTENDED.get(name))[0] != FAILED:
+                    break
                 print(f"{name} differs, so RabbitMQ runs it again")
                 expected[name] = _record(reference, name)
     outcomes, report = {}, []
