@@ -54,16 +54,18 @@ async def as_json(typed: Typed, line: str) -> Any:
     return json.loads(printed)
 
 
-async def test_a_connection_is_listed_with_its_consumers_below_it(channel: Channel, typed: Typed) -> None:
+async def test_a_connection_is_listed_with_its_consumers_and_channels_below_it(channel: Channel, typed: Typed) -> None:
     own, consumer = (await as_json(typed, "sessions list ann"))["sessions"]
     address = address_of(channel)
     connection = {"session": own["id"], "protocol": "amqp", "address": address, "client_name": "worker", "member": "m1"}
-    assert own["connection"] == consumer["connection"] == {**connection, "vhost": "/", "channels": []}
+    assert consumer["connection"] == {**connection, "vhost": "/", "channels": []}
+    assert own["connection"] | {"channels": []} == consumer["connection"] | {"channel_count": 1}
     assert (own["ends_in_ms"], own["held"], consumer["held"][0]["queue"]) == (0, [], "q")
-    head, first, second = (await typed("sessions list ann"))[1].splitlines()
+    head, first, second, _, _, of_channel = (await typed("sessions list ann"))[1].splitlines()
     assert head.split() == ["USER", "SESSION", "LAST", "USED", "EXPIRES", "IN", "UNACKED", "CONNECTION"]
     assert first.partition(" ago ")[2].split() == ["-", "-", "AMQP", address, "at", "m1", "(worker)"]
     assert second.endswith(f"consumer of AMQP {address}")
+    assert of_channel.split() == [address, "1", "1", "per", "consumer", "-", "1", "1"]
 
 
 async def test_without_connections_the_list_of_sessions_is_that_of_earlier_releases(typed: Typed) -> None:

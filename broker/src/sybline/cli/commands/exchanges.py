@@ -258,11 +258,7 @@ async def _trace(client: MemberClient, arguments: Namespace) -> CommandResult:
         exchange=arguments.name, routing_key=arguments.routing_key, headers=_read_fields(arguments)
     )
     route = await _call(client, "TraceRoute", request)
-    lines = [_describe_hop(each) for each in route.hops]
-    if route.partial:
-        lines.append("parts of the route are left out, for lack of permission or of space")
-    reached = f"it would reach {len(route.queues):,} queue{'s' * (len(route.queues) != 1)}"
-    return CommandResult(route, "\n".join([*lines, f"unroutable: {route.problem}" if route.problem else reached]))
+    return CommandResult(route, "\n".join([*map(_describe_hop, route.hops), route.summary]))
 
 
 def _describe_hop(hop: pb.RouteHop) -> str:

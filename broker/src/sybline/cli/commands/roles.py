@@ -103,7 +103,7 @@ async def _delete_role(client: MemberClient, arguments: Namespace) -> CommandRes
     argument("name", nargs="?", default="", metavar="USER", help="user name (default: all users)"),
 )
 async def _list_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
-    request = pb.ListSessionsRequest(username=arguments.name)
+    request = pb.ListSessionsRequest(username=arguments.name, with_channels=True)
     found = await list_all(client.call, "Accounts.ListSessions", request, pb.ListSessionsResponse())
     rows: list[tuple[str, ...]] = [("USER", "SESSION", "LAST USED", "EXPIRES IN", "UNACKED")]
     for each in found.sessions:
@@ -115,7 +115,26 @@ async def _list_sessions(client: MemberClient, arguments: Namespace) -> CommandR
     if any(each.HasField("connection") for each in found.sessions):
         column = ("CONNECTION", *map(_describe_connection, found.sessions))
         rows = [(*row, cell) for row, cell in zip(rows, column, strict=True)]
-    return CommandResult(found, "\n".join(format_table(rows)) if found.sessions else "no sessions")
+    lines = format_table(rows) if found.sessions else ["no sessions"]
+    if channels := [row for each in found.sessions for row in _describe_channels(each.connection)]:
+        lines = [
+            *lines,
+            "",
+            *format_table([("CONNECTION", "CHANNEL", "PREFETCH", "MODE", "CONSUMERS", "UNACKED"), *channels]),
+        ]
+    return CommandResult(found, "\n".join(lines))
+
+
+def _describe_channels(connection: pb.Connection) -> list[tuple[str, ...]]:
+    rows: list[tuple[str, ...]] = []
+    for each in connection.channels:
+        limits = ((each.prefetch, "consumer"), (each.shared_prefetch, "channel"))
+        prefetch = ", ".join(f"{count:,} per {scope}" for count, scope in limits if count) or "-"
+        mode = pb.ChannelMode.Name(each.mode).removeprefix("CHANNEL_MODE_").lower() if each.mode else "-"
+        rows.append((connection.address, str(each.number), prefetch, mode, f"{each.consumers:,}", f"{each.unacked:,}"))
+    if more := connection.channel_count - len(rows):
+        rows.append((connection.address, f"{more:,} more", "", "", "", ""))
+    return rows
 
 
 def _describe_connection(session: pb.Session) -> str:
