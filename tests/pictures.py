@@ -1,4 +1,4 @@
-"""`make pictures`: each page of the web console in light, dark and on a phone, for docs/console.md."""
+"""`make pictures`: each page of the web console, and the first also in dark and on a phone, for docs/console.md."""
 
 import asyncio
 import base64
@@ -20,9 +20,9 @@ DRAW_ANEW: Final = """new Promise((done) => {
   document.body.style.display = "none";
   frames(() => { document.body.style.display = ""; frames(done); });
 })"""
-# The port of a consumer differs in every run.
-FIX_ADDRESSES: Final = """document.querySelectorAll(".consumers td:nth-child(2)").forEach((cell) => {
-  cell.textContent = "10.4.1.17:50412";
+# The port of a client differs in every run.
+FIX_ADDRESSES: Final = """document.querySelectorAll("td").forEach((cell) => {
+  if (!cell.children.length) cell.textContent = cell.textContent.replace(/127.0.0.1:[0-9]+/, "10.4.1.17:50412");
 })"""
 LOOKS: Final = {"light": (DESK, "light"), "dark": (DESK, "dark"), "phone": (PHONE, "light")}
 
@@ -37,7 +37,7 @@ async def main() -> None:
         for look, (size, colours) in LOOKS.items():
             await page.set_viewport_size(size)
             await page.emulate_media(color_scheme=colours)
-            for name in PAGES:
+            for name in PAGES if look == "light" else ("overview",):
                 await show(page, name)
                 await page.evaluate(FIX_ADDRESSES)
                 (FOLDER / f"{name}-{look}.webp").write_bytes(await take(page))

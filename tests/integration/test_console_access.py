@@ -17,6 +17,8 @@ async def test_axe_finds_no_fault_on_any_page_in_light_dark_and_on_a_phone() -> 
         page = await open_page(browser, console)
         wrong = watch_for_faults(page, console)
         await page.goto("/")
+        await page.evaluate(AXE_SCRIPT)  # It stays, and stays compiled, because no page below is loaded anew.
+        await page.get_by_label("User").wait_for()
         faults = await find_faults(page, "login")
         await log_in(page)
         for name in PAGES:
@@ -32,7 +34,6 @@ async def test_axe_finds_no_fault_on_any_page_in_light_dark_and_on_a_phone() -> 
 async def find_faults(page: Page, name: str) -> list[str]:
     """Return what axe says against a page in each of its looks. Dark differs from light in nothing but colours."""
     found = []
-    await page.evaluate(AXE_SCRIPT)
     for look, size, rules in (("light", DESK, None), ("dark", DESK, ["color-contrast"]), ("light", PHONE, None)):
         await page.set_viewport_size(size)
         await page.emulate_media(color_scheme=look)

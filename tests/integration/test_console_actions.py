@@ -3,65 +3,23 @@
 import asyncio
 import random
 import re
-import shlex
-from collections.abc import AsyncIterator
 
 import pytest
 from playwright.async_api import Page, Route, expect
 
 import sybline
-from sybline.cli.main import build_parser
 from sybline.state_machine.commands import Caller, Checkout, ConnectionInfo, DeclareExchange, DeclareQueue, OpenSession
-from tests.support.api_server import CLUSTER_ID, Api, serving_api
-from tests.support.browsers import chromium, open_page, watch_for_faults
+from tests.support.api_server import CLUSTER_ID, Api
+from tests.support.browsers import open_page, watch_for_faults
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
-from tests.support.console_scene import log_in, serve_console
+from tests.support.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, client, context, page, port
+from tests.support.console_scene import fill, log_in
 from tests.support.python_client import connect, dead_letter_through_an_exchange, total
 from tests.support.refusals import refused
 
-pytestmark = pytest.mark.integration
-
-HOSTILE = "<img src=x onerror=alert(1)>"
-
-
-@pytest.fixture
-async def api() -> AsyncIterator[Api]:
-    async with serving_api() as started:
-        yield started
-
-
-@pytest.fixture
-async def client(api: Api) -> AsyncIterator[Client]:
-    async with api.client() as connected:
-        yield connected
-
-
-@pytest.fixture
-async def page(api: Api) -> AsyncIterator[Page]:
-    """A browser that shows the login."""
-    async with serve_console(api) as console, chromium() as browser:
-        opened = await open_page(browser, console)
-        wrong = watch_for_faults(opened, console)
-        await opened.goto("/")
-        yield opened
-    # What a member refuses is no fault of a page, nor is a member that takes too long on a slow machine.
-    assert [text for text in wrong if not re.search(r"status of (40[04]|504)", text)] == []
-
-
-async def fill(page: Page, action: str, said: str, **fields: str) -> None:
-    """Fill in the open dialog, do what it offers, and check what it says then.
-
-    The commands that it shows are some that `sybline` knows.
-    """
-    dialog = page.get_by_role("dialog")
-    for name, value in fields.items():
-        await dialog.locator(f"[name={name}]").fill(value)
-    for command in (await dialog.locator(".command code").inner_text()).split(" && "):
-        build_parser().parse_args(shlex.split(command)[1:])
-    await dialog.get_by_role("button", name=action, exact=True).click()
-    await expect(dialog.get_by_role("status")).to_have_text(said)
-    await dialog.get_by_role("button", name="Close").click()
+__all__ = ["amqp", "api", "client", "context", "page", "port"]
+pytestmark = [pytest.mark.integration, IN_ONE_BROWSER]
 
 
 async def test_an_administrator_looks_after_users_roles_and_queues(page: Page) -> None:
@@ -117,7 +75,7 @@ async def test_an_administrator_looks_after_users_roles_and_queues(page: Page) -
     await page.get_by_role("button", name="Log out").first.click()
     await log_in(page, "ann", "b")
     await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(
-        ["Sybline", "Overview", "Queues", "Dead letters", "Consumers", "Connections", "Users"]
+        ["Sybline", "Overview", "Queues", "Dead letters", "Consumers", "Connections", "Users", "Virtual hosts"]
     )
     await page.goto("/queues?name=orders")
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()
@@ -239,15 +197,17 @@ async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: 
     await expect(page.get_by_role("row", name=f"(AMQP, {info.address})")).to_contain_text("2 of orders")
     await page.get_by_role("link", name="Connections").click()
     row = page.get_by_role("row", name=info.address)
-    await expect(row.get_by_role("cell")).to_have_text([ADMIN, HOSTILE, info.address, "m1", "2 of orders", "Close"])
+    await expect(row.get_by_role("cell")).to_have_text(
+        [ADMIN, HOSTILE, info.address, "m1", "\N{EN DASH}", "2 of orders", "Close"]
+    )
     await row.get_by_role("button", name="Close").click()
     await fill(page, "Close connection", "The connection closes within two seconds.")
     assert not api.log.machine.has_session(login)
     await expect(page.get_by_text("There are no AMQP connections.")).to_be_visible()
 
 
-async def test_the_keyboard_is_enough_to_find_and_open_one_of_5000_queues(page: Page, api: Api) -> None:
-    for number in range(5_000):
+async def test_the_keyboard_is_enough_to_find_and_open_one_of_10000_queues(page: Page, api: Api) -> None:
+    for number in range(10_000):
         api.log.apply(DeclareQueue(api.admin, f"queue-{number}", f"queue-{number}", 100, 0, dead_letter=False))
     await expect(page.get_by_label("User")).to_be_focused()
     await page.keyboard.type(ADMIN)
@@ -265,9 +225,9 @@ async def test_the_keyboard_is_enough_to_find_and_open_one_of_5000_queues(page: 
     await page.keyboard.press("Enter")
     rows = page.locator("tbody tr")
     await expect(rows).to_have_count(50)  # one short answer is enough for what is in sight
-    await expect(page.get_by_text("4,900 more queues are loading.")).to_be_visible()
+    await expect(page.get_by_text("9,900 more queues are loading.")).to_be_visible()
     all_may_come.set()
-    await expect(page.get_by_role("button", name="All 5,000")).to_be_visible()
+    await expect(page.get_by_role("button", name="All 10,000")).to_be_visible()
     await expect(rows).to_have_count(50)
     await rows.last.scroll_into_view_if_needed()
     await expect(rows).to_have_count(100)
@@ -281,6 +241,9 @@ async def test_the_keyboard_is_enough_to_find_and_open_one_of_5000_queues(page: 
 
 
 async def test_a_page_renews_the_session_of_its_user_and_asks_for_no_news_of_pages_before(page: Page) -> None:
+    assert page.context.browser is not None
+    address, page = page.url, await open_page(page.context.browser, page.url)  # All tabs of a context share its clock.
+    wrong = watch_for_faults(page, address)
     await page.clock.install()
     await page.goto("/")
     await log_in(page)
@@ -293,6 +256,8 @@ async def test_a_page_renews_the_session_of_its_user_and_asks_for_no_news_of_pag
         await page.clock.run_for("05:00")
     assert (await renewed.value).ok
     assert [url for url in asked if url.endswith("queues")] == []
+    assert [text for text in wrong if "status of 504" not in text] == []
+    await page.context.close()
 
 
 async def test_a_full_queue_and_a_hanging_consumer_are_on_the_overview_and_on_their_pages(
@@ -386,10 +351,12 @@ async def test_an_exchange_is_created_bound_and_deleted(page: Page, api: Api, cl
     await page.get_by_label("Kind").select_option("topic")
     await fill(page, "Create", "events was created.", name="events")
     await page.get_by_role("link", name="events").click()
-    await expect(page.get_by_role("heading", name="Bindings of events")).to_be_visible()
+    await expect(page.get_by_role("heading", name="events", level=1)).to_be_visible()
     await page.get_by_role("button", name="Bind").click()
     await fill(page, "Bind", "orders is bound to events.", destination="orders", routing_key="orders.#")
-    await expect(page.get_by_role("row").filter(has_text="orders.#").get_by_role("link")).to_have_text("orders")
+    await expect(page.get_by_role("row").filter(has_text="orders.#").get_by_role("link")).to_have_text(
+        ["events", "orders"]
+    )
     assert api.log.machine.vhost(0).queues_of("orders.eu", "events") == ("orders",)
     await page.get_by_role("button", name="Unbind").click()
     await fill(page, "Unbind", "The binding was removed.")
@@ -423,7 +390,9 @@ async def test_a_queue_shows_its_bindings_and_no_limit_and_when_a_message_is_due
     await log_in(page)
     await page.goto("/queues?name=jobs")
     await expect(page.get_by_text("Max messages: no limit")).to_be_visible()
-    await expect(page.get_by_label("Bindings").get_by_role("cell")).to_contain_text(["events", HOSTILE, "jobs"])
+    await expect(page.get_by_label("Bindings").get_by_role("cell")).to_contain_text(
+        ["events", HOSTILE, "\N{EN DASH}", "jobs"]
+    )
     cells = page.get_by_role("row", name="later").get_by_role("cell")
     await expect(cells).to_contain_text(["scheduled", re.compile(r"\d:\d\d:\d\d"), re.compile("^7$")])
 

@@ -1,11 +1,15 @@
 """The console in Chromium behind a real nginx: the configurations of docs/console.md, and ones that people write."""
 
+import base64
+import hashlib
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from playwright.async_api import Page, expect
 
 from tests.support.api_server import CLUSTER_ID, serving_api
@@ -32,15 +36,13 @@ BY_PLAIN_HTTP = (
 
 
 @asynccontextmanager
-async def behind_nginx(directory: Path, servers: str, port: int, *, is_secure: bool) -> AsyncIterator[Page]:
+async def behind_nginx(directory: Path, servers: str, port: int, *flags: str, is_secure: bool) -> AsyncIterator[Page]:
     """Serve a console behind nginx, and yield an empty page. The cluster has the queue `orders` with one message."""
     async with (
         serving_api() as api,
         api.client() as client,
         serve_console(api, is_secure=is_secure) as console,
-        chromium(
-            f"--host-resolver-rules=MAP {HOST} 127.0.0.1", "--no-proxy-server", "--ignore-certificate-errors"
-        ) as browser,
+        chromium(f"--host-resolver-rules=MAP {HOST} 127.0.0.1", "--no-proxy-server", *flags) as browser,
     ):
         await client.create_queue("orders")
         await client.publish("orders", b"line\r\n" * 5_000)
@@ -59,7 +61,8 @@ async def log_in_and_open_the_queue(page: Page, address: str) -> None:
 
 
 async def test_the_configurations_of_the_manual_work(tmp_path: Path) -> None:
-    own_host, under_a_path = re.findall(r"```nginx\n(.*?)```", MANUAL.read_text(), re.S)
+    own_host, location = re.findall(r"```nginx\n(.*?)```", MANUAL.read_text(), re.S)
+    under_a_path = re.sub(r"location / {.*?}", location, own_host, flags=re.S)
     authority = Authority()
     files = write_material(tmp_path, authority.issue(hosts=[HOST]), authority)
     ports = free_port(), free_port()
@@ -71,7 +74,11 @@ async def test_the_configurations_of_the_manual_work(tmp_path: Path) -> None:
     )
     plain = free_port()
     servers += f"server {{ listen 127.0.0.1:{plain}; location / {{ proxy_pass {UPSTREAM}; }} }}"
-    async with behind_nginx(tmp_path, servers, plain, is_secure=True) as page:
+    # Chromium would cache no file if it merely ignored the errors of a certificate.
+    key = x509.load_pem_x509_certificate(files.certificate.read_bytes()).public_key()
+    digest = hashlib.sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).digest()
+    trust = f"--ignore-certificate-errors-spki-list={base64.b64encode(digest).decode()}"
+    async with behind_nginx(tmp_path, servers, plain, trust, is_secure=True) as page:
         await log_in_and_open_the_queue(page, f"https://{HOST}:{ports[0]}/")
         await log_in_and_open_the_queue(page, f"https://{HOST}:{ports[1]}/sybline")
         cookies = await page.context.cookies()

@@ -21,7 +21,7 @@ from sybline.amqp.context import AmqpContext
 from sybline.amqp.server import AmqpServer
 from sybline.util.memory_budget import MemoryBudget
 from tests.amqp_suites.differential import frames
-from tests.support.api_server import Api, serving_api
+from tests.support.api_server import CLUSTER_ID, Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.ports import free_port
 from tests.support.waiting import HANG_S
@@ -269,11 +269,15 @@ async def serving_amqp(
     needs_certificate: bool = False,
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT,
     budget: MemoryBudget | None = None,
+    cluster_id: str = CLUSTER_ID,
 ) -> AsyncIterator[Amqp]:
     """Serve AMQP and gRPC for the time of a block. It fails if the listener or the event loop has met a bug."""
     loop = asyncio.get_running_loop()
     unhandled: list[dict[str, Any]] = []
-    async with serving_api(body_bytes_max=body_bytes_max, budget=budget) as api, contextlib.AsyncExitStack() as stack:
+    async with (
+        serving_api(body_bytes_max=body_bytes_max, budget=budget, cluster_id=cluster_id) as api,
+        contextlib.AsyncExitStack() as stack,
+    ):
         stack.callback(loop.set_exception_handler, loop.get_exception_handler())
         loop.set_exception_handler(lambda _, details: unhandled.append(details))
         context = AmqpContext(api.server.services, version="0.1.0", needs_certificate=needs_certificate)

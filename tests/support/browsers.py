@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import AsyncIterator
 
-from playwright.async_api import Browser, Page, async_playwright, expect
+from playwright.async_api import Browser, BrowserContext, Page, async_playwright, expect
 
 from tests.support.needs import browser
 from tests.support.waiting import HANG_S
@@ -34,8 +34,13 @@ def watch_for_faults(page: Page, address: str) -> list[str]:
 
 
 async def open_page(browser: Browser, address: str) -> Page:
-    """Return an empty page for the site at an address. Whatever it waits for may take as long as in other tests."""
+    """Return an empty page in a context of its own."""
+    return await (await open_context(browser, address)).new_page()
+
+
+async def open_context(browser: Browser, address: str) -> BrowserContext:
+    """Return a context for the site at an address. Whatever it waits for may take as long as in other tests."""
     expect.set_options(timeout=HANG_S * 1000)
     context = await browser.new_context(base_url=address, reduced_motion="reduce")
     context.set_default_timeout(HANG_S * 1000)
-    return await context.new_page()
+    return context

@@ -9,21 +9,27 @@ import contextlib
 import copy
 import json
 import random
-from collections.abc import AsyncIterator
+import shlex
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from importlib.metadata import version
+from typing import Any
 
 from aiohttp import ClientSession, CookieJar
 from msgspec import structs
-from playwright.async_api import Page
+from playwright.async_api import Page, expect
 
 from sybline.api.server import ApiServer
+from sybline.cli.main import build_parser
 from sybline.client.access import Access
+from sybline.client.connection import Connection
 from sybline.console.history import EVERY_S
 from sybline.console.serving import serve
 from sybline.membership.configuration import MemberInfo
 from sybline.service.context import CertificateInUse
-from tests.support.api_server import Api, serving_api
+from sybline.v1 import admin_pb2, vhosts_pb2
+from tests.support.amqp import Amqp, serving_amqp
+from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
@@ -41,10 +47,15 @@ PAGES = {
     "overview": ("/", "text=Client certificate expires in 9 days"),
     "queues": ("/queues", "tbody tr"),
     "queue": ("/queues?name=orders", "main:has(.consumers td) tbody .body"),
+    "exchanges": ("/exchanges", "tbody tr"),
+    "exchange": ("/exchanges?name=events", "tbody tr"),
+    "policies": ("/policies", "tbody tr"),
     "dead-letters": ("/dead-letters", "td:text('reached max attempts')"),
     "consumers": ("/consumers", "tbody tr"),
+    "connections": ("/connections", "tbody tr"),
     "members": ("/members", "text=Peer certificate expires in 9 days"),
     "users": ("/users", "tbody tr"),
+    "vhosts": ("/vhosts", "tbody tr"),
 }
 
 
@@ -56,17 +67,64 @@ async def log_in(page: Page, user: str = ADMIN, password: str = ADMIN_PASSWORD) 
     await page.get_by_role("link", name="Overview").wait_for()
 
 
+async def fill(page: Page, action: str, said: str, *, has_command: bool = True, **fields: str) -> None:
+    """Fill in the open dialog, do what it offers, and check what it says then.
+
+    The commands that it shows are some that `sybline` knows.
+    """
+    dialog = page.get_by_role("dialog")
+    for name, value in fields.items():
+        await dialog.locator(f"[name={name}]").fill(value)
+    shown = dialog.locator(".command code")
+    await expect(shown).to_be_visible(visible=has_command)
+    for command in (await shown.inner_text()).split(" && ") if has_command else ():
+        build_parser().parse_args(shlex.split(command)[1:])
+    await dialog.get_by_role("button", name=action, exact=True).click()
+    await expect(dialog.get_by_role("status")).to_have_text(said)
+    await dialog.get_by_role("button", name="Close").click()
+
+
+async def move_to(page: Page, path: str) -> None:
+    """Open an address as a link does, which is much quicker than loading it. No element of the last page remains."""
+    script = """(path) => {
+      document.querySelector("main").replaceChildren();
+      history.pushState(null, "", path);
+      dispatchEvent(new Event("popstate"));
+    }"""
+    await page.evaluate(script, path)
+
+
 async def show(page: Page, name: str) -> None:
     """Open one of PAGES, and wait until it shows what it asked for."""
     path, there = PAGES[name]
-    await page.goto(path)
+    await move_to(page, path)
     await page.locator(there).first.wait_for()
+    if name == "connections":
+        await page.get_by_role("button", name="3 channels").click()
+
+
+@contextlib.asynccontextmanager
+async def administer(api: Api) -> AsyncIterator[Callable[..., Awaitable[Any]]]:
+    """Yield `Connection.call` with a session of the administrator."""
+    connection = Connection(Access((api.address,), ADMIN, ADMIN_PASSWORD))
+    try:
+        yield connection.call
+    finally:
+        await connection.close()
+
+
+async def report_activity(api: Api, *, after_s: float) -> None:
+    """Let time pass, and have the member report the rates since its last report."""
+    api.log.advance(after_s)
+    api.server.services.activity.sample()
+    await api.server.services.activity.report()
 
 
 @contextlib.asynccontextmanager
 async def open_shop(*, samples: int) -> AsyncIterator[str]:
     """Serve the console for the time of a block, which gets its address; charts begin `samples` ago."""
-    async with serving_api(cluster_id="shop-production") as api:
+    async with serving_amqp(cluster_id="shop-production") as amqp:
+        api = amqp.api
         members = tuple(MemberInfo(n, f"shop-{n - 1}", f"shop-{n - 1}:2222", voter=True) for n in (1, 2, 3))
         api.log.configuration = structs.replace(api.log.configuration, members=members)
         api.facts = replace(
@@ -82,6 +140,7 @@ async def open_shop(*, samples: int) -> AsyncIterator[str]:
         try:
             async with serve_console(api, *(f"127.0.0.1:{each.port}" for each in followers)) as console:
                 await _trade(api, console, samples)
+                await _trade_by_amqp(amqp)
                 yield console
         finally:
             for each in followers:
@@ -89,12 +148,12 @@ async def open_shop(*, samples: int) -> AsyncIterator[str]:
 
 
 @contextlib.asynccontextmanager
-async def serve_console(api: Api, *followers: str, is_secure: bool = False) -> AsyncIterator[str]:
+async def serve_console(api: Api, *followers: str, port: int = 0, is_secure: bool = False) -> AsyncIterator[str]:
     """Serve the console for the time of a block, which gets its address."""
     said = asyncio.get_running_loop().create_future()
     access = Access((api.address, *followers), "", "")
     console = asyncio.create_task(
-        serve(access, "127.0.0.1:0", is_secure=is_secure, say=said.set_result, clock=api.clock)
+        serve(access, f"127.0.0.1:{port}", is_secure=is_secure, say=said.set_result, clock=api.clock)
     )
     try:
         await asyncio.wait({said, console}, return_when=asyncio.FIRST_COMPLETED)
@@ -155,6 +214,40 @@ async def _trade(api: Api, console: str, samples: int) -> None:
                 held[queue] = [message for message, _ in await consumer.fetch(queue, amount)]
             async with looking.get("/api/queues"):
                 pass
+
+
+async def _trade_by_amqp(amqp: Amqp) -> None:
+    """Add an AMQP program, another tenant, policies and a backup. Too little time passes for a further sample."""
+    async with administer(amqp.api) as call:
+        limits = vhosts_pb2.VhostLimits(max_connections=50, max_queues=200, max_bytes=5_000_000_000)
+        await call("Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name="partners", description="B2B", limits=limits))
+        for policy in (
+            vhosts_pb2.Policy(name="orders", pattern="^orders", definition='{"message-ttl": 86400000}'),
+            vhosts_pb2.Policy(name="cap", pattern="^orders$", definition='{"max-length": 50000}', operator=True),
+        ):
+            await call("Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=policy))
+        await call("RecordBackup", admin_pb2.RecordBackupRequest(id="20270101T020000Z-48213"))
+    connection = await amqp.connect(properties={"connection_name": "audit-worker"})
+    publisher, consumer, idle = [await connection.channel() for _ in range(3)]
+    await publisher.call("confirm.select")
+    await idle.call("tx.select")
+    await consumer.call("basic.qos", prefetch_count=50)
+    await consumer.call("queue.declare", queue="audit", durable=True)
+    for exchange, kind, key, arguments in (
+        ("events", "topic", "order.#", {}),
+        ("regions", "headers", "", {"x-match": "any", "region": "eu"}),
+    ):
+        await consumer.call("exchange.declare", exchange=exchange, exchange_type=kind, durable=True)
+        await consumer.call("queue.bind", queue="audit", exchange=exchange, routing_key=key, arguments=arguments)
+    await consumer.call("exchange.bind", destination="regions", source="events", routing_key="customer.*")
+    await consumer.call("basic.consume", queue="audit")
+    await report_activity(amqp.api, after_s=0.5)
+    for key in ["order.paid"] * 12 + ["ordre.paid"]:
+        publisher.publish(key, b"{}", exchange="events")
+    for _ in range(12):
+        await consumer.receive()
+    await publisher.call("basic.qos")  # It waits for the publishes.
+    await report_activity(amqp.api, after_s=0.5)
 
 
 async def _fail(client: Client, queue: str, *, messages: int) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator
 from http.cookies import Morsel, SimpleCookie
 from typing import Any, NamedTuple
@@ -60,6 +61,15 @@ async def test_every_answer_has_the_policy_that_allows_only_own_scripts(gateway:
         policy = (await ask(app, path, {}, method=method)).headers["content-security-policy"]
         assert policy.startswith("default-src 'none'; script-src 'self'; "), path
         assert "unsafe" not in policy
+
+
+async def test_a_browser_may_keep_only_the_files_of_this_release(app: Any) -> None:
+    index = await ask(app, "/queues", {}, method="GET")
+    [script] = re.findall(r"assets-\w+/main.js", index.body.decode())
+    assert index.headers["cache-control"] == "no-cache"
+    for path, is_kept in ((f"/prefix/{script}", True), (f"/assets-{'0' * 12}/main.js", False)):
+        response = await ask(app, path, {}, method="GET")
+        assert (response.status, "immutable" in response.headers["cache-control"]) == (200, is_kept)
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """How the console finds a member that answers."""
 
+import asyncio
 import socket
 from typing import Any
 
@@ -12,6 +13,7 @@ from sybline.console.gateway import Gateway
 from sybline.v1 import accounts_pb2, mq_pb2
 from tests.support.api_server import serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.ports import free_port
 
 
 @pytest.mark.slow
@@ -19,14 +21,35 @@ async def test_a_member_that_hangs_is_asked_once_and_then_another() -> None:
     with socket.create_server(("127.0.0.1", 0)) as hanging:  # it never accepts a connection
         host, port = hanging.getsockname()
         async with serving_api() as api:
-            gateway = Gateway(Access((api.address, f"{host}:{port}"), "", ""))
-            token = await gateway.log_in(ADMIN, ADMIN_PASSWORD)
-            gateway.addresses = gateway.addresses[::-1]
+            direct = Gateway(Access((api.address,), "", ""))
+            token = await direct.log_in(ADMIN, ADMIN_PASSWORD)
+            await direct.close()
+            gateway = Gateway(Access((f"{host}:{port}", api.address), "", ""))
             request = accounts_pb2.WhoAmIRequest()
             with pytest.raises(grpc.aio.AioRpcError):
                 await gateway.call(token, "Accounts.WhoAmI", request, within_s=0.5)
             assert (await gateway.call(token, "Accounts.WhoAmI", request)).username == ADMIN
             await gateway.close()
+
+
+async def test_concurrent_calls_find_the_one_member_that_is_up() -> None:
+    async with serving_api() as api:
+        gateway = Gateway(Access((f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}", api.address), "", ""))
+        tokens = await asyncio.gather(*(gateway.log_in(ADMIN, ADMIN_PASSWORD) for _ in range(3)))
+        assert len(set(tokens)) == 3
+        await gateway.close()
+
+
+async def test_a_publish_to_a_full_queue_is_not_retried() -> None:
+    async with serving_api() as api, api.client() as client:
+        await client.create_queue("orders", size=1)
+        await client.publish("orders", b"x")
+        gateway = Gateway(Access((api.address, api.address), "", ""))
+        token = await gateway.log_in(ADMIN, ADMIN_PASSWORD)
+        with pytest.raises(grpc.aio.AioRpcError, match="RESOURCE_EXHAUSTED"):
+            await gateway.call(token, "SubmitMessage", mq_pb2.MessageInfo(routingKey="orders", data=b"x"))
+        assert api.metrics.started["/MQ.MQEndpoints/SubmitMessage"] == 2
+        await gateway.close()
 
 
 async def test_a_message_is_stored_once_also_if_the_first_answer_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,6 @@
 """What the console remembers of queues."""
 
-from sybline.console.history import History
+from sybline.console.history import Histories, History
 from sybline.v1 import queues_pb2 as pb
 
 
@@ -37,3 +37,12 @@ def test_rejections_are_seen_also_if_the_member_reports_only_their_number() -> N
         history.take([orders], now_s)
         seen.append(history.show(orders)["trouble"])
     assert seen == ["", "", "rejecting", "rejecting", ""]
+
+
+def test_each_virtual_host_has_its_own_samples_until_no_page_shows_it() -> None:
+    histories = Histories()
+    first = histories.of("eu", 0.0)
+    assert histories.of("us", 500.0) is not first
+    assert histories.of("eu", 500.0) is first
+    histories.of("us", 1_101.0)
+    assert histories.of("eu", 1_101.0) is not first

@@ -22,6 +22,7 @@ from sybline.client.vhosts import ConfirmedVhosts, vhost_metadata
 from sybline.v1 import accounts_pb2, mq_pb2
 
 T = TypeVar("T")
+IsRetried = Callable[[grpc.aio.AioRpcError], bool]
 PAUSE_S: Final = (0.05, 1.0)  # The retry backoff: first and longest pause.
 CALL_S: Final = 10.0
 LOG_OUT_S: Final = 2.0
@@ -299,17 +300,44 @@ class Connection(LoopBound):
         Raises:
             UnavailableError: The deadline passed.
         """
+        try:
+            return await self._retry_while(work, lambda _: True, deadline)
+        except grpc.aio.AioRpcError as error:
+            raise self._unavailable(error) from error
+
+    async def ask_any(self, ask: Callable[[], Awaitable[T]], is_retried: IsRetried, *, ends_s: float) -> T:
+        """Retry `ask` or `open_session` with failover, for a caller that has the sessions of other users.
+
+        Raises:
+            AioRpcError: That of the last attempt.
+        """
+
+        async def once() -> T:
+            channel = self.members.get().channel
+            try:
+                return await ask()
+            except grpc.aio.AioRpcError as error:
+                if is_retried(error) or error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:  # The member may hang.
+                    self.members.fail_over(channel)
+                raise
+
+        retry_until_s = min(ends_s, self.loop().time() + self._timeout_s)
+        return await self._retry_while(once, is_retried, _Deadline(retry_until_s, ends_s))
+
+    async def _retry_while(self, work: Callable[[], Awaitable[T]], is_retried: IsRetried, deadline: _Deadline) -> T:
         clock = asyncio.get_running_loop().time
         pause_s, failures = PAUSE_S[0], 0
         while True:
             try:
                 return await work()
             except grpc.aio.AioRpcError as error:
+                if not is_retried(error):
+                    raise
                 failures += 1
                 if failures % len(self.members.addresses) and clock() + PAUSE_S[0] < deadline.ends_s:
                     continue  # Try the next member without a pause.
                 if clock() + pause_s + PAUSE_S[0] >= deadline.retry_until_s:  # an attempt needs some time
-                    raise self._unavailable(error) from error
+                    raise
             await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
             pause_s = min(2 * pause_s, PAUSE_S[1])
 

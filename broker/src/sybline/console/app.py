@@ -2,10 +2,8 @@
 
 import asyncio
 import contextlib
-import json
 from collections.abc import Sequence
-from dataclasses import asdict
-from pathlib import Path
+from functools import partial
 from typing import Final
 from urllib.parse import quote
 
@@ -17,15 +15,15 @@ from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
 from starlette.middleware.gzip import GZipMiddleware
 from starlette.requests import Request
-from starlette.responses import FileResponse, JSONResponse, RedirectResponse, Response
+from starlette.responses import JSONResponse, RedirectResponse, Response
 from starlette.routing import Route
-from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sybline import limits
 from sybline.client.errors import read_reason
 from sybline.client.listing import list_all
 from sybline.clock import Clock
+from sybline.console.assets import Assets
 from sybline.console.browser import (
     AnyPrefix,
     SameOriginOnly,
@@ -34,24 +32,32 @@ from sybline.console.browser import (
     find_cookie,
 )
 from sybline.console.gateway import CALL_S, Gateway, UserSession
-from sybline.console.history import History, ShownQueue
+from sybline.console.history import Histories, History, ShownQueue
 from sybline.console.members import show_members
 from sybline.console.troubles import severity
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.queue_options import LIMITS, POLICY_FIELDS
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
 from sybline.service.errors import CallError, Word
 from sybline.service.validation import invalid
-from sybline.v1 import accounts_pb2, mq_pb2
+from sybline.v1 import accounts_pb2, mq_pb2, vhosts_pb2
 from sybline.v1 import queues_pb2 as pb
 
-_STATIC: Final = Path(__file__).parent / "static"
-_ASSETS: Final = StaticFiles(directory=_STATIC)
 # As in main.js.
-_PAGES: Final = ("overview", "queues", "exchanges", "dead-letters", "consumers", "connections", "members", "users")
+_PAGES: Final = (
+    "overview",
+    "queues",
+    "exchanges",
+    "policies",
+    "dead-letters",
+    "consumers",
+    "connections",
+    "members",
+    "users",
+    "vhosts",
+)
 _ADD_SLASH: Final = 'if (!location.pathname.endsWith("/")) location.replace(`${location.origin}${location.pathname}/`);'
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; "
@@ -61,8 +67,9 @@ _HEADERS: Final = (
     (b"content-security-policy", _POLICY.encode()),
     (b"x-content-type-options", b"nosniff"),
     (b"referrer-policy", b"no-referrer"),
-    (b"cache-control", b"no-cache"),
 )
+_NO_CACHE: Final = (b"cache-control", b"no-cache")
+_VHOST: Final = "vhost"  # A query parameter of every route. Without it, a call acts in the default virtual host.
 _FIRST_PAGE_SIZE: Final = 100  # The queues page shows this many until the full list has loaded.
 _SMALL_BYTES: Final = limits.UNAUTHENTICATED_REQUEST_BYTES_MAX  # Request body limit without a session.
 _LOGIN_FIELDS: Final = {"user": str, "password": str}
@@ -85,23 +92,24 @@ class Console:
         """
         self._gateway = gateway
         self._clock = clock
-        self._history = History()
+        self._histories = Histories()
         self._is_secure = is_secure
         self._name = name
 
     def build_app(self) -> Starlette:
         """Return the application."""
+        assets, operation = Assets(), partial(Operation, query=(_VHOST,))
         api = {
-            "/login": {"POST": Operation(self._log_in, reads_body=True)},
-            "/logout": {"POST": Operation(self._log_out)},
-            "/me": {"GET": Operation(self._me)},
-            "/members": {"GET": Operation(self._members)},
-            "/traffic": {"GET": Operation(self._traffic)},
-            "/queues": {"GET": Operation(self._queues)},
-            "/first-queues": {"GET": Operation(self._first_queues)},
-            "/dead-letters": {"GET": Operation(self._dead_letters)},
-            "/queue": {"GET": Operation(self._queue, query=("name",))},
-            "/call/{service}/{method}": {"POST": Operation(self._call, reads_body=True)},
+            "/login": {"POST": operation(self._log_in, reads_body=True)},
+            "/logout": {"POST": operation(self._log_out)},
+            "/me": {"GET": operation(self._me)},
+            "/members": {"GET": operation(self._members)},
+            "/traffic": {"GET": operation(self._traffic)},
+            "/queues": {"GET": operation(self._queues)},
+            "/first-queues": {"GET": operation(self._first_queues)},
+            "/dead-letters": {"GET": operation(self._dead_letters)},
+            "/queue": {"GET": operation(self._queue, query=("name", _VHOST))},
+            "/call/{service}/{method}": {"POST": operation(self._call, reads_body=True)},
         }
         return Starlette(
             middleware=[
@@ -117,9 +125,9 @@ class Console:
             },
             routes=[
                 *build_routes({f"/api{path}": operations for path, operations in api.items()}),
-                Route("/assets/queue_fields.js", _queue_fields),
-                Route("/assets/{name}", _asset),
-                Route("/{path:path}", _page),
+                Route("/assets/{name}", assets.serve),
+                Route("/assets-{digest}/{name}", assets.serve),
+                Route("/{path:path}", partial(_page, assets)),
             ],
         )
 
@@ -140,7 +148,7 @@ class Console:
         return response
 
     async def _log_out(self, request: Request) -> Response:
-        session = self._session(request)
+        session = self._session(request).for_cluster()
         if session.token:
             # Without a leader, the session expires later. The browser must drop the cookie in any case.
             with contextlib.suppress(grpc.aio.AioRpcError):
@@ -151,25 +159,36 @@ class Console:
         return response
 
     async def _me(self, request: Request) -> Response:
-        """Return the cluster's name and the session's user with its permissions. Without a session, the user is ""."""
+        """Return the cluster's name, and the session's user with its permissions and virtual hosts.
+
+        Without a session, the user is "". In a virtual host that it may not use, it has its permissions of the default.
+        """
+        session, vhosts = self._session(request), []
         try:
-            response = await self._session(request).call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
+            vhosts = await _list_vhosts(session)
+            if all(each["name"] != session.vhost for each in vhosts):
+                session = session.for_cluster()
+            response = await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.UNAUTHENTICATED:
                 raise
             response = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
         cluster = self._name or response.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
-        return JSONResponse(
-            {**message_to_json(response), "cluster": cluster, "problem": self._explain_plain_http(request)}
-        )
+        problem = self._explain_plain_http(request)
+        return JSONResponse({**message_to_json(response), "cluster": cluster, "problem": problem, "vhosts": vhosts})
 
     def _session(self, request: Request) -> UserSession:
         token = request.cookies.get(self._cookie(request).name, "")
-        return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "")
+        vhost = request.query_params.get(_VHOST, "")
+        return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "", vhost)
+
+    def _history(self, request: Request) -> History:
+        """Return the samples of the request's virtual host. Call it only after a member has confirmed that one."""
+        return self._histories.of(request.query_params.get(_VHOST, ""), self._clock.monotonic_s())
 
     # --- reads ---
     async def _members(self, request: Request) -> Response:
-        session = self._session(request)
+        session = self._session(request).for_cluster()
         try:
             return JSONResponse(await show_members(session))
         except grpc.aio.AioRpcError as error:
@@ -180,40 +199,41 @@ class Console:
 
     async def _queues(self, request: Request) -> Response:
         queues = await _list_queues(self._session(request))
-        return JSONResponse({"queues": self._show(queues), "total": len(queues)})
+        return JSONResponse({"queues": self._show(request, queues), "total": len(queues)})
 
     async def _first_queues(self, request: Request) -> Response:
         """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
         call_request = pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
         page: pb.ListQueuesResponse = await self._session(request).call("Queues.ListQueues", call_request)
-        return JSONResponse({"queues": self._show(page.queues), "total": page.total})
+        return JSONResponse({"queues": self._show(request, page.queues), "total": page.total})
 
-    def _show(self, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
+    def _show(self, request: Request, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
         """Sample these queues and return their rows."""
-        self._history.take(queues, self._clock.monotonic_s())
-        return [self._history.show(queue) for queue in queues]
+        history = self._history(request)
+        history.take(queues, self._clock.monotonic_s())
+        return [history.show(queue) for queue in queues]
 
     async def _dead_letters(self, request: Request) -> Response:
         """Return the queues that hold dead letters."""
         queues = await _list_queues(self._session(request))
-        shown = self._show(queues)
+        shown = self._show(request, queues)
         holding = [each for each in shown if each["ready"] and (each["origin"] is not None or each["dead_letters"])]
         return JSONResponse({"queues": holding, "total": len(queues)})
 
     async def _traffic(self, request: Request) -> Response:
         """Return the recent traffic of all queues combined, and the queues that most need attention."""
         queues = await _list_queues(self._session(request))
-        troubled = [shown for shown in self._show(queues) if shown["trouble"]]
+        troubled = [shown for shown in self._show(request, queues) if shown["trouble"]]
         troubled.sort(key=lambda shown: (severity([shown["trouble"]]), -shown["ready"]))
-        ready, rates_in, rates_out = self._history.sums(queues)
+        ready, rates_in, rates_out = self._history(request).sums(queues)
         queues_shown = {"total": len(queues), "troubled": len(troubled), "first": troubled[:_TROUBLED_MAX]}
         return JSONResponse({**queues_shown, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     async def _queue(self, request: Request) -> Response:
         call_request = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
         response: pb.GetQueueResponse = await self._session(request).call("Queues.GetQueue", call_request)
-        [shown] = self._show([response.queue])
-        ready, rates_in, rates_out = self._history.rings(response.queue.name)
+        [shown] = self._show(request, [response.queue])
+        ready, rates_in, rates_out = self._history(request).rings(response.queue.name)
         queue = message_to_json(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
 
@@ -237,6 +257,17 @@ async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
     """Return all queues that the user may see."""
     found = await list_all(session.call, "Queues.ListQueues", pb.ListQueuesRequest(), pb.ListQueuesResponse())
     return found.queues
+
+
+async def _list_vhosts(session: UserSession) -> list[dict[str, str | bool]]:
+    """Return the virtual hosts that the user may use; none if the member is older than release 0.4.0."""
+    try:
+        found = await session.for_cluster().call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
+    except grpc.aio.AioRpcError as error:
+        if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
+            raise
+        return []
+    return [{"name": each.name, "is_default": each.is_default} for each in found.vhosts]
 
 
 async def _read_login(request: Request) -> tuple[str, str]:
@@ -281,23 +312,7 @@ async def _rpc_error(_: Request, error: Exception) -> Response:
 
 
 # --- pages ---
-async def _queue_fields(_: Request) -> Response:
-    """Serve the tables of queue options as a JavaScript module."""
-    limit_keys = ("name", "key", "flags", "setting", "label", "help", "unit", "minimum", "maximum")
-    limits_table = [{name: getattr(each, name) for name in limit_keys} for each in LIMITS]
-    policy_table = [
-        {**asdict(each), "kind": type(each).__name__, "flag": each.flags[0], "help": each.help}
-        for each in POLICY_FIELDS
-    ]
-    module = f"export const LIMITS = {json.dumps(limits_table)};\nexport const POLICY = {json.dumps(policy_table)};\n"
-    return Response(module, media_type="text/javascript")
-
-
-async def _asset(request: Request) -> Response:
-    return await _ASSETS.get_response(request.path_params["name"], request.scope)
-
-
-async def _page(request: Request) -> Response:
+async def _page(assets: Assets, request: Request) -> Response:
     """Return the one HTML file. Its URLs are relative, so the console's own address must end with a slash."""
     path = request.scope["path"]
     if path.startswith("/api/") and path.count("/") == 2 and not path.endswith("/"):
@@ -308,7 +323,7 @@ async def _page(request: Request) -> Response:
         return Response("" if last else _ADD_SLASH, media_type="text/javascript")
     if last and last not in _PAGES:
         return RedirectResponse(f"./{quote(last)}/")
-    return FileResponse(_STATIC / "index.html")
+    return assets.index()
 
 
 class _Headers:
@@ -320,7 +335,8 @@ class _Headers:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def sent(message: Message) -> None:
             if message["type"] == "http.response.start":
-                message["headers"] = [*message["headers"], *_HEADERS]
+                is_cached = _NO_CACHE[0] in dict(message["headers"])
+                message["headers"] = [*message["headers"], *_HEADERS, *([] if is_cached else [_NO_CACHE])]
             await send(message)
 
         await self._app(scope, receive, sent)

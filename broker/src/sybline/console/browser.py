@@ -19,7 +19,7 @@ from sybline.service.errors import quote
 from sybline.service.validation import invalid
 
 BASE_HEADER: Final = "Sybline-Console"
-_ROUTE: Final = re.compile(r"/(assets/[^/]+\.\w+|api/[^/]+|api/call/[^/]+/[^/]+)$")
+_ROUTE: Final = re.compile(r"/(assets(-[0-9a-f]{12})?/[^/]+\.\w+|api/[^/]+|api/call/[^/]+/[^/]+)$")
 _COOKIE_PATH: Final = re.compile(r"/[!-:<-~]{0,1000}")  # printable ASCII without ";"
 
 

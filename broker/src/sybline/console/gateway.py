@@ -2,8 +2,7 @@
 
 import asyncio
 import secrets
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
@@ -16,6 +15,7 @@ from sybline.v1 import mq_pb2
 
 CALL_S: Final = 10.0
 POLL_TIMEOUT_S: Final = 3.0  # Timeout of a page's poll. A page that stayed stale for longer would look broken.
+_RETRY_S: Final = 0.5  # Concurrent calls move on from member to member together, so one round may miss a member.
 
 
 class Gateway:
@@ -25,11 +25,12 @@ class Gateway:
         """Use the addresses and certificates of `access`. Its credentials are ignored."""
         self.addresses = access.addresses
         # Users of the console can log in although members cannot reach Redis, and see why others cannot.
-        self._connection = Connection(access.for_administration(), call_s=CALL_S)
-        self._first = 0  # Index of the address to try first.
+        self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=CALL_S, is_in_order=True)
 
-    async def call(self, token: str, method: str, request: Any, *, at: str = "", within_s: float = CALL_S) -> Any:
-        """Call a method on the member at the address `at`, or on any available member.
+    async def call(
+        self, token: str, method: str, request: Any, *, vhost: str = "", at: str = "", within_s: float = CALL_S
+    ) -> Any:
+        """Call a method in a virtual host, on the member at the address `at`, or on any available member.
 
         Raises:
             AioRpcError: The call failed, or no member responded.
@@ -39,8 +40,8 @@ class Gateway:
         if token:  # A call without one is rejected at once, also without a leader.
             more.append(("authorization", f"Bearer {token}"))
         ends_s = asyncio.get_running_loop().time() + within_s
-        ask = partial(self._connection.ask, method, request, more=tuple(more), ends_s=ends_s)
-        return await (ask(at=at) if at else self._ask_any(ask))
+        ask = partial(self._connection.ask, method, request, more=tuple(more), ends_s=ends_s, vhost=vhost)
+        return await (ask(at=at) if at else self._connection.ask_any(ask, _was_not_served, ends_s=ends_s))
 
     async def log_in(self, username: str, password: str) -> str:
         """Return the token of a new session.
@@ -50,42 +51,33 @@ class Gateway:
         """
         credentials = mq_pb2.Credentials(username=username, password=password)
         ends_s = asyncio.get_running_loop().time() + CALL_S
-        headers = await self._ask_any(partial(self._connection.open_session, credentials, ends_s=ends_s))
+        ask = partial(self._connection.open_session, credentials, ends_s=ends_s)
+        headers = await self._connection.ask_any(ask, _was_not_served, ends_s=ends_s)
         return str(dict(headers)["syb-token"])
-
-    async def _ask_any(self, ask: Callable[..., Awaitable[Any]]) -> Any:
-        """Try the member that responded last, then the others in turn, and return the first response.
-
-        After a timeout, the next call starts with another member, because this one may hang.
-        """
-        first, members = self._first, len(self.addresses)
-        for place in (*range(first, members), *range(first)):
-            try:
-                response = await ask(at=self.addresses[place])
-            except grpc.aio.AioRpcError as error:
-                failed = error
-                if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                    self._first = (place + 1) % members
-                failure = classify(error)
-                if not (failure.is_unreachable or (failure.is_busy and failure.code == "UNAVAILABLE")):
-                    raise
-            else:
-                self._first = place
-                return response
-        raise failed
 
     async def close(self) -> None:
         """Close the connections."""
         await self._connection.close()
 
 
+def _was_not_served(error: grpc.aio.AioRpcError) -> bool:
+    """Return whether to try another member. A user should see other errors at once, such as a full queue."""
+    failure = classify(error)
+    return failure.is_unreachable or (failure.is_busy and failure.code == "UNAVAILABLE")
+
+
 @dataclass(frozen=True, slots=True)
 class UserSession:
-    """The gateway, bound to one user's token."""
+    """The gateway, bound to one user's token and a virtual host."""
 
     gateway: Gateway
     token: str
+    vhost: str = ""  # Empty for the default one.
+
+    def for_cluster(self) -> "UserSession":
+        """Return the same session for calls that concern no virtual host, and must work if this one is deleted."""
+        return replace(self, vhost="")
 
     async def call(self, method: str, request: Any, *, at: str = "", within_s: float = POLL_TIMEOUT_S) -> Any:
         """Call a method as this user. See `Gateway.call`."""
-        return await self.gateway.call(self.token, method, request, at=at, within_s=within_s)
+        return await self.gateway.call(self.token, method, request, vhost=self.vhost, at=at, within_s=within_s)

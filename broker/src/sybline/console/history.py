@@ -43,7 +43,7 @@ class _Queue:
 
 
 class History:
-    """The samples of all queues, by queue name."""
+    """The samples of the queues of one virtual host, by queue name."""
 
     def __init__(self) -> None:
         self._queues: dict[str, _Queue] = {}
@@ -133,3 +133,17 @@ class History:
             for column in range(3)
         )
         return ready, rates_in, rates_out
+
+
+class Histories:
+    """The samples of each virtual host. Two of them may have queues of the same name."""
+
+    def __init__(self) -> None:
+        self._vhosts: dict[str, tuple[float, History]] = {}  # With the time of the last use.
+
+    def of(self, vhost: str, now_s: float) -> History:
+        """Return the samples of a virtual host, and drop those that no page has shown for long."""
+        history = self._vhosts[vhost][1] if vhost in self._vhosts else History()
+        self._vhosts = {name: each for name, each in self._vhosts.items() if now_s - each[0] <= _FORGOTTEN_S}
+        self._vhosts[vhost] = now_s, history
+        return history

@@ -1,7 +1,7 @@
 """Collects the members' status for the pages: which are ready, and which are safe to stop."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import grpc
@@ -15,7 +15,7 @@ _TRANSFER_FIRST: Final = "Transfer leadership before stopping it"
 
 
 async def show_members(session: UserSession) -> Shown:
-    """Return the members and whether there is a leader. Without one, use the local view of a reachable member.
+    """Return the members, the last backup and whether there is a leader. Without one, use a member's local view.
 
     All calls run concurrently, because without a leader each of them runs into its timeout.
 
@@ -38,7 +38,14 @@ async def show_members(session: UserSession) -> Shown:
         _show(one, states.get(one.member.id), stoppable.get(one.member.id, admin.MayStopResponse()))
         for one in view.members
     ]
-    return {"members": members, "has_leader": has_leader}
+    return {"members": members, "has_leader": has_leader, "backup": _show_backup(states.values())}
+
+
+def _show_backup(states: Iterable[admin.MemberStatusResponse]) -> Shown | None:
+    """Return the newest backup that a member knows. One that has just started may know none."""
+    known = [each.last_backup for each in states if each.HasField("last_backup")]
+    newest = min(known, key=lambda each: each.age_ms, default=None)
+    return None if newest is None else {"id": newest.id, "age_s": newest.age_ms / 1000}
 
 
 async def _list_members(session: UserSession, *, own_view: bool) -> admin.Membership:

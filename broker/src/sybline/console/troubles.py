@@ -70,11 +70,14 @@ def count_rejected(queue: pb.Queue) -> int:
 
 
 def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:
-    limits, counts = queue.limits, queue.counts
-    messages = count_messages(counts) - (counts.leased if queue.options.limits_exclude_unacked else 0)
+    limits, options, counts = queue.limits, queue.options, queue.counts
+    if queue.HasField("effective_options"):
+        options = queue.effective_options
+        limits = pb.QueueLimits(messages=options.max_messages, bytes=options.max_bytes)
+    messages = count_messages(counts) - (counts.leased if options.limits_exclude_unacked else 0)
     size = counts.bytes - counts.excluded_bytes
     # A queue that skips or drops is meant to be full at times, and holds up no publisher.
-    rejects = queue.options.overflow in ("", "reject")
+    rejects = options.overflow in ("", "reject")
     ratios = fill_ratios(messages, limits.messages, size, limits.bytes) if rejects else {}
     fill = max(ratios.values(), default=0.0)
     if ratios.get("bytes") == fill:

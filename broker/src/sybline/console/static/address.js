@@ -3,14 +3,31 @@
 /** The URL that the console is served under. It ends with a slash, and every other URL is relative to it. */
 export const BASE = new URL("..", import.meta.url).href;
 
+const parameter = (name) => new URLSearchParams(location.search).get(name);
+
 /** Return the page that the address bar names, such as "queues"; "" for the first page. */
 export const namedPage = () => location.pathname.split("/").at(-1);
 
-/** Return the address of a queue's page. A name such as ".." would get lost in the path. */
-export const pathOf = (queue) => `queues?name=${encodeURIComponent(queue)}`;
+/** Return the queue or exchange that the address bar names, if any. */
+export const namedObject = () => parameter("name");
 
-/** Return the queue that the address bar names, if any. */
-export const namedQueue = () => new URLSearchParams(location.search).get("name");
+/** Return the virtual host that the address bar names; "" for the default one. So each tab has its own. */
+export const namedVhost = () => parameter("vhost") ?? "";
+
+/** Return the address of a page or a route, by default in the current virtual host. Empty parameters are left out. */
+export function link(path, parameters) {
+  const given = Object.entries({ ...parameters, vhost: parameters?.vhost ?? namedVhost() }).filter(([, each]) => each);
+  return given.length ? `${path}?${new URLSearchParams(given)}` : path;
+}
+
+/** Return the address of a queue's page. A name such as ".." would get lost in the path. */
+export const pathOf = (queue) => link("queues", { name: queue });
+
+/** Return the address of an exchange's page. */
+export const pathOfExchange = (exchange) => link("exchanges", { name: exchange });
+
+/** Return the address of a page in a virtual host, given as in ListVhosts. */
+export const pathIn = (vhost, path) => link(path || "./", { vhost: vhost.is_default ? "" : vhost.name });
 
 /** Open the page at an address. */
 export function go(path) {

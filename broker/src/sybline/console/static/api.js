@@ -1,16 +1,19 @@
 // Calls to the console's API, and the user's permissions.
-import { BASE } from "./address.js";
+import { BASE, link, namedVhost } from "./address.js";
 
 const TIMEOUT_MS = 8000; // Timeout of a page's poll.
 
-const NOBODY = { username: "", rights: [], cluster: "", problem: "" };
+const NOBODY = { username: "", rights: [], cluster: "", problem: "", vhost: "", vhosts: [] };
 const ME = `me ${BASE}`; // Consoles under different paths of one host share their storage.
 let user = NOBODY;
 
-/** As fetch, for a route such as "login". The header tells the console its URL, which a proxy may have rewritten. */
-export async function send(route, options) {
+/**
+ * As fetch, for a route such as "login". The header tells the console its URL, which a proxy may have rewritten. The
+ * virtual host is in the query: if a proxy dropped a header with it, the call would act in the default one.
+ */
+export async function send(route, { query, ...options } = {}) {
   try {
-    return await fetch(`${BASE}api/${route}`, { ...options, headers: { "Sybline-Console": BASE } });
+    return await fetch(link(`${BASE}api/${route}`, query), { ...options, headers: { "Sybline-Console": BASE } });
   } catch {
     throw new Error("The console is not responding: it was stopped, or is unreachable.");
   }
@@ -33,18 +36,22 @@ async function read(route, options) {
 }
 
 /** Fetch the data of a page, such as "members". */
-export const fetchData = (what) => read(what, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+export const fetchData = (what, query) => read(what, { query, signal: AbortSignal.timeout(TIMEOUT_MS) });
 
 /** Call a method of the gRPC API by its name, such as "Queues/PurgeQueue". */
 export const call = (method, request = {}) =>
   read(`call/${method}`, { method: "POST", body: JSON.stringify(request) });
 
+/** Return a text as the value of a `bytes` field. */
+export const encodeBody = (text) =>
+  btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
+
 /** Return all entries of a list that comes in pages: listAll("Accounts/ListUsers", "users"). */
-export async function listAll(method, field) {
+export async function listAll(method, field, request) {
   const found = [];
   let page = { next_page_token: "" };
   do {
-    page = await call(method, { page_size: 1000, page_token: page.next_page_token });
+    page = await call(method, { ...request, page_size: 1000, page_token: page.next_page_token });
     found.push(...page[field]);
   } while (page.next_page_token);
   return found;
@@ -55,7 +62,7 @@ export async function identify() {
   const response = await send("me").catch(() => null);
   if (response?.ok) localStorage.setItem(ME, await response.text());
   // Without a leader, no member can identify the user. The cached response still decides which pages to show.
-  user = JSON.parse(localStorage.getItem(ME)) ?? NOBODY;
+  user = { ...NOBODY, ...JSON.parse(localStorage.getItem(ME)) };
   return user.username;
 }
 
@@ -64,6 +71,18 @@ export const me = () => user.username;
 
 /** Return the name of the cluster, or "" if no member has reported it yet. */
 export const clusterName = () => user.cluster;
+
+/** Return the virtual hosts that the user may use, as {name, is_default}. Members of release 0.3.0 report none. */
+export const knownVhosts = () => user.vhosts;
+
+/** Return the name of the virtual host that the pages show; "" at members of release 0.3.0. */
+export const vhostName = () => user.vhost;
+
+/** Return whether the user may use the virtual host of the address bar. */
+export const hasVhost = () => (user.vhosts.length ? user.vhosts.some(isCurrentVhost) : !namedVhost());
+
+/** Return whether one of `knownVhosts` is that of the address bar. */
+export const isCurrentVhost = (vhost) => (namedVhost() ? vhost.name === namedVhost() : vhost.is_default);
 
 /** Return why this browser cannot log in; "" if it can. */
 export const loginProblem = () => user.problem;

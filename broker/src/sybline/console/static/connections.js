@@ -1,8 +1,10 @@
-// The connections page: all AMQP connections, whether they publish, consume or idle.
-import { count, h, setText, table } from "./dom.js";
+// The connections page: all AMQP connections with their channels, whether they publish, consume or idle.
+import { button, count, h, put, setText, table } from "./dom.js";
 import { describeUnacked, endButton, watchSessions } from "./sessions.js";
 
-const COLUMNS = { User: "", Client: "wide", Address: "", Member: "wide", Unacked: "", "": "" };
+const COLUMNS = { User: "", Client: "wide", Address: "", Member: "wide", Channels: "", Unacked: "", "": "" };
+const CHANNEL_COLUMNS = { Channel: "n", Prefetch: "", Mode: "", Consumers: "n", Unacked: "n" };
+const MODES = { CHANNEL_MODE_CONFIRM: "confirm", CHANNEL_MODE_TRANSACTION: "transaction" };
 const SHOWN_MAX = 1000;
 
 const cellsOf = ({ username, connection }) => [
@@ -12,23 +14,65 @@ const cellsOf = ({ username, connection }) => [
   connection.member,
 ];
 
-function drawRow(session) {
-  const [user, client, address, member] = cellsOf(session);
-  return h(
+const describePrefetch = ({ prefetch, shared_prefetch: shared }) =>
+  [prefetch && `${count(prefetch)} per consumer`, shared && `${count(shared)} per channel`].filter(Boolean).join(", ");
+
+const drawChannel = (channel) =>
+  h(
+    "tr",
+    h("td.n", String(channel.number)),
+    h("td", describePrefetch(channel) || "not set"),
+    h("td", MODES[channel.mode] ?? "no confirms"),
+    h("td.n", count(channel.consumers)),
+    h("td.n", count(channel.unacked)),
+  );
+
+const drawChannels = ({ address, channels, channel_count: total }) =>
+  h(
+    "tr.channels",
+    h(
+      "td",
+      { colspan: Object.keys(COLUMNS).length },
+      h(
+        "section",
+        { "aria-label": `Channels of ${address}` },
+        table(CHANNEL_COLUMNS, h("tbody", channels.map(drawChannel))),
+        total > channels.length && h("p.none", `Showing ${count(channels.length)} of ${count(total)}.`),
+      ),
+    ),
+  );
+
+/** Return the row of a connection, and that of its channels. `opened` has the sessions that show theirs. */
+function drawRows(session, opened) {
+  const [user, client, address, member] = cellsOf(session),
+    total = session.connection.channel_count; // It is absent until the member has reported it.
+  let channels = total && opened.has(session.id) ? drawChannels(session.connection) : null;
+  const toggle = button(`${count(total)} ${total === 1 ? "channel" : "channels"}`, () => {
+    channels?.remove();
+    channels = channels ? null : drawChannels(session.connection);
+    if (channels) row.after(channels);
+    opened[channels ? "add" : "delete"](session.id);
+    toggle.setAttribute("aria-expanded", String(channels !== null));
+  });
+  toggle.setAttribute("aria-expanded", String(channels !== null));
+  const row = h(
     "tr",
     h("td", user),
     h("td.wide", client),
     h("td", address),
     h("td.wide", member),
+    h("td", total ? toggle : total === 0 ? "none" : "–"),
     h("td", describeUnacked(session.held)),
     h("td.do", endButton(session)),
   );
+  return [row, channels];
 }
 
 export function connectionsPage(main) {
   const rows = h("tbody"),
     rest = h("p.none"),
     filter = h("input", { type: "search", placeholder: "Filter", "aria-label": "Filter connections", oninput: draw });
+  const opened = new Set();
   let connections = [];
   main.append(
     h("header.head", h("h1", "AMQP connections"), h("div.search", filter, h("kbd", "/"))),
@@ -38,14 +82,18 @@ export function connectionsPage(main) {
   function draw() {
     const wanted = filter.value.toLowerCase();
     const found = connections.filter((each) => cellsOf(each).some((cell) => cell.toLowerCase().includes(wanted)));
-    rows.replaceChildren(...found.slice(0, SHOWN_MAX).map(drawRow));
+    put(
+      rows,
+      found.slice(0, SHOWN_MAX).map((each) => drawRows(each, opened)),
+    );
     const part = `Showing ${count(SHOWN_MAX)} of ${count(found.length)}. Use the filter to find others.`;
     const none = connections.length ? "No connection matches." : "There are no AMQP connections.";
     setText(rest, found.length > SHOWN_MAX ? part : found.length ? "" : none);
   }
 
-  return watchSessions((found) => {
-    connections = found.filter((session) => session.connection);
+  function take(sessions) {
+    connections = sessions.filter((session) => session.connection);
     draw();
-  }, rows);
+  }
+  return watchSessions(take, rows, { with_channels: true });
 }

@@ -1,4 +1,5 @@
 // The dialog for every change: its effect, its input fields, and the equivalent command.
+import { namedVhost } from "./address.js";
 import { button, h, setText, visible } from "./dom.js";
 
 /** Quote an argument for a shell where it needs that. */
@@ -8,7 +9,10 @@ function quote(text) {
 }
 
 /** Return a command line: command("queues purge", name, ["--yes", true], ["--count", 5]). */
-export function command(what, ...parts) {
+export const command = (what, ...parts) => clusterCommand(what, ...parts, ["--vhost", namedVhost()]);
+
+/** The same for a command that is not about one virtual host. */
+export function clusterCommand(what, ...parts) {
   const words = parts.flatMap((part) => {
     if (!Array.isArray(part)) return [quote(String(part))];
     const [flag, value] = part;
@@ -16,6 +20,18 @@ export function command(what, ...parts) {
     return value === true ? [flag] : [flag, quote(String(value))];
   });
   return ["sybline", what, ...words].join(" ");
+}
+
+/** Return a JSON object as arguments of `command`: NAME=TEXT, or NAME:=JSON for other values. */
+export function fieldFlags(flag, json) {
+  let fields;
+  try {
+    fields = Object.entries(JSON.parse(json || "{}"));
+  } catch {
+    return [[flag, "NAME=TEXT"]]; // It is still being typed.
+  }
+  const write = (value) => (typeof value === "string" ? `=${value}` : `:=${JSON.stringify(value)}`);
+  return fields.map(([name, value]) => [flag, name + write(value)]);
 }
 
 /** Return the names in a text, one per line. */
@@ -41,7 +57,7 @@ export function compare(before, text) {
  * parsed by `listed`.
  * more: Further fields, which are folded away at first.
  * typed: A name that the user must type to confirm.
- * shown(values): Returns the equivalent command.
+ * shown(values): Returns the equivalent command, or "" if there is none.
  * run(values, say): Performs the action and returns the result's text. Then `done` is called, and live.js refreshes the
  * page. say(progress) returns whether the dialog is still open, so that work in steps can stop when it is closed.
  */
@@ -64,7 +80,7 @@ export function ask({
     // Browsers ignore "off" on a password field, and would fill in the administrator's own password.
     const autocomplete = field.type === "password" ? "new-password" : "off";
     const settings = { name: field.name, required: field.required, autocomplete, spellcheck: "false" };
-    if (field.type === "textarea") return h("textarea", { ...settings, rows: 5 });
+    if (field.type === "textarea") return h("textarea", { ...settings, rows: 5 }, field.value);
     if (field.type === "list") return h("textarea", { ...settings, rows: 3 }, (field.value ?? []).join("\n"));
     if (field.options)
       return h(

@@ -16,28 +16,31 @@ const showError = (text) => setText(problem, text);
 export function watch(ask, take, { still, failed = showError } = {}) {
   let timer,
     before,
+    polls = 0,
+    isAsked = false,
     ended = false;
 
   async function poll(event) {
     clearTimeout(timer);
     if (document.hidden || ended) return;
+    const number = ++polls;
+    isAsked ||= event?.type === "changed";
     let data, error;
     try {
       data = await ask();
     } catch (thrown) {
       error = thrown;
     }
-    if (ended) return;
-    clearTimeout(timer); // An event may have started another poll meanwhile.
+    if (ended || number < polls) return; // An event may have started a newer poll meanwhile.
     timer = setTimeout(poll, EVERY_MS * Math.max(1, Math.ceil((data?.total ?? 0) / LISTED)));
     if (error) return failed(error.message);
     showError("");
-    const isAsked = event?.type === "changed",
-      snapshot = still && JSON.stringify(data);
+    const snapshot = still && JSON.stringify(data);
     const isFirst = before === undefined; // The pointer may rest where the link to this page was.
     if (still && !isAsked && !isFirst && (snapshot === before || isUsed(still))) return;
     before = snapshot;
     take(data, isAsked);
+    isAsked = false;
   }
 
   document.addEventListener("visibilitychange", poll);

@@ -1,33 +1,41 @@
 // The frame around every page: navigation, shortcuts, theme, login and routing.
-import { go, namedPage, namedQueue } from "./address.js";
-import { canAny, clusterName, forget, identify, renew, send } from "./api.js";
+import { go, link, namedObject, namedPage, namedVhost, pathIn } from "./address.js";
+import { canAny, clusterName, forget, hasVhost, identify, knownVhosts, renew, send } from "./api.js";
 import { connectionsPage } from "./connections.js";
 import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
+import { exchangePage } from "./exchange.js";
 import { exchangesPage } from "./exchanges.js";
 import { loginPage } from "./login.js";
 import { membersPage } from "./members.js";
 import { overviewPage } from "./overview.js";
+import { policiesPage } from "./policies.js";
 import { queuePage } from "./queue.js";
 import { queuesPage } from "./queues.js";
 import { usersPage } from "./users.js";
+import { vhostSelector, vhostsPage } from "./vhosts.js";
 
 const PAGES = [
   // path (as in app.py), title, page, actions of which one is needed
   ["overview", "Overview", overviewPage],
   ["queues", "Queues", queuesPage],
   ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ManageCluster"]],
+  ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ManageCluster"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue"]],
   ["consumers", "Consumers", consumersPage, ["ListAccounts"]],
   ["connections", "Connections", connectionsPage, ["ListAccounts"]],
   ["members", "Members", membersPage, ["ManageCluster"]],
   ["users", "Users", usersPage, ["ListAccounts"]],
+  ["vhosts", "Virtual hosts", vhostsPage],
 ];
+const PAGES_OF_ONE = { queues: queuePage, exchanges: exchangePage };
 const RENEW_MS = 300_000;
 const main = document.getElementById("main");
 const nav = document.getElementById("nav");
+const cluster = document.getElementById("cluster");
 let leave = () => {};
+let shownVhost = namedVhost();
 let used = Date.now();
 
 const root = document.documentElement.dataset;
@@ -56,47 +64,72 @@ const drawFoot = (user) =>
 /** Return the pages that the user may use. */
 const usable = () => PAGES.filter(([, , , needed]) => !needed || canAny(needed));
 
+/** Return the entry of PAGES that the address bar names, or else the first. */
+const findPage = () => usable().find(([path]) => path === namedPage()) ?? PAGES[0];
+
 function drawNavigation(user) {
+  const [current] = findPage();
   nav.replaceChildren(
     h(
       "a.brand",
-      { href: "./" },
-      h("img", { src: "assets/icon.svg", alt: "", width: 26, height: 26 }),
+      { href: link("./") },
+      h("img", { src: new URL("icon.svg", import.meta.url), alt: "", width: 26, height: 26 }),
       h("b", "Sybline"),
     ),
-    h("p.cluster", clusterName()),
+    h("div.place", h("p.cluster", clusterName()), vhostSelector()),
     h(
       "ul",
       usable().map(([path, label]) =>
         h(
           "li",
-          h("a", { href: path === "overview" ? "./" : path, "data-page": path }, icon(path), h("span", label)),
+          h("a", { href: link(path === "overview" ? "./" : path), "data-page": path }, icon(path), h("span", label)),
         ),
       ),
     ),
     drawFoot(user),
   );
+  const entry = nav.querySelector(`[data-page="${current}"]`);
+  entry.setAttribute("aria-current", "page");
+  entry.scrollIntoView({ block: "nearest", inline: "center" }); // On a phone, not all fit.
+  put(cluster, h("p.cluster", clusterName()), vhostSelector()); // On a phone, the navigation has no room for it.
 }
 
-/** Name the cluster in the browser's title, and above the page where the navigation has no room for it. */
-function nameCluster(page) {
-  document.title = visible([page, clusterName(), "Sybline"].filter(Boolean).join(" · "));
-  put(document.getElementById("cluster"), clusterName());
+function setTitle(...parts) {
+  document.title = visible([...parts, clusterName(), "Sybline"].filter(Boolean).join(" · "));
+}
+
+function missingVhostPage() {
+  main.append(
+    h("header.head", h("h1", `No virtual host ${namedVhost()}`)),
+    h("p.soft", "It does not exist, or you have no role in it."),
+    h("p", h("a.up", { href: "./" }, icon("back"), "Overview")),
+  );
+  return () => {};
 }
 
 /** Show the page that the URL names. Every page returns its cleanup function. */
 async function show() {
   leave();
+  if (shownVhost !== namedVhost()) {
+    // What was opened for one virtual host must not act in another.
+    document.querySelector("dialog")?.close();
+    main.replaceChildren();
+    shownVhost = namedVhost();
+  }
   const user = await identify();
   if (!user) return askLogin();
   leave(); // another click may have shown a page meanwhile
+  if (!namedVhost() && !hasVhost()) {
+    // The user has no role in the default virtual host.
+    history.replaceState(null, "", pathIn(knownVhosts()[0], namedPage()));
+    return show();
+  }
   drawNavigation(user);
   main.replaceChildren();
-  const [path, title, page] = usable().find(([each]) => each === namedPage()) ?? PAGES[0];
-  const name = path === "queues" && namedQueue();
-  nameCluster(name || title);
-  nav.querySelector(`[data-page="${path}"]`)?.setAttribute("aria-current", "page");
-  leave = name ? queuePage(main, name) : page(main);
+  const [path, title, page] = findPage();
+  const name = path in PAGES_OF_ONE && namedObject();
+  setTitle(name || title, namedVhost());
+  leave = !hasVhost() ? missingVhostPage() : name ? PAGES_OF_ONE[path](main, name) : page(main);
   main.append(drawFoot(user));
 }
 
@@ -104,15 +137,16 @@ function askLogin() {
   leave();
   nav.replaceChildren();
   main.replaceChildren();
-  nameCluster("Log in");
+  setTitle("Log in");
+  put(cluster);
   loginPage(main, show);
 }
 
 document.addEventListener("click", (event) => {
-  const link = event.target.closest?.("a[href]:not([href^='#'])");
-  if (!link || event.metaKey || event.ctrlKey || event.shiftKey || event.button) return;
+  const anchor = event.target.closest?.("a[href]:not([href^='#'])");
+  if (!anchor || event.metaKey || event.ctrlKey || event.shiftKey || event.button) return;
   event.preventDefault();
-  go(link.getAttribute("href"));
+  go(anchor.getAttribute("href"));
 });
 document.addEventListener("keydown", (event) => {
   if (!isCommand(event)) return;
@@ -136,5 +170,6 @@ addEventListener("moved", async () => {
   await show();
   main.focus({ preventScroll: true }); // otherwise the keyboard and screen readers begin again at the navigation
 });
+addEventListener("vhosts", show);
 addEventListener("login", askLogin);
 show();

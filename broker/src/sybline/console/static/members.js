@@ -1,6 +1,6 @@
 // The members page: health, lag, disk, and whether each member is safe to stop.
 import { call, fetchData } from "./api.js";
-import { ask, command } from "./dialog.js";
+import { ask, clusterCommand } from "./dialog.js";
 import { age, button, bytes, count, h, setText } from "./dom.js";
 import { watch } from "./live.js";
 
@@ -77,7 +77,7 @@ export function membersPage(main) {
       title: `Transfer leadership to ${member.name}`,
       text: "No publish fails; clients pause briefly.",
       action: "Transfer",
-      shown: () => command("members transfer-leadership", member.id),
+      shown: () => clusterCommand("members transfer-leadership", member.id),
       async run() {
         await call("Admin/TransferLeadership", { target: member.id });
         return `${member.name} is the leader.`;

@@ -1,8 +1,8 @@
 // The overview: cluster health, queues that need attention, traffic and members.
-import { pathOf } from "./address.js";
+import { link, pathOf } from "./address.js";
 import { fetchData } from "./api.js";
 import { depthChart, flowChart, sparkline } from "./chart.js";
-import { bytes, count, h, isUsed, put, setText } from "./dom.js";
+import { age, bytes, count, h, isUsed, put, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { memberCard, verdict } from "./members.js";
 
@@ -18,12 +18,19 @@ const describe = ({ ready, why_not: whyNot, disk_free: free, lag, version }) =>
         .join(" · ")
     : whyNot || "No response.";
 
+/** Describe the last backup. Members keep it in memory, so there may be one that they do not know. */
+const describeBackup = (backup) =>
+  backup
+    ? `Last successful backup: ${backup.age_s < 1 ? "just now" : `${age(backup.age_s)} ago`} (${backup.id})`
+    : "No successful backup has been reported since the cluster started.";
+
 export function overviewPage(main) {
   const say = h("h1"),
     more = h("p"),
     banner = h("div.verdict", { role: "status" }, h("i"), h("div", say, more));
   const todo = h("ul.todo"),
     members = h("div.members"),
+    backup = h("p.backup"),
     membersTitle = h("h2.over", { hidden: true }, "Members");
   const flow = flowChart(),
     depth = depthChart("Ready in all queues"),
@@ -34,6 +41,7 @@ export function overviewPage(main) {
     h("div.charts", flow.figure, depth.figure),
     membersTitle,
     members,
+    backup,
   );
 
   function judge([tone, what, meaning]) {
@@ -48,7 +56,8 @@ export function overviewPage(main) {
     const needing = troubled ? `${count(troubled)} ${troubled === 1 ? "queue needs" : "queues need"} attention` : "";
     setText(title, needing || (total ? "No queue needs attention" : "There are no queues yet"));
     const others = troubled - first.length,
-      rest = others > 0 && h("li", h("a", { href: "queues?show=attention" }, `and ${count(others)} more`));
+      href = link("queues", { show: "attention" }),
+      rest = others > 0 && h("li", h("a", { href }, `and ${count(others)} more`));
     if (!isUsed(todo)) put(todo, first.map(drawTrouble), rest);
   }
 
@@ -66,6 +75,7 @@ export function overviewPage(main) {
         judge(verdict(data));
         members.replaceChildren(...data.members.map((one) => memberCard(one, "h3", h("p", describe(one)))));
         membersTitle.hidden = !data.members.length;
+        setText(backup, data.members.length ? describeBackup(data.backup) : "");
       },
       { failed: (text) => judge(["bad", "No response", text]) },
     ),

@@ -1,5 +1,5 @@
 // What the pages of consumers and of connections share: the list of sessions, and ending one.
-import { call, can, listAll } from "./api.js";
+import { call, can, listAll, vhostName } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, count } from "./dom.js";
 import { watch } from "./live.js";
@@ -16,19 +16,23 @@ function joinConnections(sessions) {
   for (const session of sessions) {
     const id = session.connection?.session ?? session.id;
     if (!joined.has(id)) joined.set(id, { ...session, id, held: [] });
+    if (session.id === id) joined.get(id).connection = session.connection; // Only this one has the channels.
     joined.get(id).held.push(...session.held);
   }
   return [...joined.values()];
 }
 
+/** A login belongs to no virtual host, but a connection does. */
+const isHere = ({ connection }) => !connection?.vhost || connection.vhost === vhostName();
+
 /** Poll the sessions for `take`, and return a function that stops polling. For `still`, see `watch`. */
-export const watchSessions = (take, still) =>
+export const watchSessions = (take, still, request) =>
   watch(
     async () => {
-      const found = await listAll("Accounts/ListSessions", "sessions");
+      const found = await listAll("Accounts/ListSessions", "sessions", request);
       return { sessions: found, total: found.length };
     },
-    ({ sessions }) => take(joinConnections(sessions)),
+    ({ sessions }) => take(joinConnections(sessions.filter(isHere))),
     { still },
   );
 

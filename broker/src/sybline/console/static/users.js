@@ -1,6 +1,6 @@
 // The users page: users, roles and their permissions, and an access check.
-import { call, can, listAll, me } from "./api.js";
-import { ask, command, compare, listed } from "./dialog.js";
+import { call, can, knownVhosts, listAll, me, vhostName } from "./api.js";
+import { ask, clusterCommand, command, compare, listed } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 
@@ -183,7 +183,7 @@ export function usersPage(main) {
       text: "Its sessions end, so its programs need the new password.",
       fields: [{ name: "password", label: "Password", type: "password", required: true }],
       action: "Change",
-      shown: () => command("users set-password", one.name),
+      shown: () => clusterCommand("users set-password", one.name),
       async run({ password }) {
         await call("Admin/SetPassword", { username: one.name, password });
         return `${one.name} has a new password.`;
@@ -209,7 +209,7 @@ export function usersPage(main) {
       ],
       action: "Save",
       shown: (given) =>
-        command(
+        clusterCommand(
           "roles put",
           nameOf(given) || "NAME",
           ...["allow", "deny"].flatMap((side) => listed(given[side]).map((line) => [`--${side}`, line])),
@@ -229,7 +229,7 @@ export function usersPage(main) {
       text: "No user has it.",
       action: "Delete",
       danger: true,
-      shown: () => command("roles delete", role.name),
+      shown: () => clusterCommand("roles delete", role.name),
       async run() {
         await call("Accounts/DeleteRole", { name: role.name });
         return `The role ${role.name} is deleted.`;
@@ -244,7 +244,7 @@ export function usersPage(main) {
       typed: one.name,
       action: "Delete",
       danger: true,
-      shown: () => command("users remove", one.name),
+      shown: () => clusterCommand("users remove", one.name),
       async run() {
         await call("Accounts/DeleteUser", { username: one.name });
         const { roles: known } = await call("Accounts/ListRoles", { prefix: ownRole(one.name) });
@@ -281,6 +281,7 @@ export function usersPage(main) {
   );
   main.append(
     h("header.head", h("h1", "Users"), can("CreateUser") && button("New user", add, "primary")),
+    h("p.soft", { hidden: knownVhosts().length < 2 }, `Users have these roles in the virtual host ${vhostName()}.`),
     h(
       "form.card.question",
       { onsubmit: question },

@@ -1,0 +1,64 @@
+"""The files of the pages. Their URLs contain a digest of all of them, so a browser fetches them once per release."""
+
+import gzip
+import hashlib
+import json
+from dataclasses import asdict
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, Response
+
+from sybline.amqp_codec import policy_keys
+from sybline.queue_options import LIMITS, POLICY_FIELDS
+
+_STATIC: Final = Path(__file__).parent / "static"
+_TYPES: Final = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
+_FOREVER: Final = "max-age=31536000, immutable"
+
+
+class Assets:
+    """The files, in memory."""
+
+    def __init__(self) -> None:
+        self._files = {path.name: path.read_bytes() for path in sorted(_STATIC.iterdir()) if path.suffix in _TYPES}
+        self._files["queue_fields.js"] = _write_queue_fields().encode()
+        self._folder = f"assets-{hashlib.sha256(b''.join(self._files.values())).hexdigest()[:12]}"
+        self._index = (_STATIC / "index.html").read_text().replace('"assets/', f'"{self._folder}/')
+
+    def index(self) -> Response:
+        """Return the one HTML file."""
+        return HTMLResponse(self._index)
+
+    async def serve(self, request: Request) -> Response:
+        """Return a file. During a rolling upgrade, the digest may be that of another release: then it is not cached."""
+        name = request.path_params["name"]
+        if (content := self._files.get(name)) is None:
+            raise HTTPException(404, "there is no such file")
+        headers = {"cache-control": _FOREVER} if request.url.path == f"/{self._folder}/{name}" else {}
+        if "gzip" in request.headers.get("accept-encoding", ""):
+            content, headers = _compress(content), {**headers, "content-encoding": "gzip", "vary": "Accept-Encoding"}
+        return Response(content, headers=headers, media_type=_TYPES[Path(name).suffix])
+
+
+@cache
+def _compress(content: bytes) -> bytes:
+    return gzip.compress(content, mtime=0)
+
+
+def _write_queue_fields() -> str:
+    """Return the tables of queue options and of policies as a JavaScript module."""
+    limit_keys = ("name", "key", "flags", "setting", "label", "help", "unit", "minimum", "maximum")
+    tables = {
+        "LIMITS": [{name: getattr(each, name) for name in limit_keys} for each in LIMITS],
+        "POLICY": [
+            {**asdict(each), "kind": type(each).__name__, "flag": each.flags[0], "help": each.help}
+            for each in POLICY_FIELDS
+        ],
+        "APPLY_TO": list(policy_keys.APPLY_TO),
+        "POLICY_KEYS": [*policy_keys.QUEUE_KEYS, policy_keys.CONSUMER_TIMEOUT, policy_keys.ALTERNATE],
+    }
+    return "".join(f"export const {name} = {json.dumps(table)};\n" for name, table in tables.items())

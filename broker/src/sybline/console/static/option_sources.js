@@ -1,0 +1,41 @@
+// Where the effective options of a queue come from. It is shown only if a policy matches the queue.
+import { link } from "./address.js";
+import { h, put, table } from "./dom.js";
+import { describeOptions } from "./options.js";
+
+const COLUMNS = { Option: "", Effective: "", From: "", "Own value": "" };
+
+/** Return the section; call draw(queue). */
+export function sourceTable() {
+  const rows = h("tbody"),
+    matching = h("p");
+  const section = h(
+    "section.card.table.dense.sources",
+    { hidden: true, "aria-label": "Effective options" },
+    h("header.head", h("h2", "Effective options"), matching),
+    table(COLUMNS, rows),
+  );
+  let drawn;
+
+  function draw({ policy, operator_policy: operator, options, effective_options: effective, option_sources: sources }) {
+    section.hidden = !effective;
+    const state = JSON.stringify([policy, operator, options, effective]);
+    if (!effective || state === drawn) return;
+    drawn = state;
+    const names = { policy, "operator policy": operator },
+      own = describeOptions(options);
+    const applied = Object.entries(names).flatMap(([kind, name]) => (name ? `${kind} ${name}` : []));
+    put(matching, h("a", { href: link("policies") }, applied.join(", ")));
+    const drawRow = ([name, label, text], i) =>
+      (name in sources || name in effective) &&
+      h(
+        "tr",
+        h("td", label),
+        h("td.text", text),
+        h("td.text", name in sources ? `${sources[name]} ${names[sources[name]]}` : "the queue"),
+        h("td.text", name in sources ? own[i][2] : "–"),
+      );
+    put(rows, describeOptions(effective).map(drawRow));
+  }
+  return { section, draw };
+}

@@ -1,0 +1,218 @@
+"""The console for the operator of an AMQP workload: virtual hosts, policies, channels, exchanges and backups."""
+
+import re
+
+import pytest
+from playwright.async_api import Page, expect
+
+from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, vhosts_pb2
+from tests.support.amqp import Amqp
+from tests.support.api_server import CLUSTER_ID, Api
+from tests.support.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
+from tests.support.console_scene import administer, fill, log_in, move_to, report_activity
+
+__all__ = ["amqp", "api", "context", "page", "port"]
+pytestmark = [pytest.mark.integration, IN_ONE_BROWSER]
+
+TENANT = f"{HOSTILE}/ä&b=%41"
+
+
+async def test_the_selector_keeps_every_page_and_action_in_its_virtual_host(page: Page, amqp: Amqp) -> None:
+    await log_in(page)
+    selector = page.get_by_role("navigation").get_by_label("Virtual host")
+    await expect(selector).to_have_count(0)
+    await page.get_by_role("link", name="Virtual hosts").click()
+    await page.get_by_role("button", name="New virtual host").click()
+    await fill(page, "Save", f"The virtual host {TENANT} is saved.", name=TENANT, description=HOSTILE, max_queues="2")
+    default, tenant = await amqp.channel(), await amqp.channel(virtual_host=TENANT)
+    for channel, messages in ((default, 1), (tenant, 3)):
+        await channel.call("queue.declare", queue="orders", durable=True)
+        for _ in range(messages):
+            channel.publish("orders", b"x")
+        await channel.call("basic.qos")  # It waits for the publishes.
+    await move_to(page, "vhosts")
+    cells = page.get_by_role("row", name=HOSTILE).get_by_role("cell")
+    await expect(cells).to_contain_text([TENANT, HOSTILE, "1no limit", "1of 2", "3 Bno limit"])
+
+    await page.get_by_role("link", name="Queues").click()
+    ready = page.get_by_role("row", name="orders").get_by_role("cell").nth(1)
+    await expect(ready).to_have_text("1")
+    await selector.select_option(label=TENANT)
+    await expect(ready).to_have_text("3")
+    await page.get_by_role("link", name="orders").click()
+    await page.reload()
+    await expect(page).to_have_title(f"orders · {TENANT} · {CLUSTER_ID} · Sybline")
+    await page.get_by_role("button", name="Purge").click()
+    await expect(page.locator("dialog .command code")).to_have_text(f"sybline queues purge orders --vhost '{TENANT}'")
+    await page.get_by_label("Type orders").fill("orders")
+    await fill(page, "Delete the messages", "3 messages deleted.")
+    assert (await default.call("queue.declare", queue="orders", passive=True))["message_count"] == 1
+
+    await page.get_by_role("button", name="Delete", exact=True).click()
+    await page.go_back()
+    await page.go_back()
+    await expect(ready).to_have_text("1")
+    await expect(page.get_by_role("dialog")).to_have_count(0)  # It would now delete the queue of the default.
+
+    await page.get_by_role("link", name="Virtual hosts").click()
+    await page.get_by_role("row", name=HOSTILE).get_by_role("button", name="Edit").click()
+    await fill(page, "Save", f"The virtual host {TENANT} is saved.", max_queues="", max_connections="0")
+    await expect(cells).to_contain_text(["1of 0", "1no limit"])
+    await page.get_by_role("button", name="Delete").click()
+    await page.get_by_label(f"Type {TENANT}").fill(TENANT)
+    await fill(page, "Delete", f"The virtual host {TENANT} is deleted.")
+    await page.go_back()
+    await move_to(page, "queues?vhost=gone")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("No virtual host gone")
+
+
+async def test_a_tenant_starts_in_its_virtual_host_and_sees_no_other(page: Page, api: Api) -> None:
+    await api.add_user("ann")
+    async with administer(api) as call:
+        for name in ("eu", "us"):
+            await call("Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name=name))
+        await call("Accounts.AssignRole", accounts_pb2.AssignRoleRequest(username="ann", role="CONSUMER"), vhost="us")
+    await log_in(page, "ann", "ann")
+    await expect(page).to_have_url(re.compile(r"/\?vhost=us$"))
+    await expect(page.get_by_role("navigation").get_by_role("option")).to_have_text(["us"])
+    await expect(page.get_by_text("There are no queues yet")).to_be_visible()
+    await move_to(page, "queues?vhost=eu")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("No virtual host eu")
+
+
+async def test_a_queue_says_which_policy_has_set_each_option(page: Page, amqp: Amqp) -> None:
+    channel = await amqp.channel()
+    await channel.call("queue.declare", queue="orders", durable=True, arguments={"x-max-length": 500})
+    await log_in(page)
+    await page.get_by_role("link", name="Policies").click()
+    await page.get_by_role("button", name="New policy").click()
+    await page.locator("[name=name]").fill(HOSTILE)
+    await page.locator("[name=definition]").fill('{"max-lenght": 100}')
+    await page.get_by_role("button", name="Save").click()
+    await expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("max-lenght")
+    await fill(page, "Save", f"The policy {HOSTILE} is saved.", pattern="^ord", definition='{"max-length": 100}')
+    await page.get_by_role("button", name="New policy").click()
+    await page.get_by_label("Operator policy").check()
+    saved = "The operator policy cap is saved."
+    await fill(page, "Save", saved, name="cap", pattern=".", definition='{"message-ttl": 60000}')
+
+    await move_to(page, "queues?name=orders")
+    options = page.get_by_label("Effective options")
+    await expect(options.get_by_role("row", name="Max messages").get_by_role("cell")).to_have_text(
+        ["Max messages", "100", f"policy {HOSTILE}", "500"]
+    )
+    await expect(options.get_by_role("row", name="Message TTL").get_by_role("cell")).to_have_text(
+        ["Message TTL", "1m", "operator policy cap", "none"]
+    )
+    await expect(options.get_by_role("row", name="Overflow")).to_contain_text("the queue")
+    await expect(page.get_by_text("Max messages: 100 ")).to_be_visible()
+
+    await options.get_by_role("link").click()
+    await page.get_by_role("row", name="cap").get_by_role("button", name="Edit").click()
+    await fill(page, "Save", saved, pattern="^emails")
+    await page.get_by_role("row", name=HOSTILE).get_by_role("button", name="Delete").click()
+    await fill(page, "Delete", f"The policy {HOSTILE} is deleted.")
+    await move_to(page, "queues?name=orders")
+    await expect(page.get_by_text("Max messages: 500 ")).to_be_visible()
+    await expect(options).to_be_hidden()
+
+
+async def test_a_connection_lists_its_channels_with_prefetch_and_confirm_mode(page: Page, amqp: Amqp) -> None:
+    connection = await amqp.connect(properties={"connection_name": HOSTILE})
+    publisher, consumer = await connection.channel(1), await connection.channel(7)
+    await publisher.call("confirm.select")
+    await consumer.call("queue.declare", queue="orders", durable=True)
+    await consumer.call("basic.qos", prefetch_count=25)
+    await consumer.call("basic.consume", queue="orders")
+    publisher.publish("orders", b"x")
+    assert (await consumer.receive()).name == "basic.deliver"
+    await log_in(page)
+    await page.get_by_role("link", name="Connections").click()
+    await page.get_by_role("row", name=HOSTILE).get_by_role("button", name="2 channels").click()
+    await expect(page.get_by_label("Channels of").get_by_role("cell")).to_have_text(
+        [*("1", "not set", "confirm", "0", "0"), *("7", "25 per consumer", "no confirms", "1", "1")]
+    )
+
+
+async def test_an_exchange_shows_its_rates(page: Page, amqp: Amqp) -> None:
+    channel = await amqp.channel()
+    await channel.call("exchange.declare", exchange="events", exchange_type="direct", durable=True)
+    await channel.call("queue.declare", queue="orders", durable=True)
+    await channel.call("queue.bind", queue="orders", exchange="events", routing_key="order")
+    for key in ["order"] * 20 + ["typo"] * 2:
+        channel.publish(key, b"x", exchange="events")
+    await channel.call("basic.qos")  # It waits for the publishes.
+    await report_activity(amqp.api, after_s=4)
+    await log_in(page)
+    await page.get_by_role("link", name="Exchanges").click()
+    cells = page.get_by_role("row", name="events").get_by_role("cell")
+    await expect(cells).to_have_text(["events", "direct", "1", "5.0", "0.5"])
+    await page.get_by_role("link", name="events").click()
+    await expect(page.locator(".legend .key")).to_have_text(["routed 5.0", "unroutable 0.5"])
+
+
+async def test_a_headers_exchange_is_bound_traced_and_published_to(page: Page, amqp: Amqp) -> None:
+    channel = await amqp.channel()
+    await channel.call("queue.declare", queue="eu", durable=True)
+    await log_in(page)
+    await page.get_by_role("link", name="Exchanges").click()
+    await page.get_by_role("button", name="New exchange").click()
+    await page.get_by_label("Kind").select_option("headers")
+    name = "<b>a&b"
+    await fill(page, "Create", f"{name} was created.", name=name)
+    await page.get_by_role("link", name=name).click()
+    for region in ("eu", HOSTILE):
+        await page.get_by_role("button", name="Bind", exact=True).click()
+        await fill(page, "Bind", f"eu is bound to {name}.", destination="eu", arguments=f'{{"region": "{region}"}}')
+    await page.get_by_role("row", name=HOSTILE).get_by_role("button", name="Unbind").click()
+    await fill(page, "Unbind", "The binding was removed.")
+    await expect(page.get_by_label("Bindings").locator("code")).to_have_text([re.compile(r'{"region": ?"eu"}')])
+
+    for headers, verdict in (
+        ('{"region": "eu"}', "It would reach 1 queue."),
+        ('{"region": "us"}', "Unroutable: no binding matches."),
+        ("region=eu", re.compile("JSON")),
+    ):
+        await page.get_by_label("Headers to trace").fill(headers)
+        await page.keyboard.press("Enter")
+        await expect(page.get_by_role("status")).to_have_text(verdict)
+    await page.get_by_label("Headers to trace").fill('{"region": "eu", "size": 5}')
+    await page.keyboard.press("Enter")
+    line = f"sybline exchanges trace '{name}' '' --header region=eu --header size:=5"
+    await expect(page.locator(".route code")).to_have_text(line)
+
+    await page.get_by_role("button", name="Publish").click()
+    await page.locator("[name=headers]").fill("region=us")
+    await page.get_by_role("dialog").get_by_role("button", name="Publish").click()
+    await expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("to no queue")
+    await fill(page, "Publish", "Stored on a majority of members.", has_command=False, headers="region=eu", body="ä")
+    got = await channel.ask("basic.get", queue="eu", no_ack=True)
+    assert (got.body.decode(), got.properties["headers"], got["message_count"]) == ("ä", {"region": "eu"}, 0)
+
+
+async def test_a_consistent_hash_exchange_has_weights_and_names_what_it_hashes(page: Page, amqp: Amqp) -> None:
+    await (await amqp.channel()).call("queue.declare", queue="shard-1", durable=True)
+    await log_in(page)
+    await page.get_by_role("link", name="Exchanges").click()
+    await page.get_by_role("button", name="New exchange").click()
+    await page.get_by_label("Kind").select_option("consistent_hash")
+    await page.get_by_text("More options").click()
+    await fill(page, "Create", "shards was created.", name="shards", hash_header="customer")
+    await page.get_by_role("link", name="shards").click()
+    await expect(page.get_by_label("Settings")).to_contain_text("consistent_hashBindings0Hashed headercustomer")
+    await page.get_by_role("button", name="Bind").click()
+    await page.get_by_label("Weight").fill("3")
+    await fill(page, "Bind", "shard-1 is bound to shards.", destination="shard-1")
+    async with administer(amqp.api) as call:
+        [binding] = (await call("Exchanges.ListBindings", exchanges_pb2.ListBindingsRequest())).bindings
+    assert (binding.queue, binding.routing_key) == ("shard-1", "3")
+
+
+async def test_the_overview_shows_the_last_successful_backup(page: Page, api: Api) -> None:
+    await log_in(page)
+    await expect(page.locator(".backup")).to_contain_text("No successful backup")
+    async with administer(api) as call:
+        await call("RecordBackup", admin_pb2.RecordBackupRequest(id=HOSTILE))
+    api.log.advance(600)
+    await move_to(page, "./")
+    await expect(page.locator(".backup")).to_have_text(f"Last successful backup: 10 min ago ({HOSTILE})")
