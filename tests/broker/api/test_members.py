@@ -390,3 +390,12 @@ async def test_a_transfer_that_nobody_takes_is_refused(api: Api, call: Call) -> 
     with refused("FAILED_PRECONDITION", "did not move away from member 1") as info:
         await call("TransferLeadership", pb.TransferLeadershipRequest())
     assert reason_of(info.value) == "NOT_TRANSFERRED"
+
+
+async def test_a_limit_of_queues_is_set_by_either_of_its_names(call: Call) -> None:
+    for name, value in ("queues.max_attempts", "4"), ("queues.deliveries", "5"):
+        updated = await call("UpdateSettings", pb.UpdateSettingsRequest(values={name: value}))
+        assert {each.name: each.value for each in updated.settings}["queues.deliveries"] == value
+    both = pb.UpdateSettingsRequest(values={"queues.max_attempts": "4", "queues.deliveries": "5"})
+    with pytest.raises(grpc.aio.AioRpcError, match="given by both of its names"):
+        await call("UpdateSettings", both)

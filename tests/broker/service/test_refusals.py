@@ -145,6 +145,21 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "FAILED_PRECONDITION",
         "user 'ann' cannot be managed: a controller manages neither itself nor a user with ROOT",
     ),
+    Reason.VHOST_NOT_FOUND: ("", (), "NOT_FOUND", "the virtual host was deleted"),
+    Reason.DEFAULT_VHOST: ("", (), "FAILED_PRECONDITION", "the default virtual host cannot be deleted"),
+    Reason.VHOST_FULL: (
+        "",
+        (10, 9, 2),
+        "RESOURCE_EXHAUSTED",
+        "virtual host is full: its queues hold 9 of 10 bytes, asked for 2 more",
+    ),
+    Reason.INVALID_BINDING: ("x", ("no weight",), "INVALID_ARGUMENT", "invalid binding to exchange 'x': no weight"),
+    Reason.ROUTES_CHANGED: (
+        "x",
+        (),
+        "ABORTED",
+        "the routes of exchange 'x' have just begun to depend on headers; publish again",
+    ),
     Reason.INTERNAL: ("KeyError", (), "INTERNAL", "internal error while applying the command: KeyError"),
 }
 
@@ -164,7 +179,7 @@ def test_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name: str) 
     told = tuple(name if isinstance(value, str) else value for value in values)
     if reason is Reason.QUEUE_EXISTS:
         told = ("routingKey", name, name)
-    if reason in (Reason.EXCHANGE_EXISTS, Reason.INVALID_PATTERN):
+    if reason in (Reason.EXCHANGE_EXISTS, Reason.INVALID_PATTERN, Reason.INVALID_BINDING):
         told = (values[0], *told[1:])  # the first value is a word of ours
     subject = name if reason not in (Reason.LIMIT, Reason.INTERNAL) else "queues"
     if reason is Reason.FORBIDDEN:

@@ -1,8 +1,8 @@
 """The methods of sybline.v1.Admin for cluster-wide settings."""
 
-from collections.abc import Iterable
 from typing import Final
 
+from sybline.queue_options.setting_names import stored_setting
 from sybline.service.call import Call
 from sybline.service.context import ApiContext, CommonSetting, InvalidSetting, SettingSource
 from sybline.service.errors import Word
@@ -31,21 +31,23 @@ class SettingsAdministration:
 
     async def update_settings(self, call: Call, request: admin.UpdateSettingsRequest) -> bytes:
         """Set and reset settings atomically."""
-        self._check_names(request.values, field="values")
-        self._check_names(request.reset, field="reset")
-        if twice := {*request.values} & {*request.reset}:
+        texts = {self._read_name(name, field="values"): text for name, text in request.values.items()}
+        if len(texts) < len(request.values):
+            raise invalid("values", "a setting is given by both of its names")
+        reset = tuple(dict.fromkeys(self._read_name(name, field="reset") for name in request.reset))
+        if twice := {*texts} & {*reset}:
             raise invalid("reset", "setting {} is both set and reset", min(twice))
-        values = [(name, self._check_value(name, text)) for name, text in sorted(request.values.items())]
+        values = [(name, self._check_value(name, text)) for name, text in sorted(texts.items())]
         await self._gate.admit(call, Action.MANAGE_CLUSTER)
-        reset = tuple(dict.fromkeys(request.reset))
         await self._gate.execute(call, ChooseSettings(call.caller, tuple(values), reset))
         return admin.UpdateSettingsResponse(settings=map(_show, self._settings.listed())).SerializeToString()
 
-    def _check_names(self, names: Iterable[str], *, field: str) -> None:
+    def _read_name(self, name: str, *, field: str) -> str:
+        """Return the name under which a setting is stored."""
         known = [each.name for each in self._settings.listed()]
-        for name in names:
-            if name not in known:
-                raise invalid(field, "the cluster has no setting {}; it has {}", name, Word(", ".join(known)))
+        if (stored := stored_setting(name)) not in known:
+            raise invalid(field, "the cluster has no setting {}; it has {}", name, Word(", ".join(known)))
+        return stored
 
     def _check_value(self, name: str, text: str) -> str:
         try:
