@@ -45,6 +45,8 @@ async def test_a_member_shows_the_whole_cluster(own_cluster: Callable[..., Clust
     connection = await asyncio.to_thread(consume_all, cluster.amqp_url(other))
     await wait_until(has_all_consumers, what="the idle consumers count")
     assert await get("/connections?columns=user,node") == [{"user": ADMIN, "node": f"rabbit@member-{other}"}]
+    checks = [await get(f"/health/checks/protocol-listener/{each}") for each in ("amqp", "mqtt")]
+    assert [each["status"] for each in checks] == ["ok", "failed"]
     assert sorted(each["queue"]["name"] for each in await get("/consumers")) == sorted(QUEUES)
     path = "/api/connections/" + quote((await get("/connections"))[0]["name"])
     assert (await request(cluster[asked].management_port or 0, "DELETE", path, None, LOGIN)).status == 204

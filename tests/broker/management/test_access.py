@@ -70,4 +70,4 @@ async def test_a_required_certificate_and_the_connection_limit_apply(api: Api) -
 )
 async def test_what_is_not_served_says_so(site: Site, method: str, path: str, status: int, words: str) -> None:
     response = await site.ask(path, method=method)
-    assert (response.status, words in response.data["reason"]) == (status, True)
+    assert (response.status, words in response.text) == (status, True)

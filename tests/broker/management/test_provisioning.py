@@ -185,6 +185,7 @@ async def test_an_export_restores_what_was_deleted(site: Site) -> None:
         ("PUT", "/queues/%2F/q", b'{"arguments": {"a": ' + b"[" * 500 + b"]" * 500 + b"}}", "too many levels"),
         ("PUT", "/queues/%2F/q", {"durable": 3}, "$.durable"),
         ("PUT", "/queues/%2F/q", {"arguments": {"x-max-length": "a"}}, "x-max-length"),
+        ("PUT", "/queues/%2F/%ff", {}, "not UTF-8"),
         ("PUT", "/users/u", {"password": "p"}, "`tags`"),
         ("PUT", "/users/u", {"password_hash": "?", "tags": ""}, "not base64"),
         ("PUT", f"/permissions/%2F/{ADMIN}", ALL | {"read": "log.*"}, "read must be a list of names and prefixes"),

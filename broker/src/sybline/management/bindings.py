@@ -1,7 +1,7 @@
 """Bindings. Between two ends, a properties key identifies one by its routing key and its arguments."""
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import cache, partial
 from typing import Final, NamedTuple
 from urllib.parse import quote, quote_plus, unquote_plus
@@ -85,20 +85,18 @@ async def _find_by_key(request: ManagementRequest) -> Variant:
 async def find_bindings_from(request: ManagementRequest, sources: Iterable[str]) -> list[Variant]:
     """Return the bindings of some exchanges that the user may see."""
     found: list[Variant] = []
-    async for batch in request.context.batches(sources):  # Many exchanges may have no binding at all.
-        found += await _select(request, (each for source in batch for each in _iterate_from(request, source)))
+    async for batch in request.context.batches(sources):
+        found += await _select(request, (each for source in batch for each in _find_from(request, source)))
+        if ROUTING_KEYS_ALIAS in batch:
+            async for queues in request.context.batches(request.names.queue_names()):
+                found += await _select(request, (each for name in queues for each in _find_key_bindings(request, name)))
     return found
 
 
-def _iterate_from(request: ManagementRequest, source: str) -> Iterator[Binding]:
-    """Yield the bindings of a source. The state may change in between."""
-    if source == "":
-        yield from (Binding("", name, name, to_exchange=False) for name in request.names.queue_names())
-    elif source == ROUTING_KEYS_ALIAS:
-        for name in request.names.queue_names():
-            yield from _find_key_bindings(request, name)
-    else:
-        yield from request.names.bindings_from(source)
+def _find_from(request: ManagementRequest, source: str) -> Iterable[Binding]:
+    if source:
+        return request.names.bindings_from(source)
+    return (Binding("", name, name, to_exchange=False) for name in request.names.queue_names())
 
 
 def _find_key_bindings(request: ManagementRequest, queue: str) -> list[Binding]:

@@ -24,7 +24,7 @@ from sybline.state_machine.read_vhost import VhostReads
 
 Json: TypeAlias = dict[str, Any]
 T = TypeVar("T")
-_BATCH_ITEMS: Final = 200  # The most costly items, queues, take a few milliseconds for this many.
+_BATCH_ITEMS: Final = 100  # The most costly items, queues, take a few milliseconds for this many.
 _PAIRED_ITEMS: Final = 5_000
 
 
@@ -65,6 +65,14 @@ class ManagementContext:
                 await asyncio.sleep(0)
 
 
+def _decode_path(request: Request) -> Mapping[str, str]:
+    errors = "strict" if request.method == "PUT" else "replace"  # Other methods find no such name.
+    try:
+        return {name: unquote(value, errors=errors) for name, value in request.path_params.items()}
+    except UnicodeDecodeError as error:
+        raise ManagementError(400, "a name in the path is not UTF-8") from error
+
+
 class ManagementRequest:
     """An authenticated request, in one virtual host. That is the default one until `enter` or `list_scopes`."""
 
@@ -77,7 +85,7 @@ class ManagementRequest:
         self.parts, self.gate = context.services.parts, context.services.gate
         self.log = self.parts.log
         self.vhosts = VhostOperations(self.parts, self.gate)
-        self.path: Mapping[str, str] = {name: unquote(value) for name, value in request.path_params.items()}
+        self.path = _decode_path(request)
         self.query = request.query_params
         self.vhost = self.parts.default_vhost
 

@@ -28,7 +28,7 @@ from sybline.state_machine.queues.exchanges import Binding
 log = structlog.get_logger(__name__)
 
 FILE_BYTES_MAX: Final = 16 * limits.MIB
-_CONCURRENT_ENTRIES: Final = 50  # They share barriers and log entries.
+_CONCURRENT_ENTRIES: Final = 20  # They share barriers and log entries.
 _GUEST: Final = "guest"
 _OPERATOR_POLICY: Final = "operator_policy"
 _VHOST_LIMITS: Final = "vhost-limits"
@@ -57,7 +57,8 @@ async def export_definitions(request: ManagementRequest) -> Response:
         return respond_with_sections(request, head, {name: map(_drop_vhost, items) for name, items in lists.items()})
     await request.admit(Action.LIST_ACCOUNTS)
     names = request.machine.user_names()
-    head |= {"rabbitmq_definition_format": "cluster", "topic_permissions": [], "global_parameters": []}
+    head |= {"rabbitmq_definition_format": "cluster", "topic_permissions": []}
+    head["global_parameters"] = [{"name": "cluster_name", "value": request.parts.cluster_id}]
     lists["vhosts"] = map(vhosts.show_vhost, scopes)
     lists["users"] = filter(None, map(partial(users.show_user, request), names))
     lists["permissions"] = permissions.iterate_permissions(request, scopes, names)

@@ -70,4 +70,6 @@ def error_response(request: Request, error: ManagementError | CallError | AmqpEr
         headers |= challenge(request, _REALM)
     if status == 503:
         headers["connection"] = "close"  # so that a retry can reach another member
+    if status == 404 and request.method == "GET":  # Clients compare this reason to see that an object is gone.
+        return JSONResponse({"error": name, "reason": "Not Found", "cause": reason}, status, headers)
     return JSONResponse({"error": name, "reason": reason}, status, headers)

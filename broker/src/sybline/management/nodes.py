@@ -19,6 +19,7 @@ from sybline.state_machine.actions import Action
 from sybline.util.process import open_files, open_files_max
 
 _PREFIX: Final = "rabbit@"  # Tools put this before the host name that they are given.
+_PROTOCOL_ALIASES: Final = {"amqp091": "amqp", "amqps": "amqp/ssl"}
 _OK: Final = {"status": "ok"}
 
 
@@ -35,6 +36,13 @@ def node_of(names: dict[int, str], member: int) -> str:
 def own_node(request: ManagementRequest) -> str:
     """Return the node name of this member."""
     return node_of(list_node_names(request), request.log.status().member)
+
+
+def show_cluster_state(request: ManagementRequest) -> dict[str, str]:
+    """Return the state of a virtual host on each node. Every member runs all of them."""
+    names, own = list_node_names(request), request.log.status().member
+    members = request.log.membership().members
+    return {names[each.info.id]: "running" if each.connected or each.info.id == own else "nodedown" for each in members}
 
 
 async def _find_nodes(request: ManagementRequest) -> dict[str, MemberView]:
@@ -56,9 +64,9 @@ async def get_node(request: ManagementRequest) -> Response:
 
 
 async def get_memory(request: ManagementRequest) -> Response:
-    """Return the memory of a member, if it is this one."""
+    """Return the memory of a member, if it is this one. Telegraf cannot parse RabbitMQ's "not_available"."""
     used = (await _show_named(request)).get("mem_used")
-    return respond(request, {"memory": "not_available" if used is None else {"total": {"rss": used}}})
+    return respond(request, {} if used is None else {"memory": {"total": {"rss": used}}})
 
 
 async def _show_named(request: ManagementRequest) -> Json:
@@ -96,6 +104,17 @@ async def check_service(request: ManagementRequest) -> Response:
     """Succeed if a leader confirms that this member is up to date."""
     await request.catch_up()
     return respond(request, _OK)
+
+
+async def check_listener(request: ManagementRequest) -> Response:
+    """Succeed if this member listens on a port, or for a protocol."""
+    ((field, wanted),) = request.path.items()
+    values = [getattr(each, field) for each in request.context.listeners]
+    if found := [each for each in values if str(each) == _PROTOCOL_ALIASES.get(wanted.lower(), wanted.lower())]:
+        return respond(request, _OK | {field: found[0]})
+    missing = int(wanted) if field == "port" and wanted.isascii() and wanted.isdecimal() and len(wanted) < 6 else wanted
+    shown = {"status": "failed", "reason": "No active listener", "missing": missing, f"{field}s": values}
+    return respond(request, shown, 503)
 
 
 async def check_local_alarms(request: ManagementRequest) -> Response:

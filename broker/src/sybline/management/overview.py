@@ -8,10 +8,11 @@ from starlette.responses import Response
 from sybline.exchange_kinds import AMQP_TYPES
 from sybline.management.clients import find_connections
 from sybline.management.context import Json, ManagementRequest, collect
+from sybline.management.errors import ManagementError
 from sybline.management.exchanges import list_exchange_names
-from sybline.management.nodes import own_node
+from sybline.management.nodes import own_node, show_cluster_state
 from sybline.management.queues import QueueRoutes, list_queue_names
-from sybline.management.responses import respond, respond_with_list
+from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.management.vhosts import show_vhost
 
 COMPATIBLE_VERSION: Final = "4.2.0"  # Tools choose their requests by RabbitMQ's version.
@@ -71,7 +72,8 @@ class OverviewRoutes:
 
     async def _show_vhost(self, request: ManagementRequest) -> Json:
         counts, stats = await self._queues.sum_queues(request, await collect([request], list_queue_names))
-        return {**show_vhost(request), "tracing": False, **counts, "message_stats": stats}
+        state = show_cluster_state(request)
+        return {**show_vhost(request), "tracing": False, "cluster_state": state, **counts, "message_stats": stats}
 
 
 async def get_cluster_name(request: ManagementRequest) -> Response:
@@ -82,6 +84,13 @@ async def get_cluster_name(request: ManagementRequest) -> Response:
 async def list_feature_flags(request: ManagementRequest) -> Response:
     """List the flags that tools require."""
     return await respond_with_list(request, _FEATURE_FLAGS, lambda name: {"name": name, "state": "enabled"})
+
+
+async def enable_feature_flag(request: ManagementRequest) -> Response:
+    """Succeed for a flag that is listed, and so is enabled."""
+    if request.path["flag"] not in _FEATURE_FLAGS:
+        raise ManagementError(400, "there is no feature flag {}", request.path["flag"])
+    return respond_to_change()
 
 
 async def list_nothing(request: ManagementRequest) -> Response:
