@@ -65,6 +65,7 @@ nav:
       - amqp.md
       - amqp-differences.md
       - management-api.md
+      - rabbitmq-tools.md
       - celery.md
       - clients/go.md
       - clients/java.md

@@ -31,11 +31,11 @@ SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
     "kombu": python_suites.run_kombu,
     "aio-pika": python_suites.run_aio_pika,
     "programs": programs.run,
-    "management": management.run,
     "migration": migration.run,
 }
 SEQUENCES = "sequences"  # This suite also takes a plan.
-NAMES = (SEQUENCES, *SUITES)
+MANAGEMENT = "management"  # This one also takes the seed.
+NAMES = (SEQUENCES, *SUITES, MANAGEMENT)
 
 
 def run(arguments: argparse.Namespace, suite: str, selection: Selection) -> Outcomes:
@@ -45,12 +45,13 @@ def run(arguments: argparse.Namespace, suite: str, selection: Selection) -> Outc
         release = releases.installed(arguments.release) if arguments.release else releases.THIS
         start = partial(brokers.sybline, members=1 if suite == SEQUENCES else 3, program=release.program)
     plan = sequences.Plan(arguments.seed, arguments.sequences, arguments.seconds)
-    run_suite = partial(sequences.run, plan) if suite == SEQUENCES else SUITES[suite]
+    seeded = {SEQUENCES: partial(sequences.run, plan), MANAGEMENT: partial(management.run, arguments.seed)}
+    run_suite = seeded.get(suite) or SUITES[suite]
     print(f"=== {suite} on {broker_name}", flush=True)
     work_dir = BUILD / "work" / f"{broker_name}-{suite}"
     shutil.rmtree(work_dir, ignore_errors=True)
     work_dir.mkdir(parents=True)
-    with start(work_dir / "broker", management=suite in ("management", SEQUENCES)) as broker:
+    with start(work_dir / "broker", management=suite in (MANAGEMENT, SEQUENCES)) as broker:
         return outcomes.record(broker_name, suite, selection, run_suite(broker, work_dir, selection))
 
 
@@ -61,7 +62,9 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("-k", default="", metavar="EXPRESSION", help="only the tests that match, as in pytest")
     parser.add_argument("--failed", action="store_true", help="only the tests whose last run failed on either broker")
     parser.add_argument("--release", metavar="COMMIT", help="run Sybline from this commit")
-    parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6), help="of the sequences")
+    parser.add_argument(
+        "--seed", type=int, default=secrets.randbelow(10**6), help="of the sequences and the random requests"
+    )
     parser.add_argument("--sequences", type=int, default=200, metavar="COUNT")
     parser.add_argument("--seconds", type=float, help="begin no sequence after this time")
     arguments = parser.parse_intermixed_args()

@@ -11,13 +11,46 @@ class KnownFailure(NamedTuple):
 
 
 BOTH = ("sybline", "rabbitmq")
+_OURS = ("sybline",)
 _ONLY_RABBITMQ = "for any product but RabbitMQ it tests nothing, and leaves a connection open that goleak reports"
-KNOWN_FAILURES = (
+KNOWN_FAILURES: tuple[KnownFailure, ...] = (
     KnownFailure("go", "TestIntegrationRecoverNotImplemented", _ONLY_RABBITMQ),
     KnownFailure("go", "TestRabbitMQQueueNackMultipleRequeue", _ONLY_RABBITMQ),
     KnownFailure("go", "TestRabbitMQQueueTTLGet", _ONLY_RABBITMQ),
     KnownFailure("aio-pika", "::test_big_message", "22 MB is over Sybline's 4 MiB and RabbitMQ's 16 MiB", BOTH),
     KnownFailure("aio-pika", "::test_leak_unclosed_channel", "asserts that the client frees its own objects", BOTH),
+)
+# The specs of rabbit-hole, by a part of their names.
+_RABBIT_HOLE = (
+    ("it expects port 5672", BOTH, ("ProtocolPorts", "port-listener/5672")),
+    (
+        "it expects samples of a queue's length",
+        BOTH,
+        ("GET /queues with arguments", "GET /queues/{vhost} with arguments"),
+    ),
+    (
+        "it compares the text of connection.close",
+        _OURS,
+        ("DELETE /api/connections/{name}", "invoked by an administrator"),
+    ),
+    ("a connection has no field `host`", _OURS, ("GET /connections when there", "GET /connections paged")),
+    ("members do not report consumer tags", _OURS, ("GET /consumers / ", "GET /consumers/{vhost}")),
+    (
+        "its expressions are not anchored, so no role is equal to them",
+        _OURS,
+        ("PUT /permissions/", "DELETE /permissions/", "updates the user with a password hash and hashing function"),
+    ),
+    (
+        "the route is not supported",
+        _OURS,
+        (
+            *("PUT /cluster-name", "GET /channels", "user-limits / sets", "topic-permissions", "Global parameters"),
+            *("lists deprecated feature flags", "certificate-expiration", "node-is-quorum-critical"),
+        ),
+    ),
+)
+KNOWN_FAILURES += tuple(
+    KnownFailure("management", test, reason, brokers) for reason, brokers, tests in _RABBIT_HOLE for test in tests
 )
 
 

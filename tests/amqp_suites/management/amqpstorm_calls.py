@@ -1,4 +1,4 @@
-"""The reading calls of amqpstorm's management client. It runs in the suites' environment, with the API's URL."""
+"""The calls of amqpstorm's management client. It runs in the suites' environment, with the API's URL."""
 
 import sys
 
@@ -30,6 +30,31 @@ def main() -> None:
     except ApiError as error:
         status = error.error_code
     assert status == 404
+    provision(api)
+
+
+def provision(api: ManagementApi) -> None:
+    vhost = {"virtual_host": "storm"}
+    api.virtual_host.create("storm")
+    api.user.create("storm", "secret", tags="management")
+    api.user.set_permission("storm", "storm", configure_regex="^$")
+    assert api.user.get_permission("storm", "storm")["configure"] == "^$"
+    assert [each["vhost"] for each in api.user.get_permissions("storm")] == ["storm"]
+    api.exchange.declare("logs", "fanout", durable=True, **vhost)
+    api.queue.declare("all", durable=True, **vhost)
+    api.queue.bind("all", "logs", "key", **vhost)
+    for body in ("first", "second"):
+        assert api.basic.publish(body, "any", "logs", **vhost) == {"routed": True}
+    assert [each.body for each in api.basic.get("all", **vhost)] == ["first"]
+    api.queue.purge("all", **vhost)
+    assert api.basic.get("all", **vhost) == []
+    api.queue.unbind("all", "logs", "key", **vhost)
+    assert api.basic.publish("lost", "any", "logs", **vhost) == {"routed": False}
+    api.queue.delete("all", **vhost)
+    api.exchange.delete("logs", **vhost)
+    api.user.delete_permission("storm", "storm")
+    api.user.delete("storm")
+    api.virtual_host.delete("storm")
 
 
 if __name__ == "__main__":

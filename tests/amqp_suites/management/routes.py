@@ -14,7 +14,15 @@ from tests.amqp_suites.management.scene import ODD_NAME, ask
 
 PATHS = (
     *("/overview", "/cluster-name", "/whoami", "/feature-flags", "/vhosts", "/vhosts/%2F", "/nodes", "/connections"),
-    *("/vhosts/%2F/connections", "/users/guest", "/aliveness-test/%2F", "/policies", "/operator-policies/%2F"),
+    *(
+        "/vhosts/%2F/connections",
+        "/consumers",
+        "/vhost-limits",
+        "/users/guest",
+        "/aliveness-test/%2F",
+        "/policies",
+        "/operator-policies/%2F",
+    ),
     *(f"/health/checks/{name}" for name in ("alarms", "local-alarms", "virtual-hosts", "is-in-service")),
     *("/queues", "/queues/", "/queues/%2f", "/queues/detailed", "/queues/%2F/orders", "/queues/%2F/orders.retry"),
     *("/queues/%2F/Mail", "/queues/%2F/scratch", f"/queues/%2F/{quote(ODD_NAME, safe='')}"),
@@ -66,16 +74,17 @@ REQUESTS: dict[str, tuple[str, str, str | None]] = {
 # The values of these fields, and all within them, depend on the broker or the moment.
 _OWN_VALUES = frozenset(
     {
+        "connection_name",
         *("product_name", "product_version", "rabbitmq_version", "management_version", "cluster_name", "node"),
         *("listeners", "rate", "peer_port", "os_pid", "uptime", "mem_used", "mem_limit", "disk_free"),
-        *("disk_free_limit", "fd_used", "fd_total", "exchanges", "message_bytes", "reason"),
+        *("disk_free_limit", "fd_used", "fd_total", "exchanges", "message_bytes", "reason", "description"),
     }
 )
 # RabbitMQ has these only in some responses, for some types of queue, or after it has counted something.
 _ADDED = frozenset({"message_stats", "messages_delayed", "messages_dlx", "delivery_limit"})
 _OWN_NAMES = ("/nodes", "/cluster-name", "/connections", "/vhosts/%2F/connections")
-_OWN_ITEMS = ("sybline",)  # This exchange is only here.
-_ITEMS_OF_RABBITMQ = ("amq.headers", "amq.match", "amq.rabbitmq.log", "amq.rabbitmq.trace")
+_OWN_ITEMS = ("sybline", "x-consistent-hash")  # This exchange is only here, and this type needs a plugin there.
+_ITEMS_OF_RABBITMQ = ("amq.rabbitmq.log", "amq.rabbitmq.trace")
 _SUBSETS = ("/feature-flags", "exchange_types")
 
 
@@ -85,7 +94,7 @@ def compare(name: str, ours: Broker, theirs: Broker) -> None:
     own, reference = (ask(broker, path, method, login) for broker in (ours, theirs))
     assert own.status == reference.status, f"{own}, but RabbitMQ has {reference}"
     if own.status >= 400:
-        assert own.data.keys() == {"error", "reason"}
+        assert own.data.keys() - {"cause"} == {"error", "reason"}
         assert reference.data is None or own.data["error"] == reference.data["error"], f"{own}, not {reference}"
     else:
         differences = list(_differ(own.data, reference.data, (path,)))
@@ -95,6 +104,8 @@ def compare(name: str, ours: Broker, theirs: Broker) -> None:
 def _differ(own: Any, reference: Any, where: tuple[str, ...]) -> Iterator[str]:
     is_own = not _OWN_VALUES.isdisjoint(where) or (where[0] in _OWN_NAMES and where[-1] == "name")
     is_own |= where[0].startswith("/exchanges") and where[-1] == "total_count"
+    if where[-1] == "cluster_state":  # Its keys are the names of nodes.
+        own, reference = set(own.values()), set(reference.values())
     if isinstance(own, dict) and isinstance(reference, dict):
         is_whole = "arguments" in where or ("columns=" in where[0] and len(where) == 2)
         if is_whole and own.keys() != reference.keys():
@@ -110,18 +121,20 @@ def _differ(own: Any, reference: Any, where: tuple[str, ...]) -> Iterator[str]:
 
 
 def _differ_lists(own: list[Any], reference: list[Any], where: tuple[str, ...], *, is_own: bool) -> Iterator[str]:
+    own = [each for each in own if _name(each) not in _OWN_ITEMS]
     if is_own or where == ("/nodes",):
         pairs = [(each, reference[0]) for each in own]
     elif where[-1] in _SUBSETS:
         pairs = [(each, next((other for other in reference if other["name"] == each["name"]), None)) for each in own]
     else:
-        own = [each for each in own if _name(each) not in _OWN_ITEMS]
         reference = [each for each in reference if _name(each) not in _ITEMS_OF_RABBITMQ]
         if len(own) != len(reference):
             yield f"{'.'.join(where[1:])}: {[*map(_name, own)]}, not {[*map(_name, reference)]}"
             return
         if "bindings" in where[0]:  # RabbitMQ's order is not defined.
             own, reference = (sorted(each, key=itemgetter("source", "routing_key")) for each in (own, reference))
+        if where[0] == "/consumers":
+            reference = sorted(reference, key=lambda each: each["queue"]["name"])
         pairs = list(zip(own, reference, strict=True))
     for each, other in pairs:
         yield from _differ(each, other, (*where, str(_name(each))))

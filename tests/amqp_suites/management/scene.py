@@ -13,6 +13,8 @@ import pika
 from tests.amqp_suites.brokers import GUEST, Broker
 
 SETTLE_S = 20.0  # RabbitMQ updates its figures every few seconds.
+ALL = {"configure": ".*", "write": ".*", "read": ".*"}
+_JSON = {"content-type": "application/json"}
 ODD_NAME = "a/b c+ü%2F"
 QUEUES: dict[str, dict[str, Any]] = {
     "orders": {"x-queue-type": "quorum", "x-delivery-limit": -1},
@@ -28,14 +30,22 @@ class Reply(NamedTuple):
     data: Any
 
 
-def ask(broker: Broker, path: str, method: str = "GET", login: str | None = f"{GUEST}:{GUEST}") -> Reply:
+def ask(
+    broker: Broker, path: str, method: str = "GET", login: str | None = f"{GUEST}:{GUEST}", body: Any = None
+) -> Reply:
     """Send a request to a path below /api."""
     headers = {} if login is None else {"authorization": f"Basic {base64.b64encode(login.encode()).decode()}"}
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", broker.management_port, timeout=60)) as connection:
-        connection.request(method, f"/api{path}", headers=headers)
+        connection.request(method, f"/api{path}", None if body is None else json.dumps(body), headers | _JSON)
         response = connection.getresponse()
-        body = response.read()
-        return Reply(response.status, json.loads(body) if body else None)
+        content = response.read()
+        return Reply(response.status, json.loads(content) if content else None)
+
+
+def change(broker: Broker, method: str, path: str, body: Any = None) -> None:
+    """Send a request that must succeed."""
+    reply = ask(broker, path, method, body=body)
+    assert reply.status in (201, 204), f"{method} {path}: {reply}"
 
 
 def eventually(check: Callable[[], None], within_s: float = SETTLE_S) -> None:
