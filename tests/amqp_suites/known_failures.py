@@ -14,6 +14,7 @@ BOTH = ("sybline", "rabbitmq")
 _OURS = ("sybline",)
 _ONLY_RABBITMQ = "for any product but RabbitMQ it tests nothing, and leaves a connection open that goleak reports"
 KNOWN_FAILURES: tuple[KnownFailure, ...] = (
+    KnownFailure("management", "nagios", "two checks expect a node whose name begins with rabbit@", ("rabbitmq",)),
     KnownFailure("go", "TestIntegrationRecoverNotImplemented", _ONLY_RABBITMQ),
     KnownFailure("go", "TestRabbitMQQueueNackMultipleRequeue", _ONLY_RABBITMQ),
     KnownFailure("go", "TestRabbitMQQueueTTLGet", _ONLY_RABBITMQ),

@@ -19,7 +19,7 @@ Table: TypeAlias = dict[str, Any] | tuple[()] | None  # Erlang writes an empty o
 Tags: TypeAlias = list[str] | str | None  # A text has commas between them.
 
 
-class Declaration(msgspec.Struct, kw_only=True):
+class DeclarationBody(msgspec.Struct, kw_only=True):
     """What queues and exchanges are declared with."""
 
     durable: bool = False

@@ -16,7 +16,7 @@ from starlette.responses import Response
 from sybline import limits
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
 from sybline.management import bindings, exchanges, permissions, policies, queues, users, vhosts
-from sybline.management.bodies import BODY_BYTES_MAX, Declaration, Table, decode, read_body
+from sybline.management.bodies import BODY_BYTES_MAX, DeclarationBody, Table, decode, read_body
 from sybline.management.context import Json, ManagementRequest, Scoped, collect
 from sybline.management.errors import ManagementError
 from sybline.management.overview import COMPATIBLE_VERSION
@@ -107,7 +107,9 @@ def _export_queues(names: Iterable[Scoped[str]]) -> Iterator[Json]:
     for scope, name in names:
         if (queue := scope.machine.queue(scope.call.caller.key(name))) is not None and not queue.policy.exclusive:
             shown = queues.show_declaration(scope, queue)
-            yield {"name": name, "vhost": scope.vhost} | {each: shown[each] for each in Declaration.__struct_fields__}
+            yield {"name": name, "vhost": scope.vhost} | {
+                each: shown[each] for each in DeclarationBody.__struct_fields__
+            }
 
 
 def _export_parameters(scopes: Iterable[ManagementRequest], operator_policies: Iterable[Json]) -> Iterator[Json]:
@@ -156,7 +158,7 @@ class _Policy(policies.PolicyBody, kw_only=True):
     vhost: str = ""
 
 
-class _Queue(Declaration, kw_only=True):
+class _Queue(DeclarationBody, kw_only=True):
     name: str
     vhost: str = ""
     durable: bool = True

@@ -9,7 +9,7 @@ from starlette.responses import Response
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.declarations import read_declaration
 from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, PREDECLARED, ROUTING_KEYS_ALIAS
-from sybline.management.bodies import Declaration, read_body, read_flag
+from sybline.management.bodies import DeclarationBody, read_body, read_flag
 from sybline.management.context import Json, ManagementRequest, RequestActor, collect
 from sybline.management.errors import not_found
 from sybline.management.queues import show_policies
@@ -26,7 +26,7 @@ BUILT_IN: Final = frozenset({*DEFAULTS, *PREDECLARED})
 _DEFAULT: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 
 
-class ExchangeDeclaration(Declaration, kw_only=True):
+class ExchangeDeclaration(DeclarationBody, kw_only=True):
     """The body of a PUT."""
 
     type: str = "direct"

@@ -143,14 +143,13 @@ async def get_messages(request: ManagementRequest) -> Response:
     lease = Checkout(call.caller, queue, amount, LEASE_BYTES, request.parts.settings.lease_ms())
     fetch = Fetch(request.gate.multiplexer, lease)
     fetch.submit(call.remaining_s())
-    try:
+    with ExitStack() as on_failure:
+        on_failure.callback(fetch.abandon)
         deliveries = await fetch.result()
         if isinstance(deliveries, Rejected):
             raise RequestActor(request).error(deliveries)
         shown = await _read(request, queue, deliveries, asked)
-    except BaseException:
-        fetch.abandon()
-        raise
+        on_failure.pop_all()
     leased = (each.position + number for each in deliveries for number in range(each.count))
     kept = () if asked.ackmode.endswith("true") else shown.keys()
     if requeued := _list_ranges(each for each in leased if each not in kept):

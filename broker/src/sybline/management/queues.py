@@ -11,7 +11,7 @@ from starlette.responses import Response
 from sybline import limits
 from sybline.amqp_codec import arguments, methods
 from sybline.amqp_codec.declarations import read_declaration
-from sybline.management.bodies import Declaration, read_body, read_flag
+from sybline.management.bodies import DeclarationBody, read_body, read_flag
 from sybline.management.context import Json, ManagementRequest, RequestActor, Scoped, collect
 from sybline.management.errors import not_found
 from sybline.management.nodes import own_node
@@ -160,7 +160,7 @@ def _exists(request: ManagementRequest, queue: str) -> bool:
     return bool(request.machine.queue_number(request.call.caller.key(queue)))
 
 
-async def declare_queue(request: ManagementRequest, name: str, declared: Declaration) -> None:
+async def declare_queue(request: ManagementRequest, name: str, declared: DeclarationBody) -> None:
     """Create a queue, or compare it with the existing one, as `queue.declare` does."""
     check_not_reserved("queue", name)
     check_queue_name(name, field="name")
@@ -170,7 +170,7 @@ async def declare_queue(request: ManagementRequest, name: str, declared: Declara
 
 async def put_queue(request: ManagementRequest) -> Response:
     """Declare a queue."""
-    name, declared = request.path["queue"], await read_body(request, Declaration)
+    name, declared = request.path["queue"], await read_body(request, DeclarationBody)
     await request.catch_up()
     is_created = not _exists(request, name)
     await declare_queue(request, name, declared)
