@@ -127,6 +127,13 @@ def test_members_without_virtual_hosts_take_one_into_their_own() -> None:
         imported({"queues": [{"name": "q", "vhost": each} for each in "ab"]}, EARLIER)
 
 
+def test_what_members_of_an_earlier_release_reject_is_listed() -> None:
+    wanted, reasons = imported(WHOLE_BROKER.read_bytes(), EARLIER)
+    for item in ("queue a,b", "exchange shards", "policy caches", "virtual host staging, with all its contents"):
+        assert "earlier release" in reasons[item]
+    assert ("a,b" in str(wanted.roles), wanted.expressions, "tags" in wanted.users["grafana"]) == (False, {}, False)
+
+
 def test_a_policy_that_would_change_a_queue_outside_the_export_is_merged_instead() -> None:
     current = replace(EMPTY, queues={"q.own": {"routing_keys": ["k"], **NO_LIMITS}})
     wanted, reasons = imported({"queues": [{"name": "q"}], "policies": [policy("a", {"message-ttl": 90})]}, current)

@@ -26,6 +26,7 @@ from sybline.definitions.rules import check_rules
 from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.queue_options import FIELDS, QueueOptions, check_combination
 from sybline.state_machine.queues import matching, topics
+from sybline.state_machine.versions import Stored, needed_by
 
 _NO_LIMITS: Final = QueueOptions(max_messages=limits.QUEUE_NUMBER_MAX, max_bytes=0, max_attempts=0)
 _QUORUM_DELIVERY_LIMIT: Final = 20  # the default from RabbitMQ 4.0 on
@@ -33,6 +34,15 @@ _QUEUE_ARGUMENTS: Final = frozenset(COMPARED_ARGUMENTS)  # those that become opt
 # A policy's keys alone do not set these, because their defaults differ for a queue that AMQP has not declared.
 _IMPLIED_OPTIONS: Final = ("overflow", "limits_exclude_unacked", "drop_unroutable_dead_letters")
 _DURABLE: Final = "it is transient in RabbitMQ and durable here; delete it when you no longer need it"
+
+
+class _Names(Stored, frozen=True):
+    """Names and keys, in the form for which `needed_by` finds the state version."""
+
+    names: tuple[str, ...]
+
+    def new_names(self) -> tuple[str, ...]:
+        return self.names
 
 
 class RabbitTopology:
@@ -78,6 +88,13 @@ class RabbitTopology:
     def _note(self, item: str, reason: str) -> None:
         self.omissions.append(Omission(item, reason, is_partial=True))
 
+    def _check_supported(self, *names: str | None) -> None:
+        if needed_by(_Names(tuple(filter(None, names)))) > self._current.state_version:
+            raise ValueError(
+                "members of an earlier release reject a name or key that is `*`, has a comma, or begins or ends with a "
+                "space; upgrade them, and import again"
+            )
+
     # --- queues ---
     def _add_queue(self, queue: RabbitQueue) -> None:
         name, item = queue.name, f"queue {queue.name}"
@@ -92,6 +109,7 @@ class RabbitTopology:
         check_combination(options, dead_letters=False)
         defined = options.to_keys()
         _check_names(Definitions({name: defined}, {}, {}, {}))
+        self._check_supported(name, options.dead_letter_exchange, options.dead_letter_routing_key)
         self.queue_names.add(name)
         if name not in self._current.queues:
             self.queues[name] = defined
@@ -195,6 +213,7 @@ class RabbitTopology:
         alternate, is_internal = options["alternate"], options.get("internal", False)
         defined: Definition = {"kind": kind, **{key: value for key, value in options.items() if value}, "bindings": []}
         _check_names(Definitions({}, {}, {}, {}, {name: defined}))
+        self._check_supported(name, alternate)
         has = self._current.exchanges.get(name, defined)
         if has["kind"] != kind:
             raise ValueError(f"the cluster has it as a {has['kind']} exchange, not {kind}; delete that one first")
@@ -249,6 +268,7 @@ class RabbitTopology:
         _check_names(Definitions({}, {}, {}, {}, {source: {"kind": kinds[source], "bindings": [defined]}}))
         if kinds[source] == "topic" and (exceeded := topics.exceeded_limit(key)):
             raise ValueError(f"a pattern may have at most {exceeded[1]} {exceeded[0]}; use a simpler one")
+        self._check_supported("" if key == "*" else key)  # As a pattern, they take it.
         if why := _explain_invalid(kinds[source], binding):
             raise ValueError(f"{why}; change it in the export")
         for name in (name for name in kinds if name not in self.exchanges):
