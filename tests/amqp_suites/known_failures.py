@@ -45,7 +45,7 @@ _RABBIT_HOLE = (
         "the route is not supported",
         _OURS,
         (
-            *("PUT /cluster-name", "GET /channels", "user-limits / sets", "topic-permissions", "Global parameters"),
+            *("PUT /cluster-name", "user-limits / sets", "topic-permissions", "Global parameters"),
             *("lists deprecated feature flags", "certificate-expiration", "node-is-quorum-critical"),
         ),
     ),
