@@ -4,7 +4,6 @@ import json
 from pathlib import Path
 
 import pytest
-import yaml
 
 import sybline
 from tests.support.admin_cli import Typed
@@ -43,15 +42,17 @@ async def test_guest_is_imported_on_request_with_its_password(api: Api, typed: T
 
 
 async def test_a_dry_run_and_a_diff_change_nothing(typed: Typed) -> None:
+    await typed("vhosts create staging --default-queue-type quorum")
+    before = await typed("definitions export")
     status, printed = await typed(f"definitions import {WHOLE_BROKER} --vhost staging --dry-run --output json")
     result = json.loads(printed)
     changes = ["create user grafana with the roles none", "tags of user grafana ([] -> [monitoring])"]
-    changes += ["create vhost staging", "vhost staging: create queue jobs"]
+    changes += ["vhost staging: create queue jobs"]
     assert (status, result["vhost"], result["changes"]) == (0, "staging", changes)
     assert result["queues"] == [{"vhost": "staging", "name": "jobs", "messages": None}]
     status, printed = await typed(f"definitions diff {WHOLE_BROKER} --vhost staging")
-    assert (status, printed.splitlines()[:5]) == (1, [*changes, "Not imported:"])
-    assert "vhosts" not in yaml.safe_load((await typed("definitions export"))[1])
+    assert (status, printed.splitlines()[:4]) == (1, [*changes, "Not imported:"])
+    assert await typed("definitions export") == before
 
 
 async def test_a_mistaken_command_says_what_to_do(typed: Typed, tmp_path: Path) -> None:

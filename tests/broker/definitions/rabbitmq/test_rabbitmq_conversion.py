@@ -110,9 +110,10 @@ def test_an_export_that_an_editor_on_windows_saved_is_the_same() -> None:
     assert imported(saved)[0].queues == imported(raw)[0].queues
 
 
-def test_one_virtual_host_can_be_chosen() -> None:
+def test_a_chosen_virtual_host_goes_into_the_default_one_as_in_release_0_3() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), vhost="staging")
-    assert (wanted.queues, [*wanted.vhosts], [*wanted.vhosts["staging"].queues]) == ({}, ["staging"], ["jobs"])
+    assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
+    assert "create it first" in reasons["virtual host staging"]
     assert "--vhost" in reasons["virtual host /, with all its contents"]
     assert "no permissions in an imported virtual host" in reasons["user shop"]
 

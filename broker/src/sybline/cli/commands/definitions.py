@@ -84,7 +84,7 @@ def _add_import(actions: Any) -> None:
 
 
 def _add_vhost(parser: Any) -> None:
-    text = "take only this virtual host of RabbitMQ (default: all)"
+    text = "take only this virtual host of RabbitMQ; if the cluster lacks it, into the default one (default: all)"
     parser.add_argument("--vhost", metavar="NAME", help=text)
 
 

@@ -50,15 +50,18 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
     omissions: list[Omission] = []
     for vhost in export.vhosts:
         name = vhost.name or current.default_vhost
-        if not has_vhosts:
-            omissions += _omit_options(vhost)
+        # Scripts of release 0.3.0 select a virtual host, and then find its queues in the default one.
+        is_new = name != current.default_vhost and name not in current.vhosts
+        if not has_vhosts or (export.is_selected and is_new):
+            omissions += _omit_options(vhost, has_vhosts=has_vhosts)
+            name = current.default_vhost
         else:
             options = _VhostOptions(vhost, name, current)
             omissions += options.omissions
             if options.wanted is None:
                 continue
             entries[name] = replace(_NOTHING, options=options.wanted)
-        key = name if has_vhosts and name != current.default_vhost else ""
+        key = name if name != current.default_vhost else ""
         has = current.vhosts.get(key, replace(_NOTHING, state_version=current.state_version)) if key else current
         vhosts[key] = ConvertedVhost(vhost, has, RabbitTopology(vhost, has))
         omissions += (each.in_vhost(key) for each in (*vhosts[key].topology.omissions, *vhost.omissions))
@@ -89,14 +92,14 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
     return Conversion(wanted, [*dict.fromkeys((*omissions, *accounts.omissions, *export.omissions))], queues, counts)
 
 
-def _omit_options(vhost: RabbitVhost) -> Iterator[Omission]:
-    """Yield what members of an earlier release cannot take of their only virtual host."""
+def _omit_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
+    """Yield what a virtual host loses if its contents go into the default one."""
+    remedy = "create it first, or leave out --vhost" if has_vhosts else "upgrade all members, and import again"
     if vhost.name not in ("", "/"):
-        reason = "its name is a setting of the members: set amqp.virtual_host to it, unless you have already"
+        reason = f"it goes into the default virtual host; set amqp.virtual_host to its name, or {remedy}"
         yield Omission(f"virtual host {vhost.name}", reason, is_partial=True)
     if vhost.limits:
-        reason = "members of an earlier release have none; upgrade them, and import again"
-        yield Omission(f"limits of virtual host {vhost.name}", reason)
+        yield Omission(f"limits of virtual host {vhost.name}", f"it goes into the default virtual host; {remedy}")
 
 
 class _VhostOptions:

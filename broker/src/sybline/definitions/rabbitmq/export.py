@@ -159,6 +159,7 @@ class RabbitExport:
     vhosts: list[RabbitVhost]
     users: list[RabbitUser]
     omissions: list[Omission]  # the rest of the file
+    is_selected: bool  # by --vhost
 
     def choose_one(self) -> "RabbitExport":
         """Return the export with only `/`, or else with the only virtual host that has queues.
@@ -279,7 +280,7 @@ class _Reader:
             for entry in entries:
                 split[entry.vhost][section].append(entry)
         chosen = [self._read_vhost(vhosts[name], split[name]) for name in sorted(vhosts) if wanted in (None, name)]
-        return RabbitExport(self._where, chosen, users, self._omissions)
+        return RabbitExport(self._where, chosen, users, self._omissions, is_selected=wanted is not None)
 
     def _read_vhost(self, vhost: _Vhost, sections: dict[str, Any]) -> RabbitVhost:
         metadata, parameters = self._convert(vhost.metadata, _Metadata, ("vhosts",)), sections.pop("parameters")
