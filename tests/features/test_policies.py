@@ -1,5 +1,6 @@
 """The rules of docs/policies.md."""
 
+import asyncio
 import json
 
 import pytest
@@ -119,8 +120,11 @@ async def test_consumer_timeout_closes_the_channel_of_a_later_consumer(amqp, mon
     put_policy(amqp.api, {"consumer-timeout": 1})
     await publish(channel, "q")
     await channel.call("basic.get", queue="q")
-    await pass_time(amqp, 1)
-    assert "timed out after 0.001 s" in (await channel.receive())["reply_text"]
+    closing = asyncio.create_task(channel.receive())
+    while not closing.done():  # A message ages from the first tick after its delivery.
+        await pass_time(amqp, 0.01)
+        await asyncio.wait([closing], timeout=0.01)
+    assert "timed out after 0.001 s" in closing.result()["reply_text"]
 
 
 @pytest.mark.parametrize(

@@ -67,10 +67,10 @@ def test_a_refusal_names_the_argument_and_the_remedy() -> None:
             arguments.queue_options({name: value})
 
 
-def test_a_consumer_has_no_priority_and_no_offset() -> None:
-    for name, remedy in {"x-priority": "x-single-active-consumer", "x-stream-offset": "streams"}.items():
-        with pytest.raises(ValueError, match=f"invalid arg '{name}': .*{remedy}"):
-            arguments.check_consumer({name: 5})
+def test_a_consumer_has_a_priority_but_no_offset() -> None:
+    assert (arguments.consumer_priority({}), arguments.consumer_priority({"x-priority": -5})) == (0, -5)
+    with pytest.raises(ValueError, match=r"invalid arg 'x-stream-offset': .*streams"):
+        arguments.consumer_priority({"x-stream-offset": 5})
 
 
 def test_only_a_positive_number_is_a_delay() -> None:
@@ -101,7 +101,7 @@ def test_an_exchange_has_its_type_or_its_delayed_type() -> None:
     for kind in ("direct", "fanout", "topic"):
         assert arguments.exchange_kind(kind, {"x-delayed-type": "other"}) == kind
         assert arguments.exchange_kind("x-delayed-message", {"x-delayed-type": kind}) == kind
-    for name, text in {"x-delayed-message": "x-delayed-type", "x-consistent-hash": "direct", "": "unknown"}.items():
+    for name, text in {"x-delayed-message": "x-delayed-type", "x-random": "direct", "": "unknown"}.items():
         with pytest.raises(ValueError, match=text):
             arguments.exchange_kind(name, {})
 

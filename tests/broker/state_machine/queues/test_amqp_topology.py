@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from sybline.amqp_codec.declarations import write_declaration
 from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.state_machine.commands import (
     AddBinding,
@@ -211,8 +212,9 @@ def test_if_empty_counts_all_messages_but_the_leased_ones(replicas: Replicas) ->
 
 
 def test_a_queue_keeps_its_first_declaration(replicas: Replicas) -> None:
-    for declaration in (b"first", b"second"):
+    first, second = write_declaration({"durable": True}), write_declaration({"durable": False})
+    for declaration in (first, second):
         assert isinstance(
             replicas.apply(DeclareQueue(replicas.root, "q", "q", 1, 1, False, 0, None, declaration)), Done
         )
-    assert replicas.machine.queue_declaration("q") == b"first"
+    assert replicas.machine.queue_declaration("q") == first
