@@ -21,11 +21,11 @@ from sybline.state_machine.commands import (
     AnyCommand,
     BootstrapAdmin,
     Caller,
-    Checkout,
     CloseSession,
     DeclareQueue,
     Enqueue,
     EnqueueRun,
+    LeaseMessages,
     OpenSession,
     PasswordHash,
     PositionRange,
@@ -33,7 +33,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import PageReader
-from sybline.state_machine.replies import AnyReply, CheckedOut, Rejected, SessionOpened
+from sybline.state_machine.replies import AnyReply, Leased, Rejected, SessionOpened
 from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore, newest_checkpoint
 from sybline.storage.files import RealFiles
@@ -126,8 +126,8 @@ class Filler:
     def settle_every_second(self) -> Caller:
         """Let a new consumer fetch a batch and settle half of it."""
         caller = self.login()
-        reply = self.apply(Checkout(caller, "q", BATCH, 1 << 40, LEASE_MS))
-        assert isinstance(reply, CheckedOut)
+        reply = self.apply(LeaseMessages(caller, "q", BATCH, 1 << 40, LEASE_MS))
+        assert isinstance(reply, Leased)
         positions = [d.position + n for d in reply.deliveries for n in range(d.count)]
         ranges = tuple(PositionRange(position, 1) for position in positions[::2])
         self.apply(Ack(caller, "q", ranges, True))
@@ -139,8 +139,8 @@ class Filler:
         for _ in range(commands // 4):
             self.publish([(1, 1)])
             self.publish([(1, 2)])
-            reply = self.apply(Checkout(caller, "q", 1, 1 << 40, LEASE_MS))
-            assert isinstance(reply, CheckedOut)
+            reply = self.apply(LeaseMessages(caller, "q", 1, 1 << 40, LEASE_MS))
+            assert isinstance(reply, Leased)
             ranges = tuple(PositionRange(d.position, 1) for d in reply.deliveries)
             self.apply(Ack(caller, "q", ranges, True))
 

@@ -17,9 +17,9 @@ from sybline.state_machine.commands import (
     AnyCommand,
     Caller,
     DeleteQueue,
+    DeliveryOptions,
     EnqueueFrame,
     EnqueueRun,
-    Marks,
     Purge,
     RaiseVersion,
     Tick,
@@ -54,7 +54,7 @@ def delayed_frames(
     bodies = memoryview(bytes(sum(run.size_bytes for run in runs)))
     for start in range(0, messages, FRAME):
         dues_ms = [first_ms + number * STRIDE % messages for number in range(start, start + FRAME)]
-        marks = tuple(Marks(deliver_at_ms=due_ms) for due_ms in dues_ms)
+        marks = tuple(DeliveryOptions(deliver_at_ms=due_ms) for due_ms in dues_ms)
         yield EnqueueFrame(caller, ("key",), runs, bodies, True, marks=marks)
 
 

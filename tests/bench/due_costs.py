@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from sybline.api.delivery_columns import fill_response
 from sybline.delivery.bodies import BodyReader
 from sybline.replication.calls.codec import encode_request
-from sybline.state_machine.commands import Ack, Checkout, EnqueueFrame, PositionRange, Tick
+from sybline.state_machine.commands import Ack, EnqueueFrame, LeaseMessages, PositionRange, Tick
 from sybline.util.process import tune_memory
 from sybline.v1 import streams_pb2 as pb
 from tests.bench.checkpoints import LEASE_MS
@@ -61,7 +61,7 @@ async def measure(messages: int, body_bytes: int, *, is_mixed: bool = False) -> 
         with _timed(seconds, "tick"):
             filler.apply(Tick())
         with _timed(seconds, "lease"):
-            leased = filler.apply(Checkout(root, "q", 10_000, 1 << 30, LEASE_MS)).deliveries
+            leased = filler.apply(LeaseMessages(root, "q", 10_000, 1 << 30, LEASE_MS)).deliveries
         with _timed(seconds, "bodies"):
             async for rows in reader.read("q", leased, within_s=READ_S):
                 fill_response(rows, pb.ConsumeResponse(), int)

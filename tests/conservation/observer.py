@@ -163,9 +163,9 @@ def _read_publish(command: Any, reply: Any, first: int, now_ms: int, machine: St
             )
 
 
-def _messages_of(command: commands.Enqueue) -> Iterator[tuple[int, int, commands.Marks]]:
+def _messages_of(command: commands.Enqueue) -> Iterator[tuple[int, int, commands.DeliveryOptions]]:
     sizes = iter(column_from(NUMBERS, getattr(command, "sizes", b"")))
-    marks = getattr(command, "marks", ()) or [commands.NO_MARKS] * len(command.runs)
+    marks = getattr(command, "marks", ()) or [commands.NO_DELIVERY_OPTIONS] * len(command.runs)
     for run, its_marks in zip(command.runs, marks, strict=True):
         for _ in range(run.count):
             yield run.key_number, next(sizes) if has_own_sizes(run.size_bytes) else run.size_bytes, its_marks
@@ -181,7 +181,7 @@ def _answered(command: Any, reply: Any) -> set[Place]:
 
 def _read_consumer(step: Step, command: object, reply: Any) -> None:
     match command:
-        case commands.Checkout():
+        case commands.LeaseMessages():
             step.used.add(command.queue)
             for each in sorted(_ids(reply.deliveries)):
                 step.delivered.setdefault((command.queue, each), []).append((command.caller.consumer, command.lease_ms))

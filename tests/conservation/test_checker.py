@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from sybline.state_machine import commands, versions
-from sybline.state_machine.commands import AnyCommand, EnqueueFrame, EnqueueRun, Marks
+from sybline.state_machine.commands import AnyCommand, DeliveryOptions, EnqueueFrame, EnqueueRun
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.policy import QueuePolicy
@@ -49,10 +49,10 @@ class Script:
 
     def publish(self, key: str, count: int = 1, exchange: str = "", **marks: Any) -> None:
         runs, bodies = (EnqueueRun(0, count, 1),), memoryview(bytes(count))
-        self.do(EnqueueFrame(CALLER, (key,), runs, bodies, exchanges=(exchange,), marks=(Marks(**marks),)))
+        self.do(EnqueueFrame(CALLER, (key,), runs, bodies, exchanges=(exchange,), marks=(DeliveryOptions(**marks),)))
 
     def reject_all(self, queue: str) -> None:
-        leased = self.do(commands.Checkout(CALLER, queue, 100, 10**6, LEASE_MS))
+        leased = self.do(commands.LeaseMessages(CALLER, queue, 100, 10**6, LEASE_MS))
         self.do(commands.Discard(CALLER, queue, ranges_of(positions_of(leased))))
 
     def tick(self, after_ms: int) -> None:

@@ -8,7 +8,14 @@ import pytest
 from playwright.async_api import Page, Route, expect
 
 import sybline
-from sybline.state_machine.commands import Caller, Checkout, ConnectionInfo, DeclareExchange, DeclareQueue, OpenSession
+from sybline.state_machine.commands import (
+    Caller,
+    ConnectionInfo,
+    DeclareExchange,
+    DeclareQueue,
+    LeaseMessages,
+    OpenSession,
+)
 from tests.support.api_server import CLUSTER_ID, Api
 from tests.support.browsers import open_page, watch_for_faults
 from tests.support.client import Client
@@ -186,7 +193,7 @@ async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: 
     info, credential = ConnectionInfo("amqp", "192.0.2.1:50412", HOSTILE, 1), api.log.machine.credential(ADMIN)
     assert credential is not None
     api.log.apply(OpenSession(ADMIN, credential.epoch, login.consumer, login.consumer, 10**9, connection=info))
-    api.log.apply(Checkout(holder, "orders", 2, 1_000, 10**6, login=login.consumer))
+    api.log.apply(LeaseMessages(holder, "orders", 2, 1_000, 10**6, login=login.consumer))
     api.log.apply(DeclareExchange(api.admin, "events", "topic", auto_delete=True, is_internal=True))
     await log_in(page)
     await page.get_by_role("link", name="Exchanges").click()

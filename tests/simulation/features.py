@@ -17,14 +17,14 @@ from sybline.state_machine.commands import (
     AddBinding,
     AnyCommand,
     Caller,
-    Checkout,
     CloseSession,
     DeclareExchange,
     DeclareQueue,
+    DeliveryOptions,
     Discard,
     EnqueueFrame,
     EnqueueRun,
-    Marks,
+    LeaseMessages,
     Nack,
     PositionRange,
     RenewSubscriptions,
@@ -35,7 +35,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.replies import CheckedOut, Done, Reason, Rejected
+from sybline.state_machine.replies import Done, Leased, Reason, Rejected
 from tests.simulation.streams import Member, Program, positions_of
 
 JOBS, AUDIT, REPLIES, GRAVES = "jobs", "audit", "replies", "graves"
@@ -137,9 +137,9 @@ class Features:
         return EnqueueFrame(self._caller, keys, tuple(runs), bodies, exchanges=exchanges, marks=marks)
 
 
-def _marks(wall_ms: int, rng: random.Random) -> Marks:
+def _marks(wall_ms: int, rng: random.Random) -> DeliveryOptions:
     later = rng.random()
-    return Marks(
+    return DeliveryOptions(
         delay_ms=rng.randint(1, 500) if later < 0.2 else 0,
         deliver_at_ms=wall_ms + rng.randint(-100, 500) if later > 0.85 else 0,
         ttl_ms=rng.choice((0, 0, 1, 200)),
@@ -177,11 +177,11 @@ class Subscriber(Program):
             self._propose(rng.choice(kinds)(self._caller, self.queue, ranges), rng, _ignore)
         if rng.random() < 0.6:
             amount, lease_ms = rng.choice((1, 3, 10)), rng.choice((100, 1_000))
-            checkout = Checkout(self._caller, self.queue, amount, limits.MIB, lease_ms, login=self._login.consumer)
+            checkout = LeaseMessages(self._caller, self.queue, amount, limits.MIB, lease_ms, login=self._login.consumer)
             self._propose(checkout, rng, self._leased)
 
     def _leased(self, outcome: object) -> None:
-        if isinstance(outcome, CheckedOut):
+        if isinstance(outcome, Leased):
             self._held += positions_of(outcome.deliveries)
         elif not (isinstance(outcome, Rejected) and outcome.reason is Reason.QUEUE_NOT_FOUND):
             self._member = None

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from sybline import limits
 from sybline.state_machine.commands import (
     Ack,
-    Checkout,
     CloseSession,
     DeclareQueue,
+    DeliveryOptions,
     Discard,
     EnqueueFrame,
-    Marks,
+    LeaseMessages,
     Nack,
     OpenSession,
     SetClock,
@@ -24,7 +24,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.peeking import Peeked
-from sybline.state_machine.replies import AckResult, CheckedOut, Done, Enqueued, PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.replies import AckResult, Done, Enqueued, Leased, PartlyEnqueued, Reason, Rejected
 from tests.simulation.features import ATTEMPTS, GRAVES, ROUTES
 from tests.simulation.history import Applied
 from tests.simulation.streams import positions_of
@@ -38,7 +38,7 @@ class _Message:
     """One message of one queue. Times are timer time, except for that of the lease."""
 
     position: int
-    marks: Marks
+    marks: DeliveryOptions
     ttl_ms: int
     ready_ms: int  # It must not be leased before this.
     reached_ms: int  # The highest timer time since `ready_ms` was set. A step back of the clock undoes nothing.
@@ -86,7 +86,7 @@ class Promises:
                 self._queues[command.name] = _Queue(command.name, policy)
             case EnqueueFrame(), Enqueued() | PartlyEnqueued() if command.marks:
                 self._publish(command, reply, applied.first_position)
-            case Checkout(), CheckedOut() if command.queue in self._queues:
+            case LeaseMessages(), Leased() if command.queue in self._queues:
                 for position in positions_of(reply.deliveries):
                     self._lease(self._queues[command.queue], position, command)
             case Ack() | Nack() | Discard(), AckResult() if command.queue in self._queues:
@@ -140,7 +140,7 @@ class Promises:
             before[key] += run.count
             position += run.count
 
-    def _enter(self, queue: _Queue, position: int, marks: Marks) -> None:
+    def _enter(self, queue: _Queue, position: int, marks: DeliveryOptions) -> None:
         ready_ms = self._timer_ms + marks.delay_ms
         if marks.deliver_at_ms:
             ready_ms = max(ready_ms, marks.deliver_at_ms - (self._offsets_ms[0] if self._offsets_ms else 0))
@@ -153,7 +153,7 @@ class Promises:
         queue.unacked[position] = message
         self._totals["messages with marks"] += 1
 
-    def _lease(self, queue: _Queue, position: int, checkout: Checkout) -> None:
+    def _lease(self, queue: _Queue, position: int, checkout: LeaseMessages) -> None:
         where = f"{position} of {queue.name} at {self._timer_ms}"
         message = queue.unacked.get(position)
         if message is None or message.is_discarded:

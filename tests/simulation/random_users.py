@@ -12,7 +12,7 @@ from sybline.amqp_codec.arguments import queue_options
 from sybline.amqp_codec.declarations import write_declaration
 from sybline.queue_options import InvalidOption, QueueOptions, check_combination, check_dead_letter_queue
 from sybline.state_machine import commands
-from sybline.state_machine.commands import AnyCommand, Caller, EnqueueFrame, EnqueueRun, Marks, PositionRange
+from sybline.state_machine.commands import AnyCommand, Caller, DeliveryOptions, EnqueueFrame, EnqueueRun, PositionRange
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import Reply
@@ -109,7 +109,7 @@ class RandomUsers:
             if "delay_ms" in each and rng.random() < 0.3:
                 each["deliver_at_ms"] = wall_ms + each.pop("delay_ms") - UNIT_MS
         bodies = memoryview(bytes(sum(run.count * run.size_bytes for run in runs)))
-        marked = tuple(Marks(**each) for each in marks) if any(marks) else ()
+        marked = tuple(DeliveryOptions(**each) for each in marks) if any(marks) else ()
         return EnqueueFrame(self._caller, keys, tuple(runs), bodies, exchanges=exchanges, marks=marked)
 
     # --- administrators ---

@@ -18,12 +18,12 @@ from sybline.state_machine.commands import (
     Ack,
     AnyCommand,
     Caller,
-    Checkout,
     CloseSession,
     Discard,
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
+    LeaseMessages,
     Nack,
     PositionRange,
     RenewAll,
@@ -31,10 +31,10 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.replies import (
     AckFailure,
     AckResult,
-    CheckedOut,
     Delivery,
     Done,
     Enqueued,
+    Leased,
     Rejected,
     Reply,
 )
@@ -164,7 +164,7 @@ class Consumer(Program):
         assert self._caller is not None
         if not self._held or rng.random() < 0.4:
             login = b"" if self._has_session else self._login.consumer
-            return Checkout(self._caller, self._queue, rng.choice((1, 5, 50)), limits.MIB, LEASE_MS, login=login)
+            return LeaseMessages(self._caller, self._queue, rng.choice((1, 5, 50)), limits.MIB, LEASE_MS, login=login)
         if rng.random() < 0.1:
             return RenewAll(PROCESS, b"", self._caller.consumer, LEASE_MS)
         rng.shuffle(self._held)
@@ -177,7 +177,7 @@ class Consumer(Program):
         if isinstance(outcome, Rejected) or not isinstance(outcome, Reply):
             self._member = None
             return
-        if isinstance(outcome, CheckedOut) and outcome.deliveries:
+        if isinstance(outcome, Leased) and outcome.deliveries:
             self._has_session = True
             self._held += outcome.deliveries
 
@@ -195,13 +195,13 @@ class Messages:
         _, first, command, reply = applied
         if isinstance(command, Enqueue) and command.routing_keys != (self._queue,):
             return
-        if isinstance(command, Checkout | Ack | Nack | Discard) and command.queue != self._queue:
+        if isinstance(command, LeaseMessages | Ack | Nack | Discard) and command.queue != self._queue:
             return
         if isinstance(command, Enqueue) and isinstance(reply, Enqueued) and not reply.duplicate:
             if isinstance(command, EnqueueFrame):
                 self._check_order(command)
             self.holders.update(dict.fromkeys(range(first, first + sum(run.count for run in command.runs)), b""))
-        elif isinstance(command, Checkout) and isinstance(reply, CheckedOut):
+        elif isinstance(command, LeaseMessages) and isinstance(reply, Leased):
             for position in positions_of(reply.deliveries):
                 if self.holders.get(position) != b"":
                     raise Violation("delivered again", f"{position} to {command.caller}: {self.holders.get(position)}")

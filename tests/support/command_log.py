@@ -28,7 +28,6 @@ from sybline.state_machine.commands import (
     BootstrapAdmin,
     Caller,
     ChangePassword,
-    Checkout,
     ChooseSettings,
     CloseSession,
     ConfigureExchange,
@@ -52,6 +51,7 @@ from sybline.state_machine.commands import (
     EnqueueBatch,
     EnqueueFrame,
     EnqueuePart,
+    LeaseMessages,
     Nack,
     OpenSession,
     Owner,
@@ -243,7 +243,7 @@ class CommandLog:
         if self._machine.version >= Renew.since and self._rng.random() < 0.1:
             return Renew(self._caller(), queue, LEASE_MS)
         is_repeated = self._rng.random() < 0.2 and self._machine.version > versions.FIRST
-        return Checkout(self._caller(), queue, amount, limits.MESSAGE_BYTES_MAX, LEASE_MS, is_repeated)
+        return LeaseMessages(self._caller(), queue, amount, limits.MESSAGE_BYTES_MAX, LEASE_MS, is_repeated)
 
     def _answer(self) -> AnyCommand:
         rng = self._rng
@@ -286,7 +286,7 @@ class CommandLog:
             holder = self._stream_of(login)
             held = [each.position for each in self._machine.peek(queue, 0, holder.consumer)] if self._has(queue) else []
             ranges = ranges_of(rng.sample(held, rng.randint(1, len(held))) if held else self._some_positions())
-            lease = Checkout(
+            lease = LeaseMessages(
                 holder, queue, rng.randint(1, 4), rng.choice((50, 1 << 20)), LEASE_MS, login=login.consumer
             )
             ack, close = Ack(holder, queue, ranges, True, True), CloseSession(holder, rng.random() < 0.5)
@@ -331,7 +331,7 @@ class CommandLog:
         self._append(EnqueueBatch((replace(published, producer=b""), published)))
         holder = self._stream_of(login)
         commands: tuple[AnyCommand, ...] = (
-            Checkout(holder, queue, 2, 1 << 20, LEASE_MS, login=login.consumer),
+            LeaseMessages(holder, queue, 2, 1 << 20, LEASE_MS, login=login.consumer),
             self._subscription(login, holder, queue),
             AddBinding(login, "amq.fanout", "", queue),
             DeleteQueue(login, queue, if_empty=True),

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from sybline.state_machine.commands import Marks
+from sybline.state_machine.commands import DeliveryOptions
 from sybline.state_machine.policy import QueuePolicy
 
 
@@ -40,9 +40,9 @@ def changed_policy(rng: random.Random, policy: QueuePolicy, targets: Sequence[tu
     return replace(new, overflow=overflow, **fixed)
 
 
-def random_marks(rng: random.Random, wall_ms: int) -> Marks:
+def random_marks(rng: random.Random, wall_ms: int) -> DeliveryOptions:
     later = rng.random()
-    return Marks(
+    return DeliveryOptions(
         delay_ms=rng.choice((1, 1_000, 5_000)) if later < 0.2 else 0,
         deliver_at_ms=wall_ms + rng.choice((-5, 1_000, 5_000, 5_000, 10**10)) if later > 0.9 else 0,
         ttl_ms=rng.choice((0, 0, 0, 1, 1_000, 20_000)),

@@ -71,7 +71,7 @@ def after(log, milliseconds):
 def messages_expire(log, size):
     declare(log, "dead")
     declare(log, "q", **TO_DEAD)
-    publish(log, "q", size, lambda number: c.Marks(ttl_ms=100, group=f"g{number % 9}"))
+    publish(log, "q", size, lambda number: c.DeliveryOptions(ttl_ms=100, group=f"g{number % 9}"))
     return lambda: (after(log, 100)(), log.fetch(log.root, "q"))
 
 
@@ -98,7 +98,9 @@ def messages_expire_in_many_queues(log, size):
 
 def delays_end(log, size):
     declare(log, "q", max_priority=255)
-    publish(log, "q", size, lambda number: c.Marks(delay_ms=100, ttl_ms=9_000, priority=number % 10, group="g"))
+    publish(
+        log, "q", size, lambda number: c.DeliveryOptions(delay_ms=100, ttl_ms=9_000, priority=number % 10, group="g")
+    )
     return after(log, 100)
 
 
@@ -149,15 +151,15 @@ def large_message_replaces_small_ones(log, size):
 
 def urgent_group_overflows(log, size):
     declare(log, "q", size, overflow="drop_oldest", max_priority=9)
-    publish(log, "q", size, lambda number: c.Marks(priority=9 if number < size - 1 else 1, group="g"))
-    return lambda: publish(log, "q", 1, lambda _: c.Marks(priority=9))
+    publish(log, "q", size, lambda number: c.DeliveryOptions(priority=9 if number < size - 1 else 1, group="g"))
+    return lambda: publish(log, "q", 1, lambda _: c.DeliveryOptions(priority=9))
 
 
 def _park_in_many_queues(log, size):
     declare(log, "dead", 1)
     log.publish("dead")
     fan_out(log, declare_many(log, size, **TO_DEAD))
-    publish(log, "", 1, lambda _: c.Marks(ttl_ms=50), exchange="all")
+    publish(log, "", 1, lambda _: c.DeliveryOptions(ttl_ms=50), exchange="all")
     log.tick(50)
 
 
@@ -225,7 +227,9 @@ def member_with_connections_dies(log, size):
 def backlog_is_purged_and_deleted(log, size):
     for name in "ab":
         declare(log, name, max_priority=9)
-        publish(log, name, size, lambda number: c.Marks(ttl_ms=9_000, priority=number % 10, group=str(number)))
+        publish(
+            log, name, size, lambda number: c.DeliveryOptions(ttl_ms=9_000, priority=number % 10, group=str(number))
+        )
     log.fetch(log.root, "b", size)
     return lambda: (log.apply(c.Purge(log.root, "a")), log.apply(c.DeleteQueue(log.root, "b")))
 
@@ -236,7 +240,7 @@ def full_fanout_gets_the_largest_part_of_a_frame(log, size):
     fan_out(log, names)
     publish(log, "", 10, exchange="all")
     rows = max(1, limits.PUBLISH_COST_MAX // log.machine.vhost(0).run_cost("", "all", is_marked=True))
-    return lambda: publish(log, "", rows, lambda number: c.Marks(ttl_ms=600_000 + number), exchange="all")
+    return lambda: publish(log, "", rows, lambda number: c.DeliveryOptions(ttl_ms=600_000 + number), exchange="all")
 
 
 def a_policy_changes_all_queues(log, size):

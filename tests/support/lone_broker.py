@@ -17,9 +17,9 @@ from sybline.state_machine.commands import (
     AnyCommand,
     BootstrapAdmin,
     Caller,
-    Checkout,
     DeclareQueue,
     Enqueue,
+    LeaseMessages,
     OpenSession,
 )
 from sybline.state_machine.machine import StateMachine
@@ -126,7 +126,7 @@ class LoneBroker:
 
     def fetch(self, amount: int) -> list[int]:
         """Lease messages and return their positions."""
-        return positions_of(self.apply(Checkout(CALLER, QUEUE, amount, 1 << 20, 3_600_000)))
+        return positions_of(self.apply(LeaseMessages(CALLER, QUEUE, amount, 1 << 20, 3_600_000)))
 
     def settle(self, positions: list[int]) -> None:
         """Acknowledge messages."""

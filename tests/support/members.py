@@ -34,10 +34,10 @@ from sybline.state_machine.commands import (
     AnyCommand,
     BootstrapAdmin,
     Caller,
-    Checkout,
     DeclareQueue,
     Enqueue,
     EnqueueRun,
+    LeaseMessages,
     OpenSession,
 )
 from sybline.state_machine.replies import AnyReply, Done, Enqueued, SessionOpened
@@ -299,7 +299,7 @@ class Root:
 
     async def settle_all(self, member: Member) -> None:
         """Fetch and settle what the queue holds."""
-        fetch = Checkout(self.caller, "q", 10_000, limits.MESSAGE_BYTES_MAX, 60_000)
+        fetch = LeaseMessages(self.caller, "q", 10_000, limits.MESSAGE_BYTES_MAX, 60_000)
         while positions := positions_of(await propose(member, fetch)):
             await propose(member, Ack(self.caller, "q", ranges_of(positions), True))
 

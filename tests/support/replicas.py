@@ -19,7 +19,6 @@ from sybline.state_machine.commands import (
     AssignRole,
     BootstrapAdmin,
     Caller,
-    Checkout,
     CloseSession,
     CreateUser,
     DeclareQueue,
@@ -27,6 +26,7 @@ from sybline.state_machine.commands import (
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
+    LeaseMessages,
     Nack,
     OpenSession,
     PasswordHash,
@@ -40,9 +40,9 @@ from sybline.state_machine.read import QueueStats
 from sybline.state_machine.replies import (
     AckResult,
     AnyReply,
-    CheckedOut,
     Done,
     Enqueued,
+    Leased,
     Reason,
     Rejected,
     SessionOpened,
@@ -78,8 +78,8 @@ def ranges_of(positions: Iterable[int]) -> tuple[PositionRange, ...]:
 
 
 def positions_of(reply: AnyReply) -> list[int]:
-    """Return the positions that a checkout delivered, in order."""
-    assert isinstance(reply, CheckedOut), reply
+    """Return the positions that a lease command delivered, in order."""
+    assert isinstance(reply, Leased), reply
     return [delivery.position + number for delivery in reply.deliveries for number in range(delivery.count)]
 
 
@@ -234,7 +234,7 @@ class Replicas:
         repeated: bool = False,
     ) -> list[int]:
         """Lease messages and return their positions, in order."""
-        return positions_of(self.apply(Checkout(caller, queue, amount, answer_bytes, lease_ms, repeated)))
+        return positions_of(self.apply(LeaseMessages(caller, queue, amount, answer_bytes, lease_ms, repeated)))
 
     def settle(self, caller: Caller, queue: str, positions: Sequence[int]) -> AnyReply:
         """Acknowledge."""

@@ -1,10 +1,9 @@
 """Compares the CPU time per message of this tree, in the default virtual host and in another, with that of a commit.
 
-    python -m tests.bench.peers.paired COMMIT [--rate N] [--seconds N] [--series N]
+    python -m tests.bench.peers.paired COMMIT [--seconds N] [--series N]
 
-The three clusters run at the same time, so that a change in the machine's speed hits all of them. Each gets a fleet at
-a fixed rate, and then one that saturates it. The first mostly shows the cost of a commit, the second that of a message.
-The fixed rate must leave the machine idle at times: otherwise each cluster gets the same CPU time, whatever it needs.
+The three clusters run at the same time, so that a change in the machine's speed hits all of them. Each gets a fleet
+that saturates it. A fixed rate tells nothing here: with both cores busy, each cluster gets the same CPU time.
 """
 
 import argparse
@@ -48,14 +47,12 @@ async def _check_vhost_was_used(members: SyblineMembers) -> None:
         raise RuntimeError(f"the fleet's queues are in {used}, not in {VHOST!r}")
 
 
-async def _run_all(brokers: Mapping[str, Broker], setup: Setup, rate: int) -> Figures:
+async def _run_all(brokers: Mapping[str, Broker], setup: Setup) -> Figures:
     assert setup.seconds is not None
     async with asyncio.TaskGroup() as tasks:
         runs = {
             side: tasks.create_task(
-                fleet.run_flow(
-                    broker, setup, setup.seconds, *FLEET, f"-rate={rate}", f"-vhost={VHOST if side == OTHER else ''}"
-                )
+                fleet.run_flow(broker, setup, setup.seconds, *FLEET, f"-vhost={VHOST if side == OTHER else ''}")
             )
             for side, broker in brokers.items()
         }
@@ -65,7 +62,7 @@ async def _run_all(brokers: Mapping[str, Broker], setup: Setup, rate: int) -> Fi
 
 
 async def measure(arguments: argparse.Namespace, directory: Path) -> dict[str, list[Figures]]:
-    """Return the runs of each protocol and load."""
+    """Return the runs of each protocol."""
     python = installing.install_member_python(tell)
     installing.install_python_clients(tell)
     from tests.bench.peers.sybline_amqp import SyblineAmqp
@@ -82,9 +79,8 @@ async def measure(arguments: argparse.Namespace, directory: Path) -> dict[str, l
                     stack.callback(broker.stop)
                     await broker.start(Path(data))
                 await _create_vhost(brokers[OTHER])
-                for load, rate in ((f"{arguments.rate:,}/s offered", arguments.rate), ("saturated", 0)):
-                    tell(f"series {series + 1}: {protocol}, {load}")
-                    results[f"{protocol}, {load}"].append(await _run_all(brokers, setup, rate))
+                tell(f"series {series + 1}: {protocol}")
+                results[protocol].append(await _run_all(brokers, setup))
                 await _check_vhost_was_used(brokers[OTHER])
     return results
 
@@ -106,9 +102,8 @@ def main() -> int:
         prog="python -m tests.bench.peers.paired", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("commit", type=commit)
-    parser.add_argument("--rate", type=whole_number(1), default=100, help="messages/s of a cluster (default: 100)")
-    parser.add_argument("--seconds", type=seconds, default=7.0, help="of each run (default: 7)")
-    parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=3, help="new clusters (default: 3)")
+    parser.add_argument("--seconds", type=seconds, default=10.0, help="of each run (default: 10)")
+    parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=6, help="new clusters (default: 6)")
     arguments = parser.parse_args()
     prepare_process()
     with tempfile.TemporaryDirectory(prefix="sybline-bench-") as directory:

@@ -11,7 +11,7 @@ from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.errors import DeadlinePassed, MembersTooOld, NoLeader, Overloaded
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine import commands
-from sybline.state_machine.commands import Ack, Checkout, CloseSession, EnqueueFrame, OpenSession, Subscribe
+from sybline.state_machine.commands import Ack, CloseSession, EnqueueFrame, LeaseMessages, OpenSession, Subscribe
 from tests.broker.amqp.steps import (
     ONE_ATTEMPT,
     confirms,
@@ -107,7 +107,7 @@ async def test_a_consumer_that_starts_on_a_closing_connection_leases_nothing(mem
     channel.send("basic.consume", queue="q", nowait=True)
     channel.send("queue.declare", queue="other", nowait=True)
     await channel.client.close()
-    assert (proposed(member, Checkout), counts(member, "other")) == ([], (0, 0))
+    assert (proposed(member, LeaseMessages), counts(member, "other")) == ([], (0, 0))
 
 
 async def test_exclusive_queues_are_locked_and_gone_before_the_close_is_confirmed(member: Amqp) -> None:
@@ -160,7 +160,7 @@ async def test_a_connection_that_ends_amid_all_kinds_of_work_leaves_nothing(
     log.released.clear()
     getting.send("basic.get", queue="q")
     subscribing.send("basic.consume", queue="single")
-    await until(lambda: proposed(member, Subscribe) and len(proposed(member, Checkout)) == 2)
+    await until(lambda: proposed(member, Subscribe) and len(proposed(member, LeaseMessages)) == 2)
     channel.publish("q", bytes(2 * LARGE_BYTES))
     uploading.send("basic.publish", routing_key="q")
     channel.client.write(header_frame(uploading.number, 100))

@@ -6,9 +6,9 @@ from sybline import limits
 from sybline.errors import Overloaded
 from sybline.state_machine.commands import (
     Ack,
-    Checkout,
     DeclareQueue,
     DeleteQueue,
+    LeaseMessages,
     Purge,
     RenewSubscriptions,
 )
@@ -174,7 +174,7 @@ async def test_a_lease_in_flight_at_a_cancel_is_requeued_without_an_attempt(memb
     other = await member.channel()
     member.api.log.released.clear()
     other.publish("q", b"1")
-    await until(lambda: proposed(member, Checkout))
+    await until(lambda: proposed(member, LeaseMessages))
     channel.send("basic.cancel", consumer_tag="c")
     await ping(channel)
     member.api.log.released.set()
@@ -267,7 +267,7 @@ async def test_gets_of_many_channels_write_only_while_the_socket_has_room(member
     member.api.log.released.clear()
     for channel in channels:
         channel.send("basic.get", queue="q")
-    await until(lambda: len(proposed(member, Checkout)) == 3)
+    await until(lambda: len(proposed(member, LeaseMessages)) == 3)
     wire.pause_writing()
     member.api.log.released.set()
     await until(lambda: counts(member) == (0, 3))

@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.api.streams import consume as consume_stream
 from sybline.delivery import consumers
 from sybline.delivery.multiplexer import Multiplexer
-from sybline.state_machine.commands import AnyCommand, Checkout, Enqueue, EnqueueRun
+from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueRun, LeaseMessages
 from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2
 from sybline.v1 import streams_pb2 as pb
@@ -114,7 +114,7 @@ async def test_a_stream_waits_for_credit_for_bytes(api: Api, client: Client) -> 
 
 
 def count_leases(api: Api) -> int:
-    return sum(isinstance(command, Checkout) for command in api.log.proposed)
+    return sum(isinstance(command, LeaseMessages) for command in api.log.proposed)
 
 
 async def test_two_streams_of_one_session_share_the_queue(client: Client) -> None:
@@ -134,7 +134,9 @@ async def test_a_publish_takes_the_lease_of_one_waiting_consumer_along_into_the_
         api.log.released.clear()
         publishing = asyncio.create_task(client.publish("q", b"x"))
         await wait_for(lambda: has_proposed(api, Enqueue), what="the message is in the log", deadline_s=READ_S)
-        assert [type(command) for command in api.log.proposed[-2:]] == [Enqueue, Checkout], "nothing is committed yet"
+        assert [type(command) for command in api.log.proposed[-2:]] == [Enqueue, LeaseMessages], (
+            "nothing is committed yet"
+        )
         api.log.released.set()
         await publishing
         reading = [asyncio.create_task(receive(consume, 1)) for consume in (one, other)]
@@ -258,7 +260,7 @@ async def until_leasing(api: Api) -> None:
     await wait_for(lambda: api.waiting("q"), what="the consumer waits", deadline_s=READ_S)
     api.log.released.clear()
     api.log.apply(Enqueue(api.admin, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"x")))
-    await wait_for(lambda: has_proposed(api, Checkout), what="a lease is under way", deadline_s=READ_S)
+    await wait_for(lambda: has_proposed(api, LeaseMessages), what="a lease is under way", deadline_s=READ_S)
 
 
 async def test_no_message_comes_after_a_stream_said_that_it_is_ending(api: Api, client: Client) -> None:
@@ -281,7 +283,7 @@ async def test_a_consumer_hears_of_the_end_although_another_one_got_the_message(
     propose = api.log.propose
 
     async def propose_second(command: AnyCommand, *, deadline_s: float) -> AnyReply:
-        if isinstance(command, Checkout):
+        if isinstance(command, LeaseMessages):
             api.log.apply(replace(command, caller=api.admin))
         return await propose(command, deadline_s=deadline_s)
 

@@ -13,9 +13,9 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AnyCommand,
     AssignRole,
-    Checkout,
     DeclareQueue,
     DeleteQueue,
+    LeaseMessages,
     Nack,
     SetQueueAccess,
     UnassignRole,
@@ -40,8 +40,8 @@ async def queue(client: Client) -> str:
     return "q"
 
 
-def checkouts(api: Api) -> list[Checkout]:
-    return [command for command in api.log.proposed if isinstance(command, Checkout)]
+def checkouts(api: Api) -> list[LeaseMessages]:
+    return [command for command in api.log.proposed if isinstance(command, LeaseMessages)]
 
 
 async def test_messages_come_in_order_with_ids_that_name_their_positions(client: Client, queue: str) -> None:

@@ -12,7 +12,14 @@ from sybline.api.streams.publish_outcome import find_unstored
 from sybline.delivery.scheduler import ready_runs
 from sybline.service.validation import invalid
 from sybline.state_machine import versions
-from sybline.state_machine.commands import NO_MARKS, Caller, DeclareQueue, EnqueueFrame, EnqueueRun, Marks
+from sybline.state_machine.commands import (
+    NO_DELIVERY_OPTIONS,
+    Caller,
+    DeclareQueue,
+    DeliveryOptions,
+    EnqueueFrame,
+    EnqueueRun,
+)
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import KeyRejected, PartRejected, Reason, Rejected
 from sybline.state_machine.sizes import OWN_SIZES
@@ -40,11 +47,11 @@ async def test_runs_end_where_options_change_and_empty_bodies_get_their_own(api:
     assert not (await publish_frame(client, request)).refusals
     command = last_frame(api)
     assert [(run.count, run.size_bytes, marks) for run, marks in zip(command.runs, command.marks, strict=True)] == [
-        (2, OWN_SIZES | 1, NO_MARKS),
-        (2, 0, NO_MARKS),
-        (1, 3, NO_MARKS),
-        (1, 3, Marks(ttl_ms=9_000)),
-        (1, 3, Marks(ttl_ms=9_000, group="g")),
+        (2, OWN_SIZES | 1, NO_DELIVERY_OPTIONS),
+        (2, 0, NO_DELIVERY_OPTIONS),
+        (1, 3, NO_DELIVERY_OPTIONS),
+        (1, 3, DeliveryOptions(ttl_ms=9_000)),
+        (1, 3, DeliveryOptions(ttl_ms=9_000, group="g")),
     ]
     assert tuple(body for _, body in await client.fetch("q")) == bodies
 
@@ -175,6 +182,11 @@ def test_skips_cover_only_messages_that_were_stored() -> None:
 
 def test_leases_are_prepared_by_exchange_and_not_for_delayed_messages() -> None:
     runs = (EnqueueRun(0, 2, 0), EnqueueRun(1, 3, 0), EnqueueRun(1, 4, 0), EnqueueRun(0, 5, 0))
-    marks = (NO_MARKS, Marks(ttl_ms=1), Marks(delay_ms=1), Marks(deliver_at_ms=1))
+    marks = (
+        NO_DELIVERY_OPTIONS,
+        DeliveryOptions(ttl_ms=1),
+        DeliveryOptions(delay_ms=1),
+        DeliveryOptions(deliver_at_ms=1),
+    )
     command = EnqueueFrame(Caller("u", b""), ("k", "k"), runs, memoryview(b""), exchanges=("", "e"), marks=marks)
     assert ready_runs(command) == [(("k", ""), 2), (("k", "e"), 3), (("k", "e"), 0), (("k", ""), 0)]

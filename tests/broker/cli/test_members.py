@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.cli import member_client
 from sybline.cli.commands import member_commands
 from sybline.cli.commands.member_commands import explain_forced_removal, run_command
 from sybline.cli.main import build_parser, main
@@ -115,7 +114,7 @@ def lose_leader(api: Api) -> None:
 async def test_the_own_view_works_without_a_leader(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(member_client, "_LOG_IN_PAUSE_S", 60.0)  # so there is no time for another login
+    monkeypatch.setattr("sybline.client.retries.PAUSE_S", (60.0, 60.0))  # so there is no time for another login
     lose_leader(api)
     api.log.is_committed = False
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")

@@ -14,12 +14,12 @@ from sybline.replication.calls.codec import decode_command, encode_request, thin
 from sybline.state_machine.commands import (
     Ack,
     Caller,
-    Checkout,
     DeclareQueue,
+    DeliveryOptions,
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
-    Marks,
+    LeaseMessages,
     Tick,
 )
 from sybline.state_machine.headers import join_headers
@@ -83,7 +83,7 @@ def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.Dat
 
 
 def test_distinct_due_times_take_no_room_in_the_cache_and_distinct_groups_stay_apart() -> None:
-    marks = tuple(Marks(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
+    marks = tuple(DeliveryOptions(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
     runs, bodies = (EnqueueRun(0, 1, 8),) * 1_000, memoryview(bytes(8_000))
     entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, marks=marks))
     assert entry.cost_bytes < len(bodies) + 1_000
@@ -170,7 +170,7 @@ def test_what_is_on_disk_is_read_ahead_piece_by_piece_and_comes_in_order() -> No
 
 
 def test_an_entry_whose_messages_left_in_a_scattered_order_stays_small_in_the_cache() -> None:
-    runs, marks = (EnqueueRun(0, 1, 8),) * 1_000, tuple(Marks(delay_ms=1 + n) for n in range(1_000))
+    runs, marks = (EnqueueRun(0, 1, 8),) * 1_000, tuple(DeliveryOptions(delay_ms=1 + n) for n in range(1_000))
     payload = encode_request(1, 1, 0, EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bytes(8_000), marks=marks))
     entry = EntryBodies(decode_command(thin(payload, [(n, 1) for n in range(1, 1_000, 4)])))
     assert entry.cost_bytes < 10_000
@@ -184,7 +184,7 @@ def drain_delayed(stride: int) -> int:
     replicas.apply(DeclareQueue(replicas.root, "q", "q", 1_000, -1, False))
     for first in range(0, 200, 50):
         turns = [number * stride % 200 for number in range(first, first + 50)]
-        runs, marks = (EnqueueRun(0, 1, 1_000),) * 50, tuple(Marks(delay_ms=1 + turn) for turn in turns)
+        runs, marks = (EnqueueRun(0, 1, 1_000),) * 50, tuple(DeliveryOptions(delay_ms=1 + turn) for turn in turns)
         data = b"".join(bytes([turn]) * 1_000 for turn in turns)
         headers = join_headers((1, pb.Headers(texts={"turn": str(turn)}).SerializeToString()) for turn in turns)
         index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, data, headers=headers, marks=marks)).index
@@ -199,7 +199,7 @@ def drain_delayed(stride: int) -> int:
 
     for _ in range(25):
         replicas.tick(8)
-        leased = replicas.apply(Checkout(replicas.root, "q", 100, 1 << 20, 1_000))
+        leased = replicas.apply(LeaseMessages(replicas.root, "q", 100, 1 << 20, 1_000))
         asyncio.run(deliver(leased.deliveries))
         replicas.apply(Ack(replicas.root, "q", ranges_of(positions_of(leased)), True, is_final=True))
         assert reader.cache_bytes <= 80_000

@@ -11,14 +11,14 @@ from sybline.replication.calls import codec
 from sybline.state_machine.commands import (
     AddBinding,
     Caller,
-    Checkout,
     ConsumerBatch,
     DeclareExchange,
     DeleteQueue,
+    DeliveryOptions,
     Enqueue,
     EnqueueFrame,
     EnqueueRun,
-    Marks,
+    LeaseMessages,
     RaiseVersion,
 )
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
@@ -86,7 +86,7 @@ async def test_a_command_that_cannot_be_encoded_fails_its_caller_and_not_the_mem
         return codec.encode_request(1, 1, 0, command)
 
     commands, outcome = batcher.Batcher(ConsumerBatch), asyncio.get_running_loop().create_future()
-    commands.add(Checkout(Caller("root", b"c"), "q", 1 << 64, 1, 1), outcome.set_result, 30.0, 1)
+    commands.add(LeaseMessages(Caller("root", b"c"), "q", 1 << 64, 1, 1), outcome.set_result, 30.0, 1)
     commands.flush(add, ConsumerBatch.since)
     assert (await outcome).reason is Reason.INTERNAL
 
@@ -151,7 +151,7 @@ async def test_before_state_version_3_every_command_has_its_own_entry_and_consum
     assert scene.log.machine.session_count() == 3
     await asyncio.gather(scene.publish(), scene.publish())
     await renewals()
-    assert set(scene.kinds()) == {"Enqueue", "Checkout", "Renew"}
+    assert set(scene.kinds()) == {"Enqueue", "LeaseMessages", "Renew"}
     scene.log.apply(RaiseVersion(3))
     await asyncio.gather(scene.publish(), scene.publish())
     await renewals()
@@ -169,7 +169,7 @@ async def test_a_lease_that_finds_nothing_is_not_repeated() -> None:
     assert await outcome == Rejected(Reason.UNAUTHENTICATED)
     await scene.publish("r")
     await scene.publish("r")
-    assert (scene.kinds(), worker.received) == (["Enqueue", "Checkout", "Enqueue", "Enqueue"], [])
+    assert (scene.kinds(), worker.received) == (["Enqueue", "LeaseMessages", "Enqueue", "Enqueue"], [])
 
 
 async def test_the_leader_leases_what_a_follower_publishes_unless_the_follower_does() -> None:
@@ -179,9 +179,11 @@ async def test_the_leader_leases_what_a_follower_publishes_unless_the_follower_d
     without_key = EnqueueRun(7, 1, 1)  # A peer's command is not validated yet.
     multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1), without_key), memoryview(b"123456")))
     multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1),), memoryview(b"12345")))
-    delayed = EnqueueFrame(scene.root, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"6"), marks=(Marks(delay_ms=1),))
+    delayed = EnqueueFrame(
+        scene.root, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"6"), marks=(DeliveryOptions(delay_ms=1),)
+    )
     multiplexer.proposed(delayed)
-    multiplexer.proposed(Checkout(scene.root, "q", 2, limits.MIB, 1_000))
+    multiplexer.proposed(LeaseMessages(scene.root, "q", 2, limits.MIB, 1_000))
     multiplexer.flush(lambda command, deadline_s: proposed.append(command) or asyncio.Future())
     assert [each.amount for each in proposed] == [3]
 

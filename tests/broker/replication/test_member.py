@@ -17,8 +17,8 @@ from sybline.replication.interface import Add
 from sybline.replication.member import Member
 from sybline.replication.pressure import Resource
 from sybline.replication.resource_watch import ResourceUse
-from sybline.state_machine.commands import AnyCommand, BootstrapAdmin, Caller, Checkout, Enqueue
-from sybline.state_machine.replies import AnyReply, CheckedOut, Done
+from sybline.state_machine.commands import AnyCommand, BootstrapAdmin, Caller, Enqueue, LeaseMessages
+from sybline.state_machine.replies import AnyReply, Done, Leased
 from tests.support.members import (
     DEADLINE_S,
     FAST,
@@ -106,7 +106,7 @@ class Leaser:
 
     def flush(self, add: Add) -> None:
         if self._published:
-            checkout = Checkout(self._caller, "q", self._published, limits.MESSAGE_BYTES_MAX, 60_000)
+            checkout = LeaseMessages(self._caller, "q", self._published, limits.MESSAGE_BYTES_MAX, 60_000)
             self._published = 0
             self.leases.append((self._member.status().last_index, add(checkout, deadline_s=DEADLINE_S)))
 
@@ -342,8 +342,8 @@ async def test_what_is_due_happens_without_a_call(tmp_path: Path) -> None:
         leader = await group.leader()
         root = await Root.create(leader)
         await root.publish(leader)
-        fetched = await propose(leader, Checkout(root.caller, "q", 10, limits.MIB, 1_000))
-        assert isinstance(fetched, CheckedOut)
+        fetched = await propose(leader, LeaseMessages(root.caller, "q", 10, limits.MIB, 1_000))
+        assert isinstance(fetched, Leased)
         assert messages(leader) == 0
         await until(lambda: all(messages(m) for m in group.running.values()), "given back")
         assert leader.counters.ticks_proposed >= 1

@@ -8,7 +8,7 @@ from sybline.replication.calls import log_time
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.calls.peer_clocks import describe_skew
 from sybline.replication.member import Member
-from sybline.state_machine.commands import Checkout, SetClock
+from sybline.state_machine.commands import LeaseMessages, SetClock
 from tests.support.members import DEADLINE_S, Group, Root, messages, number_of, propose, running, until
 
 pytestmark = pytest.mark.slow
@@ -69,5 +69,5 @@ async def test_an_earlier_due_time_does_not_wait_for_the_next_poll(
         follower, _ = await group.followers()
         for _ in range(2):
             await root.publish(follower)
-            await propose(follower, Checkout(root.caller, "q", 10, 1_000, 100))
+            await propose(follower, LeaseMessages(root.caller, "q", 10, 1_000, 100))
             await until(lambda: messages(follower) > 0, "the lease has expired")

@@ -10,7 +10,7 @@ from starlette.requests import Request
 
 from sybline.rest.calls import HttpCall
 from sybline.service.errors import CallError
-from sybline.state_machine.commands import Checkout, Nack
+from sybline.state_machine.commands import LeaseMessages, Nack
 from sybline.v1 import mq_pb2
 from tests.broker.rest.rest_site import Site
 from tests.support.connections import dialled
@@ -55,7 +55,7 @@ async def test_a_message_that_is_being_leased_when_its_caller_hangs_up_is_requeu
     site.api.log.released.clear()
     async with dialled(site.port) as (_, writer):
         writer.write(site.long_poll("orders"))
-        await wait_for(lambda: isinstance(site.api.log.proposed[-1], Checkout), what="the lease is proposed")
+        await wait_for(lambda: isinstance(site.api.log.proposed[-1], LeaseMessages), what="the lease is proposed")
     await wait_for(lambda: not site.connections, what="the member has noticed")
     site.api.log.released.set()
     await wait_until_requeued(site)

@@ -11,7 +11,6 @@ from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import (
     Ack,
     Caller,
-    Checkout,
     CloseSession,
     ConsumerBatch,
     ConsumerCommand,
@@ -20,6 +19,7 @@ from sybline.state_machine.commands import (
     EnqueueBatch,
     EnqueueFrame,
     EnqueueRun,
+    LeaseMessages,
     RenewAll,
     plain_runs,
 )
@@ -46,8 +46,8 @@ def stream_of(login: Caller, name: str, process: bytes = PROCESS) -> Caller:
     return Caller(login.user, name.encode().ljust(8) + process)
 
 
-def first_lease(stream: Caller, login: Caller, amount: int = 1) -> Checkout:
-    return Checkout(stream, "q", amount, limits.MIB, LEASE_MS, login=login.consumer)
+def first_lease(stream: Caller, login: Caller, amount: int = 1) -> LeaseMessages:
+    return LeaseMessages(stream, "q", amount, limits.MIB, LEASE_MS, login=login.consumer)
 
 
 def count_overflow(machine: StateMachine) -> int:

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import Bind, Checkout, SetQueueAccess
+from sybline.state_machine.commands import Bind, LeaseMessages, SetQueueAccess
 from sybline.state_machine.replies import Done, Reason, Rejected
 from tests.support.replicas import Replicas
 
@@ -49,7 +49,7 @@ def test_a_consumer_leases_no_more_than_its_limit_and_goes_on_after_an_ack(
     sent = replicas.publish("q", 5)
     assert replicas.fetch(replicas.root, "q", 2) == sent[:2]
     assert replicas.fetch(replicas.root, "q") == sent[2:3]
-    fetch = Checkout(replicas.root, "q", 1, 1_000, 1_000)
+    fetch = LeaseMessages(replicas.root, "q", 1, 1_000, 1_000)
     assert replicas.apply(fetch) == Rejected(Reason.LIMIT, "leased messages of a session", (3,))
     assert replicas.fetch(replicas.root, "q", repeated=True) == sent[:3]
     replicas.settle(replicas.root, "q", sent[:2])
@@ -62,7 +62,7 @@ def test_consumers_of_a_queue_have_a_limit(replicas: Replicas, monkeypatch: pyte
     sent = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q", 1)
     other = replicas.session("other")
-    fetch = Checkout(other, "q", 1, 1_000, 1_000)
+    fetch = LeaseMessages(other, "q", 1, 1_000, 1_000)
     assert replicas.apply(fetch) == Rejected(Reason.LIMIT, "consumers of a queue", (1,))
     assert replicas.fetch(replicas.root, "q") == sent[1:]
 

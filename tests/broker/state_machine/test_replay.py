@@ -79,7 +79,7 @@ def test_the_logs_of_these_tests_do_enough() -> None:
     counters = [stats.counters for stats in machine.queue_stats()]
     assert sum(each.delivered for each in counters) > 10
     kinds = {type(reply).__name__ for reply in replies}
-    assert {"Enqueued", "CheckedOut", "AckResult", "SessionOpened", "Moved", "Done"} <= kinds
+    assert {"Enqueued", "Leased", "AckResult", "SessionOpened", "Moved", "Done"} <= kinds
 
 
 def test_two_processes_with_different_hash_seeds_reach_the_same_digest() -> None:

@@ -10,9 +10,9 @@ from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import (
     AckResult,
     AnyReply,
-    CheckedOut,
     Done,
     Enqueued,
+    Leased,
     Moved,
     PartlyEnqueued,
     Reason,
@@ -141,7 +141,7 @@ def _compare_reply(command: c.AnyCommand, reply: AnyReply, expected: Outcome) ->
                 )
                 for key in reply.keys
             }
-        case CheckedOut() if isinstance(expected, list) and len(expected) == len(positions_of(reply)):
+        case Leased() if isinstance(expected, list) and len(expected) == len(positions_of(reply)):
             ids = [
                 None if each & COPY and message.id is None else each
                 for each, message in zip(positions_of(reply), expected, strict=True)

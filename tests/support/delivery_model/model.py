@@ -9,7 +9,7 @@ from itertools import takewhile
 
 from sybline import limits
 from sybline.state_machine import commands as c
-from sybline.state_machine.commands.messages import NO_MARKS, plain_runs
+from sybline.state_machine.commands.messages import NO_DELIVERY_OPTIONS, plain_runs
 from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS
 from sybline.state_machine.replies import Reason
 from tests.support.delivery_model.messages import Messages, moved_copy
@@ -66,7 +66,9 @@ class Model(Messages):
         return None
 
     def _apply_to_queue(self, command: object) -> Outcome:
-        kinds = c.Bind | c.ConfigureQueue | c.Purge | c.Redrive | c.Subscribe | c.Checkout | c.Ack | c.Nack | c.Discard
+        kinds = (
+            c.Bind | c.ConfigureQueue | c.Purge | c.Redrive | c.Subscribe | c.LeaseMessages | c.Ack | c.Nack | c.Discard
+        )
         assert isinstance(command, kinds), f"the model lacks {command}"
         queue = self.queues.get(command.queue)
         if queue is None:
@@ -83,7 +85,7 @@ class Model(Messages):
                 return self._redrive(queue, command)
             case c.Subscribe():
                 return self.subscriptions.subscribe(queue, command)
-            case c.Checkout():
+            case c.LeaseMessages():
                 verdict = self.subscriptions.may_lease(queue, command.caller.consumer)
                 if isinstance(verdict, Reason):
                     return verdict
@@ -133,7 +135,7 @@ class Model(Messages):
         runs = []
         all_marks = command.marks if isinstance(command, c.EnqueueFrame) else ()
         sizes = iter([run.size_bytes for run in plain_runs(command) for _ in range(run.count)])
-        for run, marks in zip(command.runs, all_marks or [NO_MARKS] * len(command.runs), strict=True):
+        for run, marks in zip(command.runs, all_marks or [NO_DELIVERY_OPTIONS] * len(command.runs), strict=True):
             due_ms = self.timer_ms + marks.delay_ms
             due_ms = marks.deliver_at_ms - self.first_offset_ms if marks.deliver_at_ms else due_ms
             key = command.routing_keys[run.key_number]

@@ -7,13 +7,13 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AddBinding,
     Bind,
-    Checkout,
     ConfigureExchange,
     ConfigureQueue,
     DeclareExchange,
     DeclareQueue,
     DeleteExchange,
     DeleteQueue,
+    LeaseMessages,
     Permission,
     RemoveBinding,
     Subscribe,
@@ -71,7 +71,7 @@ class Role:
                 return self.allows(Action.ADD_ROUTING_KEY, command.queue, command.routing_key)
             case AddBinding() | RemoveBinding():
                 return self._may_bind(command, state.routing)
-            case Checkout(queue=name) | Subscribe(queue=name):
+            case LeaseMessages(queue=name) | Subscribe(queue=name):
                 is_own = name not in state.queues or state.queues[name].user == command.caller.user
                 return self.allows(Action.GET_MESSAGES, name) or (is_reply_queue(name) and is_own)
         return True

@@ -55,7 +55,7 @@ class Subscriptions:
             self.use(queue)
 
     def may_lease(self, queue: Queue, consumer: bytes) -> bool | Reason:
-        """Return whether the consumer's Checkout may lease, or why it is rejected."""
+        """Return whether the consumer's lease command may lease, or why it is rejected."""
         policy = queue.policy
         is_subscribed = any(each.consumer == consumer for each in queue.subscriptions)
         if not (policy.exclusive or policy.single_active_consumer):

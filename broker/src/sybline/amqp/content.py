@@ -16,7 +16,7 @@ from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition
 from sybline.service.amqp_model.messages import check_copies, check_user_id, read_marks
 from sybline.service.amqp_model.names import check_text, stored_exchange
 from sybline.service.header_sets import amqp_header_set
-from sybline.state_machine.commands import NO_MARKS, Marks
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.replies import Rejected
 
 _DIRECT_REPLY_TO: Final = limits.DIRECT_REPLY_TO.encode()
@@ -53,7 +53,7 @@ class Published(Struct, gc=False):
     tag: int  # Its confirm tag, or 0 if the channel has no confirms.
     target: Target
     headers: bytes  # See `service.header_sets`.
-    marks: Marks
+    marks: DeliveryOptions
     body: bytes
 
 
@@ -70,7 +70,7 @@ class ContentReader:
         self.reply_queue = ""  # The queue of the channel's direct reply-to consumer.
         self._last_method = b""
         self._last_properties: bytes | None = None
-        self._headers, self._marks = b"", NO_MARKS
+        self._headers, self._marks = b"", NO_DELIVERY_OPTIONS
         self._size = self._held_bytes = 0
         self._body = bytearray()
 
@@ -146,7 +146,7 @@ class ContentReader:
     def _read_properties(self, properties: bytes) -> None:
         self._last_properties = None
         values = split_properties(properties)
-        self._marks, has_copies = NO_MARKS, False
+        self._marks, has_copies = NO_DELIVERY_OPTIONS, False
         if "headers" in values or "priority" in values or "expiration" in values:
             headers = decode_table(values.get("headers", b""))
             self._marks = read_marks(values, headers)

@@ -23,7 +23,7 @@ from sybline.delivery.frames import EntryBudget, build_frame
 from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
-from sybline.state_machine.commands import NO_MARKS, EnqueueRun
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueRun
 from sybline.state_machine.header_values import has_copies
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
@@ -61,7 +61,7 @@ class _Batch:
         self.key_numbers.append(0)
         self.bytes = held_bytes(message)
         rows, body = (EnqueueRun(0, 1, len(message.body)),), memoryview(message.body)
-        headers, marks = (message.headers,), () if message.marks is NO_MARKS else (message.marks,)
+        headers, marks = (message.headers,), () if message.marks is NO_DELIVERY_OPTIONS else (message.marks,)
         self.command = build_frame(
             client.login, (key,), rows, body, exchanges=(exchange,), headers=headers, marks=marks
         )
@@ -69,7 +69,7 @@ class _Batch:
     def _take_many(self, client: Client, waiting: deque[Published]) -> None:
         self.bytes = 0
         rows: list[EnqueueRun] = []
-        has_marks = any(each.marks is not NO_MARKS for each in islice(waiting, _BATCH_MESSAGES_MAX))
+        has_marks = any(each.marks is not NO_DELIVERY_OPTIONS for each in islice(waiting, _BATCH_MESSAGES_MAX))
         vhost = client.vhost()
         budget, has_header_routes = EntryBudget(vhost, is_marked=has_marks), vhost.has_header_routes
         numbers: dict[tuple[str, str, bytes], int] = {}

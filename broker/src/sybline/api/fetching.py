@@ -24,7 +24,7 @@ from sybline.service.error_mapping import forbidden, queue_not_found, rejection_
 from sybline.service.member import MemberServices
 from sybline.service.validation import read_flag, read_wait_ms
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Checkout, Nack
+from sybline.state_machine.commands import Caller, LeaseMessages, Nack
 from sybline.state_machine.names import QueueKey
 from sybline.state_machine.replies import Delivery, Rejected
 
@@ -108,7 +108,7 @@ class Fetcher:
         self, call: Call, queue: str, amount: int, wake: asyncio.Event, within_s: float
     ) -> bytes:
         """Wait until the scheduler has leased messages or `wake` is set, and return any that were leased."""
-        fetch = Fetch(self._multiplexer, Checkout(call.caller, queue, amount, self._lease_bytes, self._lease_ms()))
+        fetch = Fetch(self._multiplexer, LeaseMessages(call.caller, queue, amount, self._lease_bytes, self._lease_ms()))
         try:
             await fetch.wait(wake, within_s)
         except asyncio.CancelledError:
@@ -123,8 +123,8 @@ class Fetcher:
     def _lease(self, call: Call, queue: str, amount: int, *, is_repeated: bool) -> Awaitable[bytes]:
         """Lease the ready messages, and return the encoded response."""
         # Before that state version, every fetch is treated as a retry.
-        repeats = is_repeated and self._machine().version >= Checkout.fields_since["repeated"]
-        command = Checkout(call.caller, queue, amount, self._lease_bytes, self._lease_ms(), repeats)
+        repeats = is_repeated and self._machine().version >= LeaseMessages.fields_since["repeated"]
+        command = LeaseMessages(call.caller, queue, amount, self._lease_bytes, self._lease_ms(), repeats)
         fetch = Fetch(self._multiplexer, command)
         fetch.submit(call.remaining_s())
         return self._deliver(call, queue, fetch, is_repeated=is_repeated)

@@ -14,15 +14,15 @@ from sybline.cli.signals import finish
 from sybline.client.access import Access
 from sybline.client.connection import IDEMPOTENCY_KEY, NO_SESSION, REPEATED, Connection
 from sybline.client.errors import MEMBER_TOO_OLD_TEXT, classify, read_reason
+from sybline.client.retries import retry_while
 from sybline.v1 import accounts_pb2, mq_pb2
 
 CALL_S: Final = 30.0  # timeout of one call, unless the command's deadline comes first
-PAUSE_S: Final = 0.3  # between two attempts
+PAUSE_S: Final = 0.3  # between two polls
 # The last retry must end before its idempotency key expires. It may take a call, a login and the call again.
 _LAST_TRY_S: Final = 3 * CALL_S
 # A member that was just started does not listen yet, so a refused connection is tried again for this time.
 RESTART_S: Final = 5.0
-_LOG_IN_PAUSE_S: Final = 0.2
 _ONLY_FIRST_ADMIN: Final = (
     "logins are not possible now; without a session a member knows only its first administrator, "
     "by the name and password in its settings"
@@ -146,19 +146,25 @@ class MemberClient:
             CommandFailed: the outcome is still unknown after `repeated_for_s` or at the deadline.
         """
         clock = asyncio.get_running_loop().time
-        ends_s = math.inf
-        while True:
+        ends_s, began_s = math.inf, clock()
+
+        async def once() -> Any:
+            nonlocal began_s
             began_s = clock()
-            try:
-                return await self.call(method, request, key=key, vhost=vhost)
-            except CallFailed as error:
-                if error.is_outcome_unknown:
-                    ends_s = min(ends_s, began_s + repeated_for_s)
-                if not error.is_transient or min(self.left_s, ends_s - clock()) <= PAUSE_S:
-                    if math.isinf(ends_s):
-                        raise
-                    raise CommandFailed(f"{error}; the outcome is unknown") from error
-            await asyncio.sleep(PAUSE_S)
+            return await self.call(method, request, key=key, vhost=vhost)
+
+        def is_retried(error: CallFailed) -> bool:
+            nonlocal ends_s
+            if error.is_outcome_unknown:
+                ends_s = min(ends_s, began_s + repeated_for_s)
+            return error.is_transient and clock() < ends_s
+
+        try:
+            return await retry_while(once, CallFailed, is_retried, until_s=self._ends_s)
+        except CallFailed as error:
+            if math.isinf(ends_s):
+                raise
+            raise CommandFailed(f"{error}; the outcome is unknown") from error
 
     async def call_newer(self, method: str, request: Any) -> Any:
         """Like `call_with_retries`, for a method that members of an earlier release lack."""
@@ -180,24 +186,32 @@ class MemberClient:
         """
         clock = asyncio.get_running_loop().time
         heard_s = clock()
-        while True:
+
+        async def once() -> None:
             try:
                 await self._connection.log_in(ends_s=self._ends_s)
-                return await self.renew_session()
-            except grpc.aio.AioRpcError as raised:
-                error = CallFailed(self.access, self._connection.members.address, raised)
-            except CallFailed as raised:
-                error = raised
-            if not needs_leader and (error.failure.is_busy or error.reason == "DISK_FULL"):
-                return self._connection.login.show_password()
+            except grpc.aio.AioRpcError as error:
+                raise CallFailed(self.access, self._connection.members.address, error) from None
+            await self.renew_session()
+
+        def may_use_password(error: CallFailed) -> bool:
+            return not needs_leader and (error.failure.is_busy or error.reason == "DISK_FULL")
+
+        def is_retried(error: CallFailed) -> bool:
+            nonlocal heard_s
             if error.failure.is_unreachable:
                 self._connection.members.use_next()
             else:
                 heard_s = clock()
-            is_hopeless = not error.is_transient or clock() >= heard_s + RESTART_S
-            if is_hopeless or self.left_s <= 2 * _LOG_IN_PAUSE_S:
-                raise error
-            await asyncio.sleep(_LOG_IN_PAUSE_S)
+            return error.is_transient and clock() < heard_s + RESTART_S and not may_use_password(error)
+
+        members, ends_s = len(self.access.addresses), self._ends_s
+        try:
+            await retry_while(once, CallFailed, is_retried, until_s=ends_s, members=members, ends_s=ends_s)
+        except CallFailed as error:
+            if not may_use_password(error):
+                raise
+            self._connection.login.show_password()
 
     async def renew_session(self) -> None:
         """Renew the session of a saved login if that is due and possible.

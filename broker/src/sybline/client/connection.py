@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -17,13 +16,13 @@ from sybline.client.login import Login
 from sybline.client.login import Metadata as Metadata
 from sybline.client.loop_bound import LoopBound
 from sybline.client.members import Members, OpenChannel
+from sybline.client.retries import retry_while
 from sybline.client.status import Status
 from sybline.client.vhosts import ConfirmedVhosts, vhost_metadata
 from sybline.v1 import accounts_pb2, mq_pb2
 
 T = TypeVar("T")
 IsRetried = Callable[[grpc.aio.AioRpcError], bool]
-PAUSE_S: Final = (0.05, 1.0)  # The retry backoff: first and longest pause.
 CALL_S: Final = 10.0
 LOG_OUT_S: Final = 2.0
 PROBE_S: Final = 5.0
@@ -325,21 +324,10 @@ class Connection(LoopBound):
         return await self._retry_while(once, is_retried, _Deadline(retry_until_s, ends_s))
 
     async def _retry_while(self, work: Callable[[], Awaitable[T]], is_retried: IsRetried, deadline: _Deadline) -> T:
-        clock = asyncio.get_running_loop().time
-        pause_s, failures = PAUSE_S[0], 0
-        while True:
-            try:
-                return await work()
-            except grpc.aio.AioRpcError as error:
-                if not is_retried(error):
-                    raise
-                failures += 1
-                if failures % len(self.members.addresses) and clock() + PAUSE_S[0] < deadline.ends_s:
-                    continue  # Try the next member without a pause.
-                if clock() + pause_s + PAUSE_S[0] >= deadline.retry_until_s:  # an attempt needs some time
-                    raise
-            await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
-            pause_s = min(2 * pause_s, PAUSE_S[1])
+        members, (until_s, ends_s) = len(self.members.addresses), deadline
+        return await retry_while(
+            work, grpc.aio.AioRpcError, is_retried, until_s=until_s, members=members, ends_s=ends_s
+        )
 
     def _unavailable(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
         """Return the exception for a call that timed out. `error` is that of its last attempt, if it made one."""

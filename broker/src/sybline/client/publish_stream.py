@@ -16,7 +16,7 @@ from typing import Any, Final
 import grpc
 
 from sybline import limits
-from sybline.client.connection import PAUSE_S, Connection, SessionChannel
+from sybline.client.connection import Connection, SessionChannel
 from sybline.client.errors import (
     AccessError,
     BrokerError,
@@ -27,6 +27,7 @@ from sybline.client.errors import (
     read_reason,
 )
 from sybline.client.frame import MESSAGE_COST, Frame
+from sybline.client.retries import PAUSE_S
 from sybline.client.status import log
 from sybline.client.streams import run_duplex
 from sybline.client.timeouts import Alarm, wait_limit_s

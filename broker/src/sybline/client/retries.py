@@ -1,6 +1,14 @@
 """The retry policy of the Python client, the command line, the console and the loader of definitions."""
 
-from typing import Final, NamedTuple
+import asyncio
+import math
+import random
+from collections.abc import Awaitable, Callable
+from typing import Final, NamedTuple, TypeVar
+
+T = TypeVar("T")
+E = TypeVar("E", bound=Exception)
+PAUSE_S: Final = (0.05, 1.0)  # The retry backoff: first and longest pause.
 
 # The cluster could not serve the call and did nothing. This usually lasts for seconds, as an election does.
 _BUSY_REASONS: Final = ("NO_LEADER", "BEHIND", "NOT_APPLIED", "PENDING", "OVERLOADED", "TOO_FEW_VOTERS")
@@ -54,3 +62,33 @@ class Failure(NamedTuple):
         if self.reason:
             return self.reason == "OUTCOME_UNKNOWN"
         return self.is_transient and not self.text.startswith(NOT_CONNECTED)
+
+
+async def retry_while(
+    work: Callable[[], Awaitable[T]],
+    errors: type[E],
+    is_retried: Callable[[E], bool],
+    *,
+    until_s: float,
+    members: int = 1,
+    ends_s: float = math.inf,
+) -> T:
+    """Retry work with backoff until `until_s` on the event loop's clock, and then raise its last error.
+
+    If each attempt goes to the next of several `members`, a round has no pauses, and may go on until `ends_s`.
+    """
+    clock = asyncio.get_running_loop().time
+    pause_s, failures = PAUSE_S[0], 0
+    while True:
+        try:
+            return await work()
+        except errors as error:
+            if not is_retried(error):
+                raise
+            failures += 1
+            if failures % members and clock() + PAUSE_S[0] < ends_s:
+                continue
+            if clock() + pause_s + PAUSE_S[0] >= until_s:  # an attempt needs some time
+                raise
+        await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
+        pause_s = min(2 * pause_s, PAUSE_S[1])

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import grpc
 
-from sybline.client.connection import PAUSE_S, Connection, SessionChannel
+from sybline.client.connection import Connection, SessionChannel
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
 from sybline.client.errors import BrokerError, UnavailableError
@@ -22,6 +22,7 @@ from sybline.client.handlers import Backoff
 from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
 from sybline.client.publisher import Publisher
+from sybline.client.retries import PAUSE_S
 from sybline.client.streams import run_duplex
 from sybline.client.timeouts import wait_limit_s
 from sybline.util.large_field import LargeField

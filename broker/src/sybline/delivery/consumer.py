@@ -23,14 +23,14 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Ack,
     Caller,
-    Checkout,
     CloseSession,
     Discard,
+    LeaseMessages,
     Nack,
     PositionRange,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Reason, Rejected
+from sybline.state_machine.replies import AckResult, Delivery, Done, Leased, Reason, Rejected
 
 LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within this time.
 LEASE_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
@@ -116,14 +116,14 @@ class Consumer:
         self.is_draining = False  # It gets no more leases, and its client should move to a new consumer.
         self._is_leasing = not self.is_poller
         # Credit and leases:
-        self.credit = 0  # Includes the credit that Checkouts in flight have reserved.
+        self.credit = 0  # Includes the credit that lease commands in flight have reserved.
         self.credit_bytes: int | None = None  # None means no limit.
         self.unacked = 0
         self._shared: SharedCredit | None = None
         self._reserved = 0
         self._pace = _Pace(clock)
         self._has_asked = False
-        self._is_paused = False  # Its last Checkout was not applied.
+        self._is_paused = False  # Its last lease command was not applied.
         self._leases: deque[Sequence[Delivery]] = deque()  # Granted, and not yet taken by the adapter.
         self._is_sending = False  # The bytes of the last lease are not yet deducted from the byte credit.
         # Acks and nacks:
@@ -169,7 +169,7 @@ class Consumer:
             SyblineError: there is no leader, or the outcome is unknown.
         """
         self._has_asked = True
-        command = Checkout(self.holder, self.queue, 1, LEASE_BYTES, LEASE_MS, login=self.login.consumer)
+        command = LeaseMessages(self.holder, self.queue, 1, LEASE_BYTES, LEASE_MS, login=self.login.consumer)
         fetch = Fetch(self._multiplexer, command)
         fetch.submit(limits.CALL_DEADLINE_S_DEFAULT)
         deliveries = await fetch.result()
@@ -212,14 +212,14 @@ class Consumer:
         return True
 
     def wants_more(self) -> bool:
-        """Return whether another Checkout may be proposed now."""
+        """Return whether another lease command may be proposed now."""
         if self.credit <= self._reserved or self._leases or self._is_paused or not self._is_leasing:
             return False
         # The remaining byte credit is known only after the last lease has been sent.
         return self.credit_bytes is None or (self.credit_bytes > 0 and not self._reserved and not self._is_sending)
 
-    def ask(self, share: int, available: int) -> Checkout | None:
-        """Reserve credit and return the Checkout; see `Taker`."""
+    def ask(self, share: int, available: int) -> LeaseMessages | None:
+        """Reserve credit and return the lease command; see `Taker`."""
         if not self.wants_more() or not self.check_access() or self._stands_by():
             return None
         if not (self.unacked or self._reserved):
@@ -232,12 +232,12 @@ class Consumer:
         self._has_asked = True
         bytes_max = LEASE_BYTES if self.credit_bytes is None else min(LEASE_BYTES, self.credit_bytes)
         login = b"" if self._has_session else self.login.consumer
-        return Checkout(self.holder, self.queue, amount, bytes_max, LEASE_MS, login=login)
+        return LeaseMessages(self.holder, self.queue, amount, bytes_max, LEASE_MS, login=login)
 
     def on_lease(self, amount: int, outcome: Outcome) -> None:
-        """Take the outcome of a Checkout; see `Taker`."""
+        """Take the outcome of a lease command; see `Taker`."""
         self._reserved -= amount
-        if type(outcome) is CheckedOut:
+        if type(outcome) is Leased:
             if outcome.deliveries:
                 messages = sum([each.count for each in outcome.deliveries])
                 self.credit -= messages
@@ -255,7 +255,7 @@ class Consumer:
         else:
             self._fail(outcome)
         self._free_shared_credit()  # It may have got fewer messages than it asked for.
-        if type(outcome) is not CheckedOut or outcome.deliveries or self.is_draining:
+        if type(outcome) is not Leased or outcome.deliveries or self.is_draining:
             self._on_change()
 
     def _resume(self) -> None:
@@ -351,7 +351,7 @@ class Consumer:
 
     # --- the end ---
     def stop_leasing(self) -> None:
-        """Propose no more Checkouts. Acks and nacks are still accepted."""
+        """Propose no more lease commands. Acks and nacks are still accepted."""
         self._is_leasing = False
         self._multiplexer.scheduler.withdraw(self.key, self)
         self._multiplexer.scheduler.stand_by(self.key, self.holder.consumer, None)

@@ -20,9 +20,9 @@ from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
     Caller,
-    Checkout,
     CloseSession,
     ConnectionInfo,
+    LeaseMessages,
     OpenSession,
     Renew,
     RenewAll,
@@ -68,7 +68,7 @@ class Consumers:
             SyblineError: there is no leader, or some members are too old for consumers.
         """
         holder = self._new_caller(login.principal)
-        has_session = self._machine().version < Checkout.fields_since["login"]
+        has_session = self._machine().version < LeaseMessages.fields_since["login"]
         if not has_session:
             # A partitioned member must not accept consumers, and a lagging one may not know the queue yet.
             await self._log.barrier(deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
@@ -225,7 +225,7 @@ class Consumers:
     def _renew_leases(self) -> None:
         machine, held, renewals = self._machine(), [], []
         for holder, ranges in machine.leases_of_process(self._process):
-            if holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last Checkout.
+            if holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last lease command.
                 self._multiplexer.submit(CloseSession(holder), _leave_to_renewal, weight=ranges)
             elif machine.version < RenewAll.since:
                 renew = Renew(holder, self._open[holder.consumer].queue, LEASE_MS)

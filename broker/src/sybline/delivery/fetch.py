@@ -10,16 +10,16 @@ from functools import partial
 
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import Multiplexer, unwrap
-from sybline.state_machine.commands import Checkout, Nack, PositionRange
-from sybline.state_machine.replies import CheckedOut, Delivery, Rejected
+from sybline.state_machine.commands import LeaseMessages, Nack, PositionRange
+from sybline.state_machine.replies import Delivery, Leased, Rejected
 
 
 class Fetch:
-    """A Checkout and its outcome. Call `submit` or `wait`, and then `result`."""
+    """A lease command and its outcome. Call `submit` or `wait`, and then `result`."""
 
     __slots__ = ("_command", "_is_abandoned", "_multiplexer", "_outcome", "_wake", "has_asked", "priority")
 
-    def __init__(self, multiplexer: Multiplexer, command: Checkout) -> None:
+    def __init__(self, multiplexer: Multiplexer, command: LeaseMessages) -> None:
         self._multiplexer = multiplexer
         self._command = command
         self.priority = 0
@@ -53,13 +53,13 @@ class Fetch:
             self._wake.clear()
             await self._wake.wait()
         reply = unwrap(self._outcome)
-        assert isinstance(reply, CheckedOut | Rejected), reply
+        assert isinstance(reply, Leased | Rejected), reply
         return reply if isinstance(reply, Rejected) else reply.deliveries
 
     def abandon(self) -> None:
         """Requeue all messages, now or once they are leased, because the client does not get them (L-2)."""
         self._is_abandoned = True
-        if isinstance(self._outcome, CheckedOut):
+        if isinstance(self._outcome, Leased):
             self.requeue(self._outcome.deliveries)
 
     def requeue(self, deliveries: Sequence[Delivery]) -> None:
@@ -70,7 +70,7 @@ class Fetch:
             self._multiplexer.submit(command, lambda _outcome: None)
 
     # --- for the scheduler ---
-    def ask(self, share: int, available: int) -> Checkout:
+    def ask(self, share: int, available: int) -> LeaseMessages:
         self.has_asked = True
         return self._command
 

@@ -7,7 +7,7 @@ from operator import attrgetter
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.commands import NO_MARKS, Caller, EnqueueFrame, EnqueueRun, Marks
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Caller, DeliveryOptions, EnqueueFrame, EnqueueRun
 from sybline.state_machine.headers import NO_HEADERS, join_headers, shared_headers
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.sizes import OWN_SIZES
@@ -53,7 +53,7 @@ def build_frame(
     *,
     exchanges: tuple[str, ...] = (),
     headers: Sequence[bytes] = (),
-    marks: Sequence[Marks] = (),
+    marks: Sequence[DeliveryOptions] = (),
     numbering: tuple[bytes, int, int] = (b"", 0, 0),
 ) -> EnqueueFrame:
     """Return the command for valid rows.
@@ -62,13 +62,13 @@ def build_frame(
     """
     producer, after, sequence = numbering
     runs, own_sizes = rows, b""
-    run_marks: tuple[Marks, ...] = ()
+    run_marks: tuple[DeliveryOptions, ...] = ()
     if len(rows) == 1 and bodies and not marks:  # A client that waits for each confirm, as most of a fleet do.
         columns = shared_headers(headers[0]) if headers else NO_HEADERS
     else:
         columns = join_headers(zip(map(_count, rows), headers, strict=True)) if any(headers) else NO_HEADERS
         if marks or not all(map(_size_bytes, rows)):
-            runs, own_sizes, run_marks = _join_marked_rows(rows, marks or [NO_MARKS] * len(rows))
+            runs, own_sizes, run_marks = _join_marked_rows(rows, marks or [NO_DELIVERY_OPTIONS] * len(rows))
         else:
             runs, own_sizes = join_rows(rows)
     return EnqueueFrame(
@@ -87,14 +87,14 @@ def build_frame(
 
 
 def _join_marked_rows(
-    rows: Sequence[EnqueueRun], marks: Sequence[Marks]
-) -> tuple[list[EnqueueRun], bytes, tuple[Marks, ...]]:
+    rows: Sequence[EnqueueRun], marks: Sequence[DeliveryOptions]
+) -> tuple[list[EnqueueRun], bytes, tuple[DeliveryOptions, ...]]:
     """Like `join_rows`, and return the marks of each run, or none if the frame does not need state version 3.
 
     Empty bodies get runs of their own, because in a run with own sizes, readers take the size 0 for a removed message.
     """
     runs: list[EnqueueRun] = []
-    run_marks: list[Marks] = []
+    run_marks: list[DeliveryOptions] = []
     own_sizes: list[bytes] = []
     is_marked = False
     for (shared, is_empty), group in groupby(
@@ -104,7 +104,7 @@ def _join_marked_rows(
         runs += joined
         run_marks += [shared] * len(joined)
         own_sizes.append(sizes)
-        is_marked = is_marked or is_empty or shared != NO_MARKS
+        is_marked = is_marked or is_empty or shared != NO_DELIVERY_OPTIONS
     return runs, b"".join(own_sizes), tuple(run_marks) if is_marked else ()
 
 

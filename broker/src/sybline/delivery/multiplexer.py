@@ -20,7 +20,6 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     Ack,
     AnyCommand,
-    Checkout,
     ConsumerBatch,
     ConsumerCommand,
     Discard,
@@ -28,6 +27,7 @@ from sybline.state_machine.commands import (
     EnqueueBatch,
     EnqueueFrame,
     EnqueuePart,
+    LeaseMessages,
     Nack,
 )
 from sybline.state_machine.machine import StateMachine
@@ -117,7 +117,7 @@ class Multiplexer:
         """Replicate a consumer's command. `weight` is the number of ranges that it affects without naming them."""
         if self._waits_for_version(command, on_outcome, deadline_s):
             return
-        if type(command) is Checkout:
+        if type(command) is LeaseMessages:
             weight += command.amount
         elif isinstance(command, Ack | Nack | Discard):
             weight += len(command.ranges)

@@ -1,9 +1,9 @@
 """Decides which of this member's waiting consumers lease how many messages.
 
 A consumer that learned of a message only when it is applied would need a second commit for its lease. So the messages
-that are about to enter the log count too, and their Checkouts follow them in the same commit. Log order makes this
-safe: a Checkout leases whatever is ready when it is applied. If it finds nothing, because the publish was rejected or
-another member was faster, its consumer keeps waiting, and asks again only when the state shows ready messages.
+that are about to enter the log count too, and their lease commands follow them in the same commit. Log order makes this
+safe: such a command leases whatever is ready when it is applied. If it finds nothing, because the publish was rejected
+or another member was faster, its consumer keeps waiting, and asks again only when the state shows ready messages.
 """
 
 import asyncio
@@ -22,18 +22,18 @@ from sybline.state_machine.commands import (
     AnnounceConsumers,
     AnnouncePriority,
     AnyCommand,
-    Checkout,
     ConsumerBatch,
     ConsumerCommand,
     Enqueue,
     EnqueueBatch,
     EnqueueFrame,
+    LeaseMessages,
 )
 from sybline.state_machine.labels import exchanges_of, marks_of
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.names import QueueKey, name_of
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
-from sybline.state_machine.replies import CheckedOut, Reason, Rejected
+from sybline.state_machine.replies import Leased, Reason, Rejected
 
 _QUICK_SCAN_QUEUES: Final = 100  # With waiting consumers on more queues, scans are spaced out.
 _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of the time that it took.
@@ -60,14 +60,14 @@ class Taker(Protocol):
 
     priority: int  # It gets messages only while no taker with a higher one waits (T-11).
 
-    def ask(self, share: int, available: int) -> Checkout | None:
-        """Return a Checkout for about its equal share of the available messages, or None if it can take none now."""
+    def ask(self, share: int, available: int) -> LeaseMessages | None:
+        """Return a lease command for about its share of the available messages, or None if it can take none now."""
 
     def wants_more(self) -> bool:
-        """Return whether it can take further messages while its Checkouts are in flight."""
+        """Return whether it can take further messages while its lease commands are in flight."""
 
     def on_lease(self, amount: int, outcome: Outcome) -> None:
-        """Take the outcome of a Checkout for `amount` messages. The amount is 0 if the queue was deleted."""
+        """Take the outcome of a lease command for `amount` messages. The amount is 0 if the queue was deleted."""
 
 
 class _Demand:
@@ -91,7 +91,7 @@ class _Demand:
         self.consumers = 0  # The open consumers, whether or not they wait. Long polls are only takers.
         self.takers: OrderedDict[Taker, None] = OrderedDict()  # The one that has waited longest is first.
         self.standby: dict[bytes, Taker] = {}  # Consumers that wait to become the active one (F-9), by id.
-        self.in_flight = 0  # Checkouts without an outcome.
+        self.in_flight = 0  # Lease commands without an outcome.
         self.claimed = 0  # Ready messages that they have asked for.
         self.is_yielding = False  # Messages are left to other members, and a timer will check on them.
         self.has_priorities = False  # It has had a taker whose priority is not 0.
@@ -158,7 +158,7 @@ class LeaseScheduler:
             self._demands[queue].standby.pop(consumer, None)
 
     def withdraw(self, queue: QueueKey, taker: Taker) -> None:
-        """Stop asking the taker. It still gets the outcomes of its Checkouts in flight."""
+        """Stop asking the taker. It still gets the outcomes of its lease commands in flight."""
         demand = self._demands.get(queue)
         if demand is not None:
             demand.takers.pop(taker, None)
@@ -215,7 +215,7 @@ class LeaseScheduler:
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
         if supply is None or demand.in_flight or machine.version < AnnounceConsumers.since:
-            return  # With Checkouts in flight, it is not yet known whose leases the queue has counted.
+            return  # With lease commands in flight, it is not yet known whose leases the queue has counted.
         self._announce_if_due(demand, supply[1], machine)
 
     def _announce_if_due(self, demand: _Demand, delivered: int, machine: StateMachine) -> None:
@@ -246,7 +246,7 @@ class LeaseScheduler:
                 vhost = each.caller.vhost
                 for destination, messages in runs:
                     published[vhost, destination] = published.get((vhost, destination), 0) + messages
-            elif type(each) is Checkout:
+            elif type(each) is LeaseMessages:
                 self.expect((each.caller.key(each.queue),), -each.amount)
         machine, steps = self._machine(), 0
         for (vhost, destination), messages in published.items():
@@ -257,7 +257,7 @@ class LeaseScheduler:
 
     # --- leasing ---
     def distribute(self) -> None:
-        """Submit the Checkouts of this flush."""
+        """Submit the lease commands of this flush."""
         due, self._due = self._due, {}
         machine = self._machine()
         for queue, coming in due.items():
@@ -299,22 +299,22 @@ class LeaseScheduler:
             if messages <= 0:
                 return
             taker, _ = takers.popitem(last=False)
-            checkout = taker.ask(-(-messages // waiting), messages)
-            if checkout is None:
+            lease = taker.ask(-(-messages // waiting), messages)
+            if lease is None:
                 continue
-            claim = min(checkout.amount, ready)
+            claim = min(lease.amount, ready)
             ready -= claim
-            messages -= checkout.amount
+            messages -= lease.amount
             demand.claimed += claim
             demand.in_flight += 1
-            self._submit(checkout, partial(self._on_lease, demand, claim, taker, checkout.amount))
+            self._submit(lease, partial(self._on_lease, demand, claim, taker, lease.amount))
             if taker.wants_more():
                 takers[taker] = None
 
     def _on_lease(self, demand: _Demand, claim: int, taker: Taker, amount: int, outcome: Outcome) -> None:
         demand.in_flight -= 1
         demand.claimed -= claim
-        if type(outcome) is CheckedOut:
+        if type(outcome) is Leased:
             demand.fair_share.leased += sum([each.count for each in outcome.deliveries])
         if demand.takers and (claim or not demand.in_flight):
             self._check(demand, self._machine())

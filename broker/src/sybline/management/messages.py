@@ -32,7 +32,15 @@ from sybline.service.validation import check_body_size
 from sybline.service.visibility import uses_messages
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import NO_MARKS, Ack, Checkout, Discard, EnqueueRun, Nack, PositionRange
+from sybline.state_machine.commands import (
+    NO_DELIVERY_OPTIONS,
+    Ack,
+    Discard,
+    EnqueueRun,
+    LeaseMessages,
+    Nack,
+    PositionRange,
+)
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Delivery, PartlyEnqueued, Reason, Rejected
 
@@ -85,7 +93,7 @@ async def publish(request: ManagementRequest) -> Response:
         memoryview(body),
         exchanges=(stored_exchange(exchange),),
         headers=(stored,),
-        marks=() if marks is NO_MARKS else (marks,),
+        marks=() if marks is NO_DELIVERY_OPTIONS else (marks,),
     )
     call = request.call
     with await request.gate.publisher.memory.reserve(call.caller.consumer, len(body), within_s=call.wait_s()):
@@ -140,7 +148,7 @@ async def get_messages(request: ManagementRequest) -> Response:
     if not asked.count or not request.machine.has_work(key, b"", request.log.now_ms()):
         return _respond_with_messages([])
     amount = min(asked.count, _GET_MESSAGES_MAX)
-    lease = Checkout(call.caller, queue, amount, LEASE_BYTES, request.parts.settings.lease_ms())
+    lease = LeaseMessages(call.caller, queue, amount, LEASE_BYTES, request.parts.settings.lease_ms())
     fetch = Fetch(request.gate.multiplexer, lease)
     fetch.submit(call.remaining_s())
     with ExitStack() as on_failure:

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import Struct
 
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.state_machine.commands import NO_MARKS, Enqueue, EnqueueFrame, Marks
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions, Enqueue, EnqueueFrame
 from sybline.util.binary import NUMBERS, column_from
 
 # The key number of a run whose messages compaction has removed. Their size of 0 could also be that of an empty body.
@@ -31,9 +31,9 @@ def exchanges_of(command: Enqueue) -> tuple[str, ...]:
     return (isinstance(command, EnqueueFrame) and command.exchanges) or ("",) * len(command.routing_keys)
 
 
-def marks_of(command: Enqueue) -> tuple[Marks, ...]:
+def marks_of(command: Enqueue) -> tuple[DeliveryOptions, ...]:
     """Return the marks of each run of a publish."""
-    return (isinstance(command, EnqueueFrame) and command.marks) or (NO_MARKS,) * len(command.runs)
+    return (isinstance(command, EnqueueFrame) and command.marks) or (NO_DELIVERY_OPTIONS,) * len(command.runs)
 
 
 class LabelRows:
@@ -53,7 +53,7 @@ class LabelRows:
         self.has_empty = any(run.key_number != REMOVED for run in command.runs if not run.size_bytes)
         if isinstance(command, EnqueueFrame) and command.sizes:
             self.has_empty |= 0 in column_from(NUMBERS, command.sizes)
-        number, last_key, last_marks = 0, None, NO_MARKS
+        number, last_key, last_marks = 0, None, NO_DELIVERY_OPTIONS
         for run, marks in zip(command.runs, marks_of(command), strict=True):
             key = run.key_number
             is_same = key == last_key and (

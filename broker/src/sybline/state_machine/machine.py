@@ -10,7 +10,7 @@ from typing import Any, get_args
 
 from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned
 from sybline.state_machine.accounts import admin as accounts
-from sybline.state_machine.accounts import login, restore
+from sybline.state_machine.accounts import lease_sessions, login, restore
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.losses import Loss
 from sybline.state_machine.meta import Decision, Meta
@@ -80,8 +80,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Enqueue: publishing.decide_enqueue,
     commands.EnqueueFrame: publishing.decide_enqueue_frame,
     commands.EnqueuePart: publishing.decide_enqueue_frame,
-    commands.Checkout: login.decide_checkout,
-    commands.Renew: login.decide_renew,
+    commands.LeaseMessages: lease_sessions.decide_lease,
+    commands.Renew: lease_sessions.decide_renew,
     commands.RenewAll: leasing.decide_renew_all,
     commands.AnnounceConsumers: leasing.decide_announce_consumers,
     commands.AnnouncePriority: leasing.decide_announce_consumers,

@@ -153,10 +153,10 @@ class StateReads:
     def has_work(
         self, queue: QueueKey, consumer: bytes, now_ms: int | None = None, *, is_repeated: bool = False
     ) -> bool | None:
-        """Return whether a Checkout could lease or renew anything (Q-8), or None if the queue is unknown.
+        """Return whether a lease command could lease or renew anything (Q-8), or None if the queue is unknown.
 
         `now_ms` is this member's estimate of log time. Without it, messages that are withheld from the consumer (N-6)
-        count too. For `is_repeated`, see `Checkout`.
+        count too. For `is_repeated`, see `LeaseMessages`.
         """
         found = self._state.queues.get(queue)
         if found is None:

@@ -149,7 +149,7 @@ class Delivery(Stored, frozen=True):
     acquired_count: int  # leases granted so far, this one included
 
 
-class CheckedOut(Reply, frozen=True, tag=3):
+class Leased(Reply, frozen=True, tag=3):
     deliveries: tuple[Delivery, ...]  # in delivery order
 
 
@@ -186,14 +186,5 @@ class Replies(Reply, frozen=True, tag=8):
 
 
 AnyReply: TypeAlias = (
-    Rejected
-    | Done
-    | Enqueued
-    | PartlyEnqueued
-    | PartEnqueued
-    | CheckedOut
-    | AckResult
-    | Moved
-    | SessionOpened
-    | Replies
+    Rejected | Done | Enqueued | PartlyEnqueued | PartEnqueued | Leased | AckResult | Moved | SessionOpened | Replies
 )

@@ -16,7 +16,6 @@ from sybline.state_machine.commands import (
     Bind,
     Caller,
     ChangePassword,
-    Checkout,
     CreateRole,
     CreateUser,
     DeclareQueue,
@@ -24,6 +23,7 @@ from sybline.state_machine.commands import (
     DeleteRole,
     DeleteUser,
     Discard,
+    LeaseMessages,
     Nack,
     Permission,
     Purge,
@@ -33,7 +33,7 @@ from sybline.state_machine.commands import (
     UnassignRole,
     Unbind,
 )
-from sybline.state_machine.replies import CheckedOut, Done, Moved, Reason, Rejected
+from sybline.state_machine.replies import Done, Leased, Moved, Reason, Rejected
 from tests.support.replicas import PASSWORD, Replicas, batch, reason_of
 
 EVERY = tuple(Action)
@@ -47,7 +47,7 @@ BUILT_IN = {
 # Every command that needs a permission, on things that do not exist: (action, entity named, command)
 GUARDED: tuple[tuple[Action, str, Callable[[Caller], AnyCommand]], ...] = (
     (Action.SUBMIT_BATCHED_MESSAGES, "k", lambda who: batch(who, ("k", b"x"))),
-    (Action.GET_MESSAGES, "q", lambda who: Checkout(who, "q", 1, 1_000, 1_000)),
+    (Action.GET_MESSAGES, "q", lambda who: LeaseMessages(who, "q", 1, 1_000, 1_000)),
     (Action.ACK, "q", lambda who: Ack(who, "q", ())),
     (Action.BATCH_ACK, "q", lambda who: Ack(who, "q", (), True)),
     (Action.ACK, "q", lambda who: Nack(who, "q", ())),
@@ -126,7 +126,7 @@ def test_a_deny_of_one_queue_beats_the_allow_of_all(replicas: Replicas) -> None:
     for queue in ("q1", "q2"):
         replicas.declare(queue)
         replicas.publish(queue)
-    fetch = Checkout(caller, "q1", 1, 1_000, 1_000)
+    fetch = LeaseMessages(caller, "q1", 1, 1_000, 1_000)
     assert replicas.apply(fetch) == denied(Action.GET_MESSAGES, "q1")
     assert replicas.counts("q1") == (1, 0, 0)
     assert len(replicas.fetch(caller, "q2")) == 1
@@ -177,7 +177,7 @@ def test_a_caller_is_refused_under_another_name_and_with_another_session(replica
 def test_without_roles_there_is_one_denial_whatever_was_before(replicas: Replicas) -> None:
     had, never = replicas.user("ann", "CONSUMER"), replicas.user("bob")
     replicas.apply(UnassignRole(replicas.root, "ann", "CONSUMER"))
-    replies = {replicas.apply(Checkout(who, "q", 1, 1_000, 1_000)) for who in (had, never)}
+    replies = {replicas.apply(LeaseMessages(who, "q", 1, 1_000, 1_000)) for who in (had, never)}
     assert replies == {denied(Action.GET_MESSAGES, "q")}
 
 
@@ -219,19 +219,19 @@ def test_an_access_list_serves_only_users_and_roles_on_it(replicas: Replicas) ->
     assert replicas.apply(access) == Done(changed=False)
     assert replicas.publish("q", by=ann)
     assert replicas.apply(batch(bob, ("q", b"x"))) == denied(Action.SUBMIT_BATCHED_MESSAGES, "q")
-    fetch = Checkout(ann, "q", 1, 1_000, 1_000)
+    fetch = LeaseMessages(ann, "q", 1, 1_000, 1_000)
     assert replicas.apply(fetch) == denied(Action.GET_MESSAGES, "q")
     assert replicas.fetch(bob, "q")
     assert replicas.machine.access_list("q") == (("ann",), ("role:team",))
     replicas.apply(UnassignRole(replicas.root, "bob", "team"))
-    assert reason_of(replicas.apply(Checkout(bob, "q", 1, 1_000, 1_000))) is Reason.FORBIDDEN
+    assert reason_of(replicas.apply(LeaseMessages(bob, "q", 1, 1_000, 1_000))) is Reason.FORBIDDEN
 
 
 def test_an_access_list_gives_no_permission(replicas: Replicas) -> None:
     replicas.declare("q")
     caller = replicas.user("ann", "CONSUMER", "DENY")
     replicas.apply(SetQueueAccess(replicas.root, "q", (), ("ann",)))
-    fetch = Checkout(caller, "q", 1, 1_000, 1_000)
+    fetch = LeaseMessages(caller, "q", 1, 1_000, 1_000)
     assert replicas.apply(fetch) == denied(Action.GET_MESSAGES, "q")
 
 
@@ -253,17 +253,17 @@ def test_a_deleted_user_leaves_access_lists_and_they_do_not_open(replicas: Repli
     assert replicas.machine.access_list("q") == (("role:DENY",), ("role:DENY",))
     for name in ("ann", "bob"):  # the new ann is another one (U-3)
         caller = replicas.user(name, "CONSUMER")
-        assert reason_of(replicas.apply(Checkout(caller, "q", 1, 1_000, 1_000))) is Reason.FORBIDDEN
+        assert reason_of(replicas.apply(LeaseMessages(caller, "q", 1, 1_000, 1_000))) is Reason.FORBIDDEN
 
 
 def test_a_deleted_role_leaves_access_lists_and_a_new_one_of_its_name_is_not_on_them(replicas: Replicas) -> None:
     replicas.declare("q")
     replicas.apply(SetQueueAccess(replicas.root, "q", (), ("role:team",)))
-    fetch = Checkout(replicas.user("ann", "CONSUMER"), "q", 1, 1_000, 1_000)
+    fetch = LeaseMessages(replicas.user("ann", "CONSUMER"), "q", 1, 1_000, 1_000)
     for is_listed in (True, False):
         role(replicas, "team", allow(Action.ACK, "nothing"))
         replicas.apply(AssignRole(replicas.root, "ann", "team"))
-        assert isinstance(replicas.apply(fetch), CheckedOut) is is_listed
+        assert isinstance(replicas.apply(fetch), Leased) is is_listed
         replicas.apply(UnassignRole(replicas.root, "ann", "team"))
         assert replicas.apply(DeleteRole(replicas.root, "team")) == Done()
 

@@ -9,13 +9,13 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     AnyCommand,
     Caller,
-    Checkout,
     CloseSession,
     ConnectionInfo,
     DeclareQueue,
     DeleteQueue,
     DeleteUser,
     EndSessions,
+    LeaseMessages,
     OpenSession,
     RenewSubscriptions,
     SetPassword,
@@ -60,7 +60,9 @@ def subscribe(replicas: Replicas, login: Caller, holder: str, name: str = "", *,
 
 
 def lease(replicas: Replicas, login: Caller, holder: str, queue: str = "q") -> AnyReply:
-    return replicas.apply(Checkout(Caller(login.user, id_of(holder)), queue, 1, 1_000, LEASE_MS, login=login.consumer))
+    return replicas.apply(
+        LeaseMessages(Caller(login.user, id_of(holder)), queue, 1, 1_000, LEASE_MS, login=login.consumer)
+    )
 
 
 def queues(replicas: Replicas) -> list[str]:

@@ -10,10 +10,10 @@ from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consum
 from sybline.state_machine.commands import (
     Caller,
     ChangePassword,
-    Checkout,
     CloseSession,
     DeleteUser,
     EndSessions,
+    LeaseMessages,
 )
 from sybline.state_machine.replies import Done, Moved, Reason
 from tests.support.replicas import LEASE_MS, PASSWORD, Replicas, reason_of
@@ -36,7 +36,7 @@ def began(replicas: Replicas, user: str = "root") -> Caller:
 
 
 def is_admitted(replicas: Replicas, caller: Caller) -> bool:
-    return reason_of(replicas.apply(Checkout(caller, "nowhere", 1, 1_000, 1_000))) is not Reason.UNAUTHENTICATED
+    return reason_of(replicas.apply(LeaseMessages(caller, "nowhere", 1, 1_000, 1_000))) is not Reason.UNAUTHENTICATED
 
 
 def change_password(replicas: Replicas, caller: Caller) -> None:
@@ -129,7 +129,7 @@ def test_leases_need_a_place_among_the_sessions(replicas: Replicas, monkeypatch:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", replicas.machine.session_count())
     replicas.publish("q")
     caller = began(replicas)
-    assert reason_of(replicas.apply(Checkout(caller, "q", 1, 1_000, LEASE_MS))) is Reason.LIMIT
+    assert reason_of(replicas.apply(LeaseMessages(caller, "q", 1, 1_000, LEASE_MS))) is Reason.LIMIT
     assert replicas.machine.ready_messages("q") == 1
 
 

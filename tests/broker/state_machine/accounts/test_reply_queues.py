@@ -3,7 +3,15 @@
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import AssignRole, Bind, Checkout, CreateRole, DeclareQueue, Permission, Subscribe
+from sybline.state_machine.commands import (
+    AssignRole,
+    Bind,
+    CreateRole,
+    DeclareQueue,
+    LeaseMessages,
+    Permission,
+    Subscribe,
+)
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import Done, Reason
 from tests.support.replicas import Replicas, batch, reason_of
@@ -27,7 +35,7 @@ def test_a_producer_reads_the_reply_of_a_consumer_and_nobody_else_does(replicas)
     assert replicas.apply(declaration(asker)) == Done()
     assert reason_of(replicas.apply(Subscribe(server, NAME, server.consumer, ""))) is Reason.QUEUE_LOCKED
     other = replicas.user("other", "PRODUCER")
-    assert reason_of(replicas.apply(Checkout(other, NAME, 1, 1000, 1000))) is Reason.FORBIDDEN
+    assert reason_of(replicas.apply(LeaseMessages(other, NAME, 1, 1000, 1000))) is Reason.FORBIDDEN
     assert replicas.apply(Subscribe(asker, NAME, asker.consumer, "")) == Done()
     reply = replicas.publish(NAME, by=server)
     assert replicas.fetch(asker, NAME) == reply

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from sybline import limits
-from sybline.state_machine.commands import Caller, Checkout, CloseSession, DeleteUser, OpenSession
+from sybline.state_machine.commands import Caller, CloseSession, DeleteUser, LeaseMessages, OpenSession
 from sybline.state_machine.replies import AckResult, Done, Reason, Rejected, SessionOpened
 from tests.support.replicas import LEASE_MS, Replicas, consumer_named, failures_of, reason_of, token_named
 
@@ -24,7 +24,7 @@ def replicas() -> Replicas:
 
 def refusal(replicas: Replicas, caller: Caller) -> Reason:
     """Return why a harmless command of the caller is refused: the session's end comes before the unknown queue."""
-    return reason_of(replicas.apply(Checkout(caller, "nowhere", 1, 1_000, 1_000)))
+    return reason_of(replicas.apply(LeaseMessages(caller, "nowhere", 1, 1_000, 1_000)))
 
 
 # --- login and tokens (S-1, S-2) ---

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import Checkout
+from sybline.state_machine.commands import LeaseMessages
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.replicas import Replicas, batch, reason_of
 
@@ -35,7 +35,7 @@ def test_a_repeated_publish_is_stored_once_and_has_its_first_answer(replicas: Re
 
 def test_a_repeated_fetch_leases_nothing_more(replicas: Replicas) -> None:
     replicas.publish("q", 5)
-    fetch = Checkout(replicas.root, "q", 2, limits.MESSAGE_BYTES_MAX, 1_000)
+    fetch = LeaseMessages(replicas.root, "q", 2, limits.MESSAGE_BYTES_MAX, 1_000)
     first = replicas.apply(fetch, origin=ORIGIN, sequence=1, answered_below=1)
     replicas.tick(1_000)
     assert replicas.apply(fetch, origin=ORIGIN, sequence=1, answered_below=1) == first

@@ -76,7 +76,7 @@ def test_queues_get_the_room_of_a_shared_target_in_turns(replicas):
 def test_a_queue_does_not_expire_with_messages_that_were_due_before_it(replicas, delay_ms):
     declare(replicas, "work")
     declare(replicas, "wait", message_ttl_ms=1_000, expires_ms=2_000, dead_letter_routing_key="work")
-    job = publish(replicas, "wait", c.Marks(delay_ms=delay_ms))
+    job = publish(replicas, "wait", c.DeliveryOptions(delay_ms=delay_ms))
     replicas.tick(60_000)
     replicas.tick(2_000)
     assert (replicas.machine.queue("wait"), replicas.fetch(replicas.root, "work")) == (None, [job])
@@ -131,7 +131,7 @@ def test_naming_a_queue_as_the_target_needs_a_permission_on_that_queue(replicas)
 
 def test_a_full_queue_drops_the_lowest_priority_first_whatever_the_groups(replicas):
     declare(replicas, "q", 3, overflow="drop_oldest", max_priority=200)
-    marks = [c.Marks(priority=priority, group=group) for priority, group in ((200, "g"), (5, ""), (1, "g"))]
+    marks = [c.DeliveryOptions(priority=priority, group=group) for priority, group in ((200, "g"), (5, ""), (1, "g"))]
     first, routine, _ = (publish(replicas, "q", each) for each in marks)
     second = publish(replicas, "q", marks[0])
     assert [each.position for each in replicas.machine.peek("q", 0)] == [first, routine, second]
@@ -170,7 +170,7 @@ def test_options_that_earlier_members_reject_wait_for_version_4(replicas, size, 
 def test_deleting_a_queue_frees_its_memory_without_the_collector():
     log = PlainLog()
     log.declare("q")
-    groups = [c.Marks(group=f"customer-{number}") for number in range(1_000)]
+    groups = [c.DeliveryOptions(group=f"customer-{number}") for number in range(1_000)]
     runs = tuple(c.EnqueueRun(0, 1, 1) for _ in groups)
     command = c.EnqueueFrame(log.root, ("q",), runs, bytes(len(runs)), marks=tuple(groups))
     gc.disable()

@@ -5,12 +5,12 @@ import pytest
 from sybline import limits
 from sybline.state_machine.commands import (
     Ack,
-    Checkout,
     ConfigureQueue,
     DeclareQueue,
+    DeliveryOptions,
     EnqueueFrame,
     EnqueueRun,
-    Marks,
+    LeaseMessages,
     Subscribe,
     Tick,
     Unsubscribe,
@@ -47,7 +47,9 @@ def publish(replicas, key, *rows):
 
 def test_due_messages_move_over_several_ticks_in_the_order_of_their_times(replicas):
     declare(replicas, "q")
-    _, ids = publish(replicas, "q", (9, Marks(delay_ms=200)), (3, Marks(delay_ms=100)), (1, Marks()))
+    _, ids = publish(
+        replicas, "q", (9, DeliveryOptions(delay_ms=200)), (3, DeliveryOptions(delay_ms=100)), (1, DeliveryOptions())
+    )
     replicas.now_ms += 200
     replicas.apply(Tick())
     assert (replicas.stats("q").ready, replicas.stats("q").scheduled) == (5, 8)
@@ -57,30 +59,30 @@ def test_due_messages_move_over_several_ticks_in_the_order_of_their_times(replic
 
 
 def backlog_of_delays(replicas, name, messages, after_ms):
-    publish(replicas, name, (messages, Marks(delay_ms=after_ms)))
+    publish(replicas, name, (messages, DeliveryOptions(delay_ms=after_ms)))
     return lambda: replicas.stats(name).scheduled
 
 
 def backlog_of_expiries(replicas, name, messages, after_ms):
-    publish(replicas, name, *[(1, Marks(ttl_ms=after_ms))] * messages)
+    publish(replicas, name, *[(1, DeliveryOptions(ttl_ms=after_ms))] * messages)
     return lambda: replicas.stats(name).ready
 
 
 def backlog_of_retries(replicas, name, messages, after_ms):
-    publish(replicas, name, (messages, Marks()))
+    publish(replicas, name, (messages, DeliveryOptions()))
     replicas.give_back(replicas.root, name, replicas.fetch(replicas.root, name), delays_ms=[after_ms] * messages)
     return lambda: replicas.stats(name).delayed
 
 
 def backlog_of_leases(replicas, name, messages, after_ms):
-    publish(replicas, name, *[(1, Marks(priority=n % 2)) for n in range(messages)])
+    publish(replicas, name, *[(1, DeliveryOptions(priority=n % 2)) for n in range(messages)])
     for _ in range(messages):
         replicas.fetch(replicas.root, name, 1, lease_ms=after_ms)
     return lambda: replicas.stats(name).leased
 
 
 def backlog_of_dead_letters(replicas, name, messages, after_ms):
-    publish(replicas, name, (messages, Marks()))
+    publish(replicas, name, (messages, DeliveryOptions()))
     replicas.apply(ConfigureQueue(replicas.root, name, 100, -1, 0, QueuePolicy(dead_letter_routing_key="later")))
     replicas.discard(replicas.root, name, replicas.fetch(replicas.root, name))
     return lambda: replicas.stats(name).parked
@@ -109,14 +111,14 @@ def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_throug
     sizes = [1, 2, 3, 4, 5, 6, 0, 7, 9_000, 8, 8, 9, 10, 11, 12]  # In the order of their due times.
     turns = [number * 4 % len(sizes) for number in range(len(sizes))]
     runs = tuple(EnqueueRun(0, 1, sizes[turn]) for turn in turns)
-    marks = tuple(Marks(delay_ms=1 + turn) for turn in turns)
+    marks = tuple(DeliveryOptions(delay_ms=1 + turn) for turn in turns)
     index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, bytes(sum(sizes)), marks=marks)).index
     ids = [index * limits.BATCH_MESSAGES_MAX + turns.index(turn) for turn in range(len(sizes))]
     assert replicas.tick(100) == 1
     assert [(each.position, each.size_bytes) for each in replicas.machine.peek("q", -1)] == list(
         zip(ids, sizes, strict=True)
     )
-    leased = replicas.apply(Checkout(replicas.root, "q", 14, 1 << 20, 1000))
+    leased = replicas.apply(LeaseMessages(replicas.root, "q", 14, 1 << 20, 1000))
     assert positions_of(leased) == ids[:14]
     assert [each.size_bytes for each in leased.deliveries if each.position in (ids[6], ids[8])] == [0, 9_000]
 
@@ -132,9 +134,9 @@ def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_throug
 
 def test_no_expired_message_is_leased_while_more_have_expired_than_one_entry_removes(replicas):
     declare(replicas, "q", dead_letter=True)
-    _, ids = publish(replicas, "q", *[(1, Marks(ttl_ms=100))] * 10, (1, Marks()))
+    _, ids = publish(replicas, "q", *[(1, DeliveryOptions(ttl_ms=100))] * 10, (1, DeliveryOptions()))
     replicas.now_ms += 100
-    fetches = [positions_of(replicas.apply(Checkout(replicas.root, "q", 100, 1 << 20, 1000))) for _ in range(3)]
+    fetches = [positions_of(replicas.apply(LeaseMessages(replicas.root, "q", 100, 1 << 20, 1000))) for _ in range(3)]
     assert fetches == [[], [], ids[10:]]
     assert replicas.fetch(replicas.root, "q-dlq") == ids[:10]
 
@@ -142,14 +144,14 @@ def test_no_expired_message_is_leased_while_more_have_expired_than_one_entry_rem
 @pytest.mark.slow
 def test_a_run_without_a_dead_letter_target_expires_in_one_step(replicas):
     declare(replicas, "q", 100_000, message_ttl_ms=100)
-    publish(replicas, "q", (100_000, Marks(group="one")))
+    publish(replicas, "q", (100_000, DeliveryOptions(group="one")))
     assert replicas.tick(100) == 1
     assert replicas.stats("q").counters.removed == {"expired": 100_000}
 
 
 def test_a_message_behind_a_batch_that_has_expired_is_delivered_at_once(replicas):
     declare(replicas, "q", dead_letter=True)
-    _, ids = publish(replicas, "q", (50, Marks(ttl_ms=100)), (1, Marks()))
+    _, ids = publish(replicas, "q", (50, DeliveryOptions(ttl_ms=100)), (1, DeliveryOptions()))
     replicas.now_ms += 100
     assert replicas.fetch(replicas.root, "q") == ids[50:]
     replicas.tick()
@@ -159,9 +161,11 @@ def test_a_message_behind_a_batch_that_has_expired_is_delivered_at_once(replicas
 def test_a_queue_that_drops_its_oldest_takes_bursts_above_the_budget_while_its_target_has_room(replicas):
     declare(replicas, "dead", 38)
     declare(replicas, "q", 2, overflow="drop_oldest", dead_letter_routing_key="dead")
-    (first, ids), (second, more) = (publish(replicas, "q", (20, Marks())) for _ in range(2))
+    (first, ids), (second, more) = (publish(replicas, "q", (20, DeliveryOptions())) for _ in range(2))
     assert (type(first), type(second)) == (Enqueued, Enqueued)
-    assert [each.refused.reason for each in publish(replicas, "q", (1, Marks()))[0].keys] == [Reason.QUEUE_FULL]
+    assert [each.refused.reason for each in publish(replicas, "q", (1, DeliveryOptions()))[0].keys] == [
+        Reason.QUEUE_FULL
+    ]
     replicas.tick()
     assert (replicas.fetch(replicas.root, "dead"), replicas.fetch(replicas.root, "q")) == (ids + more[:18], more[18:])
 

@@ -186,7 +186,9 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
         commands = tuple(self._consumer_command(rng) for _ in range(count))
         self._apply(commands[0] if count == 1 else c.ConsumerBatch(commands))
 
-    def _consumer_command(self, rng: Random) -> c.Checkout | c.Ack | c.Nack | c.Discard | c.Subscribe | c.Unsubscribe:
+    def _consumer_command(
+        self, rng: Random
+    ) -> c.LeaseMessages | c.Ack | c.Nack | c.Discard | c.Subscribe | c.Unsubscribe:
         queues = self.model.queues.values()
         held = [(queue, each) for queue in queues for each in queue.in_state(LEASED, READY) if each.holder]
         if held and rng.random() < 0.55:
@@ -205,14 +207,14 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
             if rng.random() < 0.2:
                 return c.Unsubscribe(name, rng.choice(subscribed), rng.choice((0, limits.SUBSCRIPTION_LINGER_MS)))
             caller = rng.choice([caller, *(each for each in self.consumers * 2 if each.consumer in subscribed)])
-        return c.Checkout(caller, name, rng.choice((1, 1, 3, 30)), limits.MIB, rng.choice((2_000, 20_000)))
+        return c.LeaseMessages(caller, name, rng.choice((1, 1, 3, 30)), limits.MIB, rng.choice((2_000, 20_000)))
 
     @rule(rng=RANDOMS)
     def fail_again_and_again(self, rng: Random) -> None:
         caller, name = rng.choice(self.consumers), self._queue(rng)
         self._apply(c.Subscribe(caller, name, caller.consumer, ""))
         for _ in range(3):
-            self._apply(c.Checkout(caller, name, 3, limits.MIB, 20_000))
+            self._apply(c.LeaseMessages(caller, name, 3, limits.MIB, 20_000))
             messages = self.model.queues[name].messages if name in self.model.queues else []
             held = [each.id for each in messages if each.id and each.holder == caller.consumer]
             if not held:
@@ -228,7 +230,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
         caller, name = rng.choice(self.consumers), rng.choice(names or QUEUES)
         publishes = c.EnqueueBatch((batch(self.replicas.root, (name, b"12")),) * 4)
         self._apply(c.Subscribe(caller, name, caller.consumer, ""))
-        for command in (publishes, c.Checkout(caller, name, 30, limits.MIB, 20_000), publishes):
+        for command in (publishes, c.LeaseMessages(caller, name, 30, limits.MIB, 20_000), publishes):
             self._apply(command)
         self._apply(c.CloseSession(caller))
         self.replicas.login(caller.user, caller.consumer.decode())
@@ -242,10 +244,10 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
         self._apply(batch(self.replicas.root, (name, b"1"), (name, b"2")))
         commands = (
             c.Subscribe(first, name, first.consumer, rng.choice(("", "one"))),
-            c.Checkout(first, name, 1, limits.MIB, 2_000),
+            c.LeaseMessages(first, name, 1, limits.MIB, 2_000),
             c.Unsubscribe(name, first.consumer, rng.choice((0, limits.SUBSCRIPTION_LINGER_MS))),
             c.Subscribe(second, name, second.consumer, "one"),
-            c.Checkout(second, name, 1, limits.MIB, 2_000),
+            c.LeaseMessages(second, name, 1, limits.MIB, 2_000),
         )
         self._apply(c.ConsumerBatch(commands))
 

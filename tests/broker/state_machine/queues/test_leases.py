@@ -6,8 +6,8 @@ The property test meets these rules, too, but not an hour of renewals, and a fai
 import pytest
 
 from sybline import limits
-from sybline.state_machine.commands import Checkout, DeleteQueue, Nack
-from sybline.state_machine.replies import AckResult, CheckedOut, Delivery, Done, Reason
+from sybline.state_machine.commands import DeleteQueue, LeaseMessages, Nack
+from sybline.state_machine.replies import AckResult, Delivery, Done, Leased, Reason
 from tests.support.replicas import LEASE_MS, Replicas, failures_of, ranges_of
 
 
@@ -19,8 +19,8 @@ def replicas() -> Replicas:
 
 
 def deliveries(replicas: Replicas, amount: int = 10, *, repeated: bool = False) -> tuple[Delivery, ...]:
-    reply = replicas.apply(Checkout(replicas.root, "q", amount, limits.MESSAGE_BYTES_MAX, LEASE_MS, repeated))
-    assert isinstance(reply, CheckedOut)
+    reply = replicas.apply(LeaseMessages(replicas.root, "q", amount, limits.MESSAGE_BYTES_MAX, LEASE_MS, repeated))
+    assert isinstance(reply, Leased)
     return reply.deliveries
 
 

@@ -17,7 +17,7 @@ from sybline.replication.calls import codec
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.raft.node import CheckpointDistance
 from sybline.state_machine import versions
-from sybline.state_machine.commands import EnqueueFrame, EnqueueRun, Marks, RaiseVersion
+from sybline.state_machine.commands import DeliveryOptions, EnqueueFrame, EnqueueRun, RaiseVersion
 from sybline.state_machine.labels import Label, LabelRows
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.cold.cold_file import Needs
@@ -427,7 +427,9 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
     broker = broker_on()
     broker.apply(RaiseVersion(versions.KNOWN))
     runs = (EnqueueRun(0, 1, 0), EnqueueRun(0, 1, 3_000))
-    command = EnqueueFrame(CALLER, (QUEUE,), runs, memoryview(bytes(3_000)), marks=(Marks(priority=7), Marks()))
+    command = EnqueueFrame(
+        CALLER, (QUEUE,), runs, memoryview(bytes(3_000)), marks=(DeliveryOptions(priority=7), DeliveryOptions())
+    )
     empty = []
     for _ in range(6):
         broker.apply(command)

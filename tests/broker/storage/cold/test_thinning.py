@@ -11,13 +11,13 @@ from sybline.replication.calls import codec
 from sybline.state_machine import versions
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import (
-    NO_MARKS,
+    NO_DELIVERY_OPTIONS,
     Caller,
+    DeliveryOptions,
     Enqueue,
     EnqueueBatch,
     EnqueueFrame,
     EnqueueRun,
-    Marks,
     Tick,
     plain_runs,
 )
@@ -123,7 +123,7 @@ Published = tuple[Label, bytes, bytes]  # with headers and body
 
 
 def publish_of(label: Label, headers: bytes, body: bytes) -> EnqueueFrame:
-    marks = Marks(delay_ms=5 * label.priority, priority=label.priority, group=label.group)
+    marks = DeliveryOptions(delay_ms=5 * label.priority, priority=label.priority, group=label.group)
     return EnqueueFrame(
         CALLER,
         ("unused", label.routing_key),
@@ -131,7 +131,7 @@ def publish_of(label: Label, headers: bytes, body: bytes) -> EnqueueFrame:
         memoryview(body),
         headers=join_headers([(1, headers)]),
         exchanges=("", label.exchange) if label.exchange else (),
-        marks=(marks,) if marks != NO_MARKS or not body else (),
+        marks=(marks,) if marks != NO_DELIVERY_OPTIONS or not body else (),
     )
 
 

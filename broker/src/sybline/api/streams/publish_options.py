@@ -6,17 +6,23 @@ from typing import Final, NamedTuple
 from sybline import limits
 from sybline.service.errors import CallError, Word, strip_traceback
 from sybline.service.validation import check_binding_key, check_known_fields, invalid
-from sybline.state_machine.commands import Marks
+from sybline.state_machine.commands import DeliveryOptions
 from sybline.v1 import streams_pb2 as pb
 
-_COLUMNS: Final = ("delays_ms", "deliver_at_ms", "ttls_ms", "priorities", "groups")  # In the order of `Marks`.
+_COLUMNS: Final = (
+    "delays_ms",
+    "deliver_at_ms",
+    "ttls_ms",
+    "priorities",
+    "groups",
+)  # In the order of `DeliveryOptions`.
 _UNIX_SECONDS: Final = range(10**9, 10**10)  # The years 2001 to 2286. As milliseconds, they are in early 1970.
 
 
 class RowOptions(NamedTuple):
     """The marks of each row of a frame, and the errors of the rows with an invalid option or destination."""
 
-    marks: list[Marks]
+    marks: list[DeliveryOptions]
     errors: dict[int, CallError]  # Keyed by row.
 
 
@@ -60,17 +66,17 @@ def read_options(
     return RowOptions(marks, errors)
 
 
-def _read_marks(request: pb.PublishRequest, rows: int) -> list[Marks]:
+def _read_marks(request: pb.PublishRequest, rows: int) -> list[DeliveryOptions]:
     if rows > limits.MARKED_ROWS_MAX:
         text = "frame of {} rows with publish options exceeds the limit of {}"
         raise invalid("sizes", text, rows, limits.MARKED_ROWS_MAX)
     columns = []
-    for name, default in zip(_COLUMNS, Marks.__struct_defaults__, strict=True):
+    for name, default in zip(_COLUMNS, DeliveryOptions.__struct_defaults__, strict=True):
         column = getattr(request, name)
         if column and len(column) != rows:
             raise invalid(name, "{} has {} rows, and sizes has {}", Word(name), len(column), rows)
         columns.append(column[:] or [default] * rows)
-    return list(map(Marks, *columns))
+    return list(map(DeliveryOptions, *columns))
 
 
 def _destination_error(routing_key: str, exchange: str) -> CallError | None:
@@ -83,7 +89,7 @@ def _destination_error(routing_key: str, exchange: str) -> CallError | None:
     return None
 
 
-def _marks_error(marks: Marks) -> CallError | None:
+def _marks_error(marks: DeliveryOptions) -> CallError | None:
     if marks.delay_ms and marks.deliver_at_ms:
         return invalid("deliver_at_ms", "a message may have either delay_ms or deliver_at_ms, not both")
     if marks.deliver_at_ms in _UNIX_SECONDS:

@@ -25,7 +25,7 @@ from sybline.service.validation import (
     invalid,
 )
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.commands import NO_MARKS
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS
 from sybline.state_machine.replies import PartlyEnqueued, Reason
 from sybline.v1 import messaging_pb2 as pb
 from sybline.v1 import streams_pb2
@@ -70,7 +70,9 @@ class _Messaging:
         if key:
             digest = hashlib.sha256(request.SerializeToString(deterministic=True)).digest()
             # Before state version 3, which marks require, the idempotency key of a frame would be ignored.
-            command = structs.replace(command, idempotency_key=key, digest=digest, marks=command.marks or (NO_MARKS,))
+            command = structs.replace(
+                command, idempotency_key=key, digest=digest, marks=command.marks or (NO_DELIVERY_OPTIONS,)
+            )
         reply = await self._gate.execute(call, command)
         response = pb.PublishMessageResponse()
         for each in reply.keys if isinstance(reply, PartlyEnqueued) else ():

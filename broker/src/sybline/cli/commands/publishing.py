@@ -19,7 +19,7 @@ import grpc
 
 from sybline.cli.arguments import print_lines
 from sybline.cli.commands.consuming import open_output, print_body
-from sybline.cli.member_client import PAUSE_S, RESTART_S, CallFailed, CommandFailed, SessionKeeper
+from sybline.cli.member_client import RESTART_S, CallFailed, CommandFailed, SessionKeeper
 from sybline.cli.signals import finish
 from sybline.cli.stdio import read_lines
 from sybline.client.access import Access
@@ -27,6 +27,7 @@ from sybline.client.broker import Broker
 from sybline.client.connection import NO_SESSION
 from sybline.client.errors import BrokerError, UnavailableError
 from sybline.client.publish_options import PublishKeywords, read_options
+from sybline.client.retries import retry_while
 from sybline.util.text import escape_controls
 
 _MAX_ATTEMPTS: Final = 3  # for --create, if the cluster has no default
@@ -118,15 +119,14 @@ class CommandBroker(Broker):
 
     async def log_in(self) -> None:
         """Log in, or renew a saved login. Wait for a leader until the deadline, but only briefly for a connection."""
-        while True:
+
+        async def once() -> None:
             timeout_s = min(RESTART_S, self.left_s)
-            try:
-                if self._access.token:
-                    return await SessionKeeper(self._access, partial(self._call, timeout=timeout_s)).renew()
-                return await self.ping(timeout=timeout_s)
-            except UnavailableError as error:
-                if error.reason == "UNAVAILABLE" or self.left_s <= PAUSE_S:
-                    raise
+            if self._access.token:
+                return await SessionKeeper(self._access, partial(self._call, timeout=timeout_s)).renew()
+            return await self.ping(timeout=timeout_s)
+
+        await retry_while(once, UnavailableError, lambda error: error.reason != "UNAVAILABLE", until_s=self._deadline_s)
 
     async def ensure_queue(self, name: str) -> None:
         """Create a queue with the cluster's defaults and dead letters. An existing queue stays as it is."""
@@ -139,14 +139,13 @@ class CommandBroker(Broker):
 
     async def publish_once(self, key: str, body: bytes) -> None:
         """Publish a message so that it is stored at most once."""
-        while True:
-            try:
-                await self.publish(key, body, timeout=self.left_s, idempotency_key=secrets.token_hex())
-                return
-            except UnavailableError as error:
-                # The client gives up before the cluster forgets the key (P-8). Go on only if nothing was stored.
-                if error.outcome_unknown or self.left_s <= PAUSE_S:
-                    raise
+        await retry_while(
+            lambda: self.publish(key, body, timeout=self.left_s, idempotency_key=secrets.token_hex()),
+            UnavailableError,
+            # The client gives up before the cluster forgets the key (P-8). Go on only if nothing was stored.
+            lambda error: not error.outcome_unknown,
+            until_s=self._deadline_s,
+        )
 
     def explain(self, error: BrokerError) -> str:
         """Return an error in the form that all commands use."""

@@ -15,7 +15,15 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from sybline.state_machine.batches import messages_of
-from sybline.state_machine.commands import NO_MARKS, AnyCommand, Enqueue, EnqueueFrame, EnqueueRun, Marks, plain_runs
+from sybline.state_machine.commands import (
+    NO_DELIVERY_OPTIONS,
+    AnyCommand,
+    DeliveryOptions,
+    Enqueue,
+    EnqueueFrame,
+    EnqueueRun,
+    plain_runs,
+)
 from sybline.state_machine.headers import HeaderRows, join_headers
 from sybline.state_machine.labels import REMOVED, Label, LabelRows, split_destinations
 from sybline.state_machine.versions import trimmed
@@ -104,16 +112,16 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
         return None
     destinations: dict[tuple[str, str], int] = {}
     runs: list[EnqueueRun] = []
-    marks: list[Marks] = []
+    marks: list[DeliveryOptions] = []
     bodies: list[memoryview] = []
     covered = 0  # number of messages in `runs`
     for number, count, size, offset, label in _live_parts(command, live):
         if number > covered:
             runs.append(EnqueueRun(REMOVED, number - covered, 0))
-            marks.append(NO_MARKS)
+            marks.append(NO_DELIVERY_OPTIONS)
         key_number = destinations.setdefault((label.routing_key, label.exchange), len(destinations))
         runs.append(EnqueueRun(key_number, count, size))
-        marks.append(Marks(priority=label.priority, group=label.group))
+        marks.append(DeliveryOptions(priority=label.priority, group=label.group))
         bodies.append(command.bodies[offset : offset + count * size])
         covered = number + count
     if not runs:

@@ -21,7 +21,7 @@ from sybline.service.amqp_model.misspellings import DELAY_MISSPELLINGS, warn_of_
 from sybline.service.errors import quote
 from sybline.service.header_sets import read_properties
 from sybline.service.wall_time import ToWall
-from sybline.state_machine.commands import NO_MARKS, Marks
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.header_values import COPIES_SINCE, COPY_HEADERS, is_amqp_set, list_copies
 from sybline.state_machine.queues import deaths
 from sybline.state_machine.queues.deaths import DeadLetterInfo, Route
@@ -55,16 +55,16 @@ def check_user_id(values: dict[str, bytes], user: str) -> None:
         raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
 
 
-def read_marks(properties: dict[str, bytes], headers: FieldTable) -> Marks:
+def read_marks(properties: dict[str, bytes], headers: FieldTable) -> DeliveryOptions:
     """Return the delay, the TTL and the priority of a message."""
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_delay_header()
-    marks = Marks(
+    marks = DeliveryOptions(
         delay_ms=_read_delay_ms(headers),
         ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,
         priority=int.from_bytes(properties.get("priority", b"")),
     )
-    return NO_MARKS if marks == NO_MARKS else marks
+    return NO_DELIVERY_OPTIONS if marks == NO_DELIVERY_OPTIONS else marks
 
 
 def _read_ttl_ms(expiration: bytes) -> int:

@@ -1,10 +1,4 @@
-"""The session lifecycle: login, resume, logout and expiry (S-1, S-4 to S-9).
-
-An external session (one stored in Redis) gets a row in the session table with its first lease, because leases end with
-their session. The row is kept for as long as the leases may last; the session itself continues without it.
-
-A consume stream likewise gets its session with its first lease, so an idle consumer costs the log nothing (T-7).
-"""
+"""The session lifecycle: login, resume, logout and expiry (S-1, S-4 to S-9)."""
 
 from collections.abc import Iterable
 from heapq import nsmallest
@@ -17,19 +11,16 @@ from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
-    Caller,
-    Checkout,
     CloseSession,
     EndSessions,
     OpenSession,
-    Renew,
     RenewSession,
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.queues import deletion, leasing, subscriptions
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
-from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply, SessionOpened
+from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, SessionOpened
 from sybline.state_machine.state import State
 
 _SESSIONS_BEFORE_V3: Final = 10_000  # SESSIONS_PER_USER_MAX in state versions 1 and 2.
@@ -47,7 +38,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     if command.connection is not None and (rejected := _check_vhost(state, command)) is not None:
         return rejected
     resumed = _resumable(state, command)
-    evicted = _make_room(state, command.username) if resumed is None else []
+    evicted = make_room(state, command.username) if resumed is None else []
     if isinstance(evicted, Rejected):
         return evicted
 
@@ -81,67 +72,6 @@ def _check_vhost(state: State, command: OpenSession) -> Rejected | None:
     return None
 
 
-def decide_checkout(state: State, meta: Meta, command: Checkout) -> Decision:
-    """Decide GetMessages. The first lease of a stream or of an external session creates its session row."""
-    caller = command.caller
-    if command.login and state.sessions.get(caller.consumer) is None:
-        return _decide_first_checkout(state, command)
-    return _with_session_row(state, command, leasing.decide_checkout(state, command, caller))
-
-
-def _decide_first_checkout(state: State, command: Checkout) -> Decision:
-    """Decide the Checkout of a stream that has no session yet, on the authority of its client's login."""
-    caller, sessions = command.caller, state.sessions
-    login = Caller(caller.principal, command.login)
-    decided = leasing.decide_checkout(state, command, login)
-    if isinstance(decided, Reply):
-        return decided
-    evicted = _make_room(state, caller.user)
-    if isinstance(evicted, Rejected):
-        return evicted
-
-    def change() -> AnyReply:
-        end(state, evicted)
-        state.sessions.use(login.consumer, state.now_ms)
-        parent = sessions.get(login.consumer)
-        if parent is not None and parent.connection is not None:  # It lasts as long as its connection (S-13).
-            session, until_ms = sessions.open(caller.user, caller.consumer, parent=login.consumer), parent.live_until_ms
-        else:
-            session, until_ms = sessions.open(caller.user, caller.consumer), state.now_ms + limits.STREAM_SESSION_MS
-        # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
-        sessions.accept(session, caller.consumer, until_ms, state.now_ms)
-        return decided()
-
-    return change
-
-
-def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
-    """Decide a lease renewal, which also extends the row of an external session."""
-    return _with_session_row(state, command, leasing.decide_renew(state, meta, command))
-
-
-def _with_session_row(state: State, command: Checkout | Renew, decided: Decision) -> Decision:
-    caller, sessions = command.caller, state.sessions
-    if isinstance(decided, Reply) or not is_external(caller.consumer):
-        return decided
-    session = sessions.get(caller.consumer)
-    rejected = _check_session_limits(state, caller.user) if session is None else None
-    if rejected is not None:
-        return rejected
-
-    def change() -> AnyReply:
-        place = sessions.open(caller.user, caller.consumer) if session is None else session
-        until_ms = state.now_ms + command.lease_ms
-        # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
-        if caller.consumer in place.tokens:
-            sessions.extend(place, caller.consumer, until_ms)
-        else:
-            sessions.accept(place, caller.consumer, until_ms, state.now_ms)
-        return decided()
-
-    return change
-
-
 def _check_fresh(state: State, command: OpenSession) -> None:
     """Raise ValueError unless the consumer id and the token are new and not empty."""
     if not command.consumer or state.sessions.get(command.consumer) is not None:
@@ -162,7 +92,8 @@ def _sessions_per_user(state: State) -> int:
     return most if state.version >= 3 else min(most, _SESSIONS_BEFORE_V3)
 
 
-def _check_session_limits(state: State, user: str) -> Rejected | None:
+def check_session_limits(state: State, user: str) -> Rejected | None:
+    """Return a rejection if there is no room for another session of a user."""
     if len(state.sessions) >= limits.SESSIONS_MAX:
         return Rejected(Reason.LIMIT, "sessions", (limits.SESSIONS_MAX,))
     if state.sessions.count_of(user) >= _sessions_per_user(state):
@@ -170,13 +101,13 @@ def _check_session_limits(state: State, user: str) -> Rejected | None:
     return None
 
 
-def _make_room(state: State, user: str) -> list[Session] | Rejected:
+def make_room(state: State, user: str) -> list[Session] | Rejected:
     """Return the sessions to evict for a new one: at a limit, the least recently used ones without leases (S-8).
 
     Programs that never log out fill their user's sessions, and without eviction every later login of that user would be
     rejected. If the evicted session is still in use, its program logs in again.
     """
-    rejected = _check_session_limits(state, user)
+    rejected = check_session_limits(state, user)
     if rejected is None:
         return []
     if state.version < 2:

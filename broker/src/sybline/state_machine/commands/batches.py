@@ -7,10 +7,10 @@ from sybline.state_machine.commands.messages import (
     Ack,
     AnnounceConsumers,
     AnnouncePriority,
-    Checkout,
     Discard,
     Enqueue,
     EnqueueFrame,
+    LeaseMessages,
     Nack,
     Renew,
     Subscribe,
@@ -30,7 +30,7 @@ class EnqueueBatch(Command, frozen=True, tag=9):
 
 
 ConsumerCommand: TypeAlias = (
-    Checkout
+    LeaseMessages
     | Renew
     | Ack
     | Nack

@@ -20,8 +20,8 @@ class EnqueueRun(Stored, frozen=True):
     size_bytes: int  # of each body; see `sizes.py`
 
 
-class Marks(Stored, frozen=True):
-    """The publish options of a run that steer its delivery. Each is 0 or empty if it is not used."""
+class DeliveryOptions(Stored, frozen=True):
+    """The publish options of a run that steer its delivery, called its marks for short. Unused ones are 0 or empty."""
 
     delay_ms: int = 0
     deliver_at_ms: int = 0  # Unix time. At most one of this and `delay_ms` is set.
@@ -30,7 +30,7 @@ class Marks(Stored, frozen=True):
     group: str = ""
 
 
-NO_MARKS: Final = Marks()
+NO_DELIVERY_OPTIONS: Final = DeliveryOptions()
 
 
 class Enqueue(Command, frozen=True, tag=1):
@@ -59,7 +59,7 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
     sizes: bytes = b""  # A column with the message sizes of all runs that have OWN_SIZES.
     exchanges: tuple[str, ...] = ()  # The exchange of each routing key, or empty if all use the default exchange.
     # The marks of each run, or empty if no run has any. A frame with an empty body has them, to require version 3.
-    marks: tuple[Marks, ...] = ()
+    marks: tuple[DeliveryOptions, ...] = ()
     since = 2
     fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3}
 
@@ -85,7 +85,7 @@ def plain_runs(command: Enqueue) -> Iterator[EnqueueRun]:
             yield run
 
 
-class Checkout(Command, frozen=True, tag=2):
+class LeaseMessages(Command, frozen=True, tag=2):
     """Lease up to `amount` messages to the caller (L-1)."""
 
     caller: Caller
@@ -207,7 +207,7 @@ MessageCommand: TypeAlias = (
     Enqueue
     | EnqueueFrame
     | EnqueuePart
-    | Checkout
+    | LeaseMessages
     | Renew
     | RenewAll
     | AnnounceConsumers

@@ -14,7 +14,7 @@ from sybline import limits
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import Table
-from sybline.state_machine.replies import AckResult, AnyReply, CheckedOut, Reason, Rejected, Replies
+from sybline.state_machine.replies import AckResult, AnyReply, Leased, Reason, Rejected, Replies
 from sybline.state_machine.versions import Stored
 
 # Each command moves its process to the end of the table. That costs nothing if the process has a page for itself.
@@ -75,7 +75,7 @@ def _weight(reply: AnyReply) -> int:
     replies = reply.replies if type(reply) is Replies else (reply,)
     weight = len(replies)
     for each in replies:
-        if type(each) is CheckedOut:
+        if type(each) is Leased:
             weight += len(each.deliveries)
         elif type(each) is AckResult:
             weight += len(each.failed)

@@ -1,4 +1,4 @@
-"""Leases: what a Checkout grants and renews, and how leases end without an ack or nack.
+"""Leases: what a lease command grants and renews, and how leases end without an ack or nack.
 
 Fetching follows L-1, L-2, L-5, O-2 and Z-3, and lease expiry follows L-4, S-4 and S-5. `requeuing.fail` handles a
 failed attempt.
@@ -16,13 +16,13 @@ from sybline import limits
 from sybline.state_machine.access import authenticate, authorise, forbidden, may_consume
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import AnnounceConsumers, Caller, Checkout, Renew, RenewAll
+from sybline.state_machine.commands import AnnounceConsumers, Caller, LeaseMessages, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import dead_letters, requeuing, subscriptions, ttl
 from sybline.state_machine.queues.holding import Holding
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.ranges import ATTEMPTS_MAX, MessageRange
-from sybline.state_machine.replies import AnyReply, CheckedOut, Delivery, Done, Reason, Rejected, Reply
+from sybline.state_machine.replies import AnyReply, Delivery, Done, Leased, Reason, Rejected, Reply
 from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
@@ -88,7 +88,7 @@ class _Capacity:
 
 
 class _Plan:
-    """The ranges that a checkout renews and leases, with numbers of messages. Only the last may be partial."""
+    """The ranges that a lease command renews and leases, with numbers of messages. Only the last may be partial."""
 
     __slots__ = ("fresh", "ready", "renewed")
 
@@ -98,7 +98,7 @@ class _Plan:
         self.fresh: list[tuple[MessageRange, int]] = []  # The head of `fresh`, which is cheaper to take.
 
 
-def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> Decision:
+def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
     """Decide GetMessages (L-1, L-2). `authenticated` is the caller, or the login that its session is opened for."""
     caller = command.caller
     rejected = authorise(state, authenticated, Action.GET_MESSAGES, (command.queue,))
@@ -115,21 +115,21 @@ def decide_checkout(state: State, command: Checkout, authenticated: Caller) -> D
     if not is_subscribed and (rejected := subscriptions.check_fetch(queue, command.login)) is not None:
         return rejected
     if subscriptions.active_consumer(queue) not in (None, caller.consumer):
-        return CheckedOut(())
+        return Leased(())
 
     def change() -> AnyReply:
         if queue.policy.expires_ms and not is_subscribed:
             subscriptions.note_fetch(state, queue)
         ttl.expire_in(state, queue)
-        if ttl.has_expired(state, queue):  # Ticks and further Checkouts remove the rest.
-            return CheckedOut(())
+        if ttl.has_expired(state, queue):  # Ticks and further lease commands remove the rest.
+            return Leased(())
         decided = _decide_leases(state, queue, command)
         return decided if isinstance(decided, Reply) else decided()
 
     return change
 
 
-def _decide_leases(state: State, queue: Queue, command: Checkout) -> Decision:
+def _decide_leases(state: State, queue: Queue, command: LeaseMessages) -> Decision:
     caller = command.caller
     # In version 1, each fetch first redelivered the caller's leases, so one failing message blocked the others.
     is_repeated = command.repeated or state.version < 2
@@ -138,7 +138,7 @@ def _decide_leases(state: State, queue: Queue, command: Checkout) -> Decision:
         return Rejected(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
     plan = _plan(state.now_ms, queue, command, is_repeated=is_repeated)
     if not (plan.renewed or plan.ready or plan.fresh):
-        return CheckedOut(())
+        return Leased(())
     if holding is None:
         most = limits.CONSUMERS_PER_QUEUE_MAX if state.version >= 3 else _CONSUMERS_BEFORE_V3
         if len(queue.holdings) >= most:
@@ -146,7 +146,7 @@ def _decide_leases(state: State, queue: Queue, command: Checkout) -> Decision:
     return lambda: _grant_leases(state, queue, caller, plan, command.lease_ms)
 
 
-def _plan(now_ms: int, queue: Queue, command: Checkout, *, is_repeated: bool) -> _Plan:
+def _plan(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeated: bool) -> _Plan:
     plan = _Plan()
     capacity = _Capacity(min(command.amount, limits.FETCH_AMOUNT_MAX), command.answer_bytes_max)
     consumer = command.caller.consumer
@@ -308,7 +308,7 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
         state.waits.wake(queue.number)
         if queue.owner is not None and state.version < 4:
             dead_letters.watch(state, queue.owner)
-    return CheckedOut(tuple(_deliveries(queue, spans)))
+    return Leased(tuple(_deliveries(queue, spans)))
 
 
 def _grant(
@@ -387,7 +387,7 @@ def release(state: State, consumer: bytes, *, counted: bool, budget: int) -> int
 
 def requeue(state: State, queue: Queue, span: MessageRange, *, batch_max: int = 0) -> None:
     """Requeue messages without counting a failed attempt."""
-    span.deadline_ms, span.since_ms = 0, batch_max
+    span.clear_lease(batch_max)
     queue.counters.returned += span.count
     requeuing.requeue_after(state, queue, span)
 

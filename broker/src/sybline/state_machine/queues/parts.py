@@ -8,7 +8,7 @@ from itertools import accumulate, groupby
 from typing import NamedTuple
 
 from sybline import limits
-from sybline.state_machine.commands import NO_MARKS, Enqueue, EnqueueFrame, EnqueueRun, Marks
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions, Enqueue, EnqueueFrame, EnqueueRun
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.queues import overflow, storing
 from sybline.state_machine.queues.destinations import Destinations
@@ -28,7 +28,7 @@ class Part(NamedTuple):
 
     run: EnqueueRun
     own_sizes: "array[int] | None" = None  # The size of each message, unless all are equal.
-    marks: Marks = NO_MARKS
+    marks: DeliveryOptions = NO_DELIVERY_OPTIONS
     due_ms: int = 0  # In timer time, or 0 if the messages are ready at once.
 
     def sizes(self) -> Iterator[tuple[int, int]]:
@@ -63,7 +63,7 @@ def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
     return list(map(Part, command.runs, own_sizes, command.marks, _dues_ms(state, command.marks)))
 
 
-def _dues_ms(state: State, marks: Iterable[Marks]) -> Iterator[int]:
+def _dues_ms(state: State, marks: Iterable[DeliveryOptions]) -> Iterator[int]:
     now_ms, to_timer = state.timer_ms, state.calendar.wall_to_timer
     for each in marks:
         due_ms = now_ms + each.delay_ms if each.delay_ms else each.deliver_at_ms and to_timer(each.deliver_at_ms)
@@ -150,7 +150,7 @@ def store_parts(
                 if not taken:
                     continue
             sizes = own_sizes if own_sizes is None or taken == run.count else own_sizes[:taken]
-            if queue.is_plain and marks is NO_MARKS:
+            if queue.is_plain and marks is NO_DELIVERY_OPTIONS:
                 queue.enter(position, taken, run.size_bytes, state.now_ms, sizes)
             else:
                 kept = MessageMarks(marks.ttl_ms, marks.priority, group_number(marks.group), key)

@@ -63,6 +63,10 @@ class MessageRange(Struct, array_like=True, forbid_unknown_fields=True, gc=False
         """
         return self.since_ms
 
+    def clear_lease(self, batch_max: int) -> None:
+        """Forget the times of the lease, and set `batch_max`."""
+        self.deadline_ms, self.since_ms = 0, batch_max
+
     def is_withheld_from(self, consumer: bytes, now_ms: int) -> bool:
         """Return whether the consumer nacked these messages and must not get them yet (N-6)."""
         return self.avoid_until_ms > now_ms and self.holder == consumer

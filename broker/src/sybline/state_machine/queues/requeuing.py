@@ -51,7 +51,7 @@ def fail(
         delay_ms: The delay before requeued messages are ready, or 0 for the queue's backoff.
     """
     queue.counters.returned += span.count
-    span.deadline_ms, span.since_ms = 0, batch_max
+    span.clear_lease(batch_max)
     span.failures = min(span.failures + 1, ATTEMPTS_MAX)
     span.last_failed_ms = state.now_ms
     span.first_failed_ms = span.first_failed_ms or state.now_ms

@@ -1,0 +1,77 @@
+"""The session rows that a first lease creates.
+
+An external session (one stored in Redis) gets a row in the session table with its first lease, because leases end with
+their session. The row is kept for as long as the leases may last; the session itself continues without it.
+
+A consume stream likewise gets its session with its first lease, so an idle consumer costs the log nothing (T-7).
+"""
+
+from sybline import limits
+from sybline.state_machine.accounts.login import check_session_limits, end, make_room
+from sybline.state_machine.accounts.outside import is_external
+from sybline.state_machine.commands import Caller, LeaseMessages, Renew
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues import leasing
+from sybline.state_machine.replies import AnyReply, Rejected, Reply
+from sybline.state_machine.state import State
+
+
+def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
+    """Decide GetMessages. The first lease of a stream or of an external session creates its session row."""
+    caller = command.caller
+    if command.login and state.sessions.get(caller.consumer) is None:
+        return _decide_first_lease(state, command)
+    return _with_session_row(state, command, leasing.decide_lease(state, command, caller))
+
+
+def _decide_first_lease(state: State, command: LeaseMessages) -> Decision:
+    """Decide the LeaseMessages of a stream that has no session yet, on the authority of its client's login."""
+    caller, sessions = command.caller, state.sessions
+    login = Caller(caller.principal, command.login)
+    decided = leasing.decide_lease(state, command, login)
+    if isinstance(decided, Reply):
+        return decided
+    evicted = make_room(state, caller.user)
+    if isinstance(evicted, Rejected):
+        return evicted
+
+    def change() -> AnyReply:
+        end(state, evicted)
+        state.sessions.use(login.consumer, state.now_ms)
+        parent = sessions.get(login.consumer)
+        if parent is not None and parent.connection is not None:  # It lasts as long as its connection (S-13).
+            session, until_ms = sessions.open(caller.user, caller.consumer, parent=login.consumer), parent.live_until_ms
+        else:
+            session, until_ms = sessions.open(caller.user, caller.consumer), state.now_ms + limits.STREAM_SESSION_MS
+        # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
+        sessions.accept(session, caller.consumer, until_ms, state.now_ms)
+        return decided()
+
+    return change
+
+
+def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
+    """Decide a lease renewal, which also extends the row of an external session."""
+    return _with_session_row(state, command, leasing.decide_renew(state, meta, command))
+
+
+def _with_session_row(state: State, command: LeaseMessages | Renew, decided: Decision) -> Decision:
+    caller, sessions = command.caller, state.sessions
+    if isinstance(decided, Reply) or not is_external(caller.consumer):
+        return decided
+    session = sessions.get(caller.consumer)
+    rejected = check_session_limits(state, caller.user) if session is None else None
+    if rejected is not None:
+        return rejected
+
+    def change() -> AnyReply:
+        place = sessions.open(caller.user, caller.consumer) if session is None else session
+        until_ms = state.now_ms + command.lease_ms
+        # The consumer id acts as a token. It cannot collide with a token hash, which is longer.
+        if caller.consumer in place.tokens:
+            sessions.extend(place, caller.consumer, until_ms)
+        else:
+            sessions.accept(place, caller.consumer, until_ms, state.now_ms)
+        return decided()
+
+    return change
