@@ -13,6 +13,7 @@ import tempfile
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from statistics import median
 
@@ -80,6 +81,8 @@ async def measure(arguments: argparse.Namespace, directory: Path) -> dict[str, l
                     await broker.start(Path(data))
                 await _create_vhost(brokers[OTHER])
                 tell(f"series {series + 1}: {protocol}")
+                # The first fleet of the newest cluster starts late, and would have the machine to itself at the end.
+                await _run_all(brokers, replace(setup, seconds=1.0))
                 results[protocol].append(await _run_all(brokers, setup))
                 await _check_vhost_was_used(brokers[OTHER])
     return results
