@@ -49,6 +49,7 @@ def test_a_retry_delay_is_told() -> None:
     assert sent(error)["RetryInfo"].retry_delay.ToMilliseconds() == 1500
 
 
+@pytest.mark.slow
 @given(st.text(max_size=500), st.dictionaries(st.sampled_from("abcdef"), st.text(max_size=200)))
 def test_details_are_never_above_four_kibibytes(name: str, facts: dict[str, str]) -> None:
     error = call_error(

@@ -445,6 +445,7 @@ def test_whatever_the_variables_hold_the_answer_is_settings_or_lines(environment
     assert all(line.isprintable() for line in told(None, environment))
 
 
+@pytest.mark.slow
 @given(
     document=st.one_of(
         st.text(max_size=200).map(lambda text: text.encode(errors="surrogatepass")),

@@ -48,6 +48,7 @@ def test_no_text_has_a_reserved_part_a_second_line_or_more_than_a_kibibyte(chose
     assert_is_a_text(build_text("queue " + piece * len(chosen), *chosen))
 
 
+@pytest.mark.slow
 @given(names)
 def test_a_quoted_name_is_one_line_of_at_most_64_characters(name: str) -> None:
     quoted = quote(name)
@@ -56,6 +57,7 @@ def test_a_quoted_name_is_one_line_of_at_most_64_characters(name: str) -> None:
     assert_is_a_text(quoted)
 
 
+@pytest.mark.slow
 @given(names)
 def test_facts_for_programs_keep_the_same_rules(name: str) -> None:
     error = call_error("NOT_FOUND", "nothing", reason="R", facts={"name": name, "count": 3})

@@ -204,6 +204,7 @@ def test_a_name_that_is_not_allowed_says_why(name: str, text: str) -> None:
         assert info.value.text == f"{what} {text}"
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1, max_size=260))
 def test_a_name_passes_exactly_when_the_rule_says_so(name: str) -> None:
     is_allowed = len(name.encode()) <= 255 and not any(ord(c) < 0x20 or 0x7F <= ord(c) <= 0x9F for c in name)
@@ -215,6 +216,7 @@ def test_a_name_passes_exactly_when_the_rule_says_so(name: str) -> None:
                 check(name)
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1, max_size=130))
 def test_a_user_name_passes_exactly_when_the_rule_says_so(name: str) -> None:
     is_allowed = len(name) <= 128 and all("!" <= c <= "~" and c not in ":/%," for c in name)

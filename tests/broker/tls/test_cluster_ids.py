@@ -20,6 +20,7 @@ IDS = st.text("ab1._-", min_size=1, max_size=limits.CLUSTER_ID_BYTES_MAX)
 ODD_IDS = ["orders.", ".a", "a..b", "..", "a" * 64]
 
 
+@pytest.mark.slow
 @given(IDS)
 @example("orders.")
 @example("a" * 64)
@@ -29,6 +30,7 @@ def test_the_uri_of_a_cluster_names_no_host_that_go_refuses(cluster_id: str) -> 
     assert not host or all(1 <= len(label) <= 63 for label in host.split("."))
 
 
+@pytest.mark.slow
 @given(IDS, IDS)
 @example("a", "peer:a")
 def test_two_clusters_never_share_a_uri(one: str, other: str) -> None:
