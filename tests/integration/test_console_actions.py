@@ -214,9 +214,10 @@ async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: 
 
 
 async def test_the_keyboard_is_enough_to_find_and_open_one_of_10000_queues(page: Page, api: Api) -> None:
+    await expect(page.get_by_label("User")).to_be_focused()
     for number in range(10_000):
         api.log.apply(DeclareQueue(api.admin, f"queue-{number}", f"queue-{number}", 100, 0, dead_letter=False))
-    await expect(page.get_by_label("User")).to_be_focused()
+        await asyncio.sleep(0)  # The console and the member share this loop, and must not time out meanwhile.
     await page.keyboard.type(ADMIN)
     await page.keyboard.press("Tab")
     await page.keyboard.type(ADMIN_PASSWORD)

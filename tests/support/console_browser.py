@@ -60,4 +60,5 @@ async def page(api: Api, context: BrowserContext, port: int) -> AsyncIterator[Pa
         await opened.goto("/")
         yield opened
     # What a member rejects is no fault of a page, nor is a member that takes too long on a slow machine.
-    assert [text for text in wrong if not re.search(r"status of (40[04]|504)", text)] == []
+    faults = [text for text in wrong if not re.search(r"status of (40[04]|504)", text)]
+    assert not faults, faults
