@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from charts import dashboards
+from sybline_operator.__main__ import CRDS
 from sybline_operator.json_object import Json
 from sybline_operator.names import KIND
-from sybline_operator.resource.definitions import build_crds, format_crd
+from sybline_operator.resource.definitions import build_crds, format_crd, read_crds
 
 CHARTS: Final = Path(__file__).parent
 DEFINITION: Final = CHARTS / "sybline-operator/templates/crd.yaml"
@@ -136,6 +137,7 @@ def main() -> int:
     for path, text in versioned_files().items():
         path.write_text(text, encoding="utf-8")
     DEFINITION.write_text(definition(), encoding="utf-8")
+    CRDS.write_text("---\n".join(read_crds()), encoding="utf-8")
     SCHEMA.write_text(values_schema(), encoding="utf-8")
     MANIFEST.write_text(manifest(), encoding="utf-8")
     for name, text in dashboards.dashboards().items():

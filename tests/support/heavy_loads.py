@@ -192,7 +192,7 @@ def dead_letters_lack_their_keys(log, size):
 
     def supply():
         number, wanted = log.machine.unknown_routing_keys(500)
-        log.apply(c.RouteDeadLetters(number, tuple((key, "q") for key, _ in wanted)))
+        log.apply(c.RouteDeadLetters(number, tuple((key, "q", b"") for key, _ in wanted)))
 
     return supply
 

@@ -7,13 +7,15 @@ import os
 import socket
 import sys
 from importlib.metadata import version
+from pathlib import Path
 from typing import Final
 
 from sybline.util.text import trim
-from sybline_operator.resource.definitions import read_crds
 
 IMAGE_VARIABLE: Final = "SYBLINE_OPERATOR_BROKER_IMAGE"
 DEFAULT_IMAGE: Final = f"sybline:{version('sybline')}"
+# `make manifest` writes it, because the models need the extra `operator`, and printing the CRDs does not.
+CRDS: Final = Path(__file__).with_name("crds.yaml")
 
 
 def main() -> int:
@@ -84,7 +86,7 @@ def _run(arguments: argparse.Namespace) -> int:
 
 
 def _print_crd(_: argparse.Namespace) -> int:
-    sys.stdout.write("---\n".join(read_crds()))
+    sys.stdout.write(CRDS.read_text(encoding="utf-8"))
     return 0
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from sybline_operator.resource.definitions import read_crds
 from tests.support.api_server import serving_api
 from tests.support.certificates import Authority, server_credentials
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT
@@ -104,3 +105,8 @@ async def test_other_commands_say_which_extra_to_install(command: str, tmp_path:
     assert (status, out, err.count("\n")) == (1, "", 1)
     extra = "operator" if "operator" in command else "terminal" if "completion" in command else "broker"
     assert f"install sybline[{extra}], not only sybline" in err
+
+
+async def test_the_current_crds_are_printed_without_an_extra(tmp_path: Path) -> None:
+    printed = await run(tmp_path, "sybline_operator.__main__", "crd")
+    assert printed == (0, "---\n".join(read_crds()), ""), "run `make manifest`"
