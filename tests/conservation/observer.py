@@ -79,7 +79,7 @@ class Observer:
         if not machine.lacks_routing_keys():
             return None
         queue, wanted = machine.unknown_routing_keys(_KEYS_AT_ONCE)
-        return commands.RouteDeadLetters(queue, tuple((key, self._keys[position]) for key, position in wanted))
+        return commands.RouteDeadLetters(queue, tuple((key, self._keys[position], b"") for key, position in wanted))
 
     def _list_queues(self, machine: StateMachine) -> dict[str, Listing]:
         known, self._listings = self._listings, {}

@@ -54,7 +54,7 @@ class Comparison:
             self.model.names = {stats.number: stats.name for stats in machine.queue_stats()}
             number, wanted = machine.unknown_routing_keys(1_000)
             keys = {each.body: each.published_key for each in self.model.queues[self.model.names[number]].parked}
-            self.apply(c.RouteDeadLetters(number, tuple((key, keys[position]) for key, position in wanted)))
+            self.apply(c.RouteDeadLetters(number, tuple((key, keys[position], b"") for key, position in wanted)))
 
     def pass_time(self, milliseconds: int) -> None:
         self.replicas.now_ms += milliseconds
