@@ -335,7 +335,6 @@ def small_commands_in_a_large_cluster(log, size):
             c.SetClaim(root, "x", owner, ""),
             c.PutPolicy(root.in_vhost(1), c.Policy("p", "", '{"max-length": 1}')),
             c.DeletePolicy(root.in_vhost(1), "p"),
-            c.DeleteVhost(root, "shop"),
             c.SetClock(5),
             c.AdoptSettings((("queues.messages", "5"),)),
             c.ChooseSettings(root, (("queues.messages", "6"),), ()),
@@ -416,6 +415,15 @@ def all_sessions_end_at_a_restore(log, size):
     return lambda: log.apply(c.ResetAccess("root", PASSWORD))
 
 
+def a_virtual_host_with_users_is_deleted(log, size):
+    """It visits every user of the cluster, of which there are at most USERS_MAX."""
+    log.apply(c.PutVhost(log.root, "shop", c.VhostSettings()))
+    for number in range(size):
+        log.apply(c.CreateUser(log.root, str(number), PASSWORD))
+        log.apply(c.AssignRole(log.root.in_vhost(1), str(number), "CONSUMER"))
+    return lambda: log.apply(c.DeleteVhost(log.root, "shop"))
+
+
 def a_user_with_sessions_is_deleted(log, size):
     log.user("ann")
     for number in range(size):
@@ -432,4 +440,5 @@ PROPORTIONAL: tuple[Load, ...] = (
     exchange_with_bindings_is_deleted,
     all_sessions_end_at_a_restore,
     a_user_with_sessions_is_deleted,
+    a_virtual_host_with_users_is_deleted,
 )

@@ -65,7 +65,11 @@ def test_the_count_finds_the_unbounded_work_of_version_3():
 def test_every_command_is_counted():
     counted = {
         name
-        for load in (heavy_loads.small_commands_in_a_large_cluster, heavy_loads.all_sessions_end_at_a_restore)
+        for load in (
+            heavy_loads.small_commands_in_a_large_cluster,
+            heavy_loads.all_sessions_end_at_a_restore,
+            heavy_loads.a_virtual_host_with_users_is_deleted,
+        )
         for name in count_calls(load, 2)
     }
     assert {kind.__name__ for kind in get_args(commands.AnyCommand)} - counted == {"RaiseVersion"}  # Once in a release.
