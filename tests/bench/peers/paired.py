@@ -2,12 +2,13 @@
 
     python -m tests.bench.peers.paired COMMIT [--seconds N] [--series N]
 
-The three clusters run at the same time, so that a change in the machine's speed hits all of them. Each gets a fleet
-that saturates it. A fixed rate tells nothing here: with both cores busy, each cluster gets the same CPU time.
+The three clusters run at the same time on one core, so that a change in that core's speed hits all of them. Each gets a
+fleet that saturates it, on the other cores. A fixed rate tells nothing here: each cluster gets the same CPU time.
 """
 
 import argparse
 import asyncio
+import os
 import sys
 import tempfile
 from collections import defaultdict
@@ -69,16 +70,18 @@ async def measure(arguments: argparse.Namespace, directory: Path) -> dict[str, l
     from tests.bench.peers.sybline_amqp import SyblineAmqp
 
     setup = Setup(directory, installing.build_go_programs(tell), arguments.seconds)
-    results = defaultdict(list)
+    results, cores = defaultdict(list), sorted(os.sched_getaffinity(0))
     for series in range(arguments.series):
         for protocol, make in (("gRPC", Sybline), ("AMQP", SyblineAmqp)):
             order = SIDES[series % 3 :] + SIDES[: series % 3]  # so that no side always starts first
             brokers = {side: make(python, arguments.commit if side == OLD else None) for side in order}
             with ExitStack() as stack:
+                os.sched_setaffinity(0, cores[:1])  # Child processes inherit it.
                 for broker in brokers.values():
                     data = stack.enter_context(tempfile.TemporaryDirectory(dir=directory))
                     stack.callback(broker.stop)
                     await broker.start(Path(data))
+                os.sched_setaffinity(0, cores[1:] or cores)
                 await _create_vhost(brokers[OTHER])
                 tell(f"series {series + 1}: {protocol}")
                 # The first fleet of the newest cluster starts late, and would have the machine to itself at the end.

@@ -8,7 +8,8 @@ from collections import defaultdict
 from typing import Final, TypeAlias
 
 from sybline.delivery.batcher import OnOutcome, Outcome
-from sybline.state_machine.commands import Caller, EnqueueFrame
+from sybline.state_machine.commands import EnqueueFrame
+from sybline.state_machine.names import split_principal
 from sybline.state_machine.queues.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason
 
@@ -52,6 +53,6 @@ class ExchangeTraffic:
         counts: defaultdict[ExchangeKey, list[int]] = defaultdict(lambda: [0, 0])
         for column, counted in enumerate((self._routed, self._unroutable)):
             for (principal, exchange), messages in counted.items():
-                counts[Caller(principal, b"").vhost, exchange][column] += messages
+                counts[split_principal(principal)[1], exchange][column] += messages
             counted.clear()
         return counts

@@ -14,7 +14,7 @@ from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE, ROOT, Grants
 from sybline.state_machine.actions import ANY, KEY_ACTIONS, MONITORING, NAMED_ACTIONS, Action
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.names import DEFAULT_VHOST, split_principal
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
@@ -35,11 +35,9 @@ def authenticate(state: State, caller: Caller) -> Rejected | None:
     valid token implies that its user exists (U-3). Its consumer id is never empty, so it cannot match a message without
     a holder (N-7).
     """
-    principal = user = caller.principal
-    if "/" in principal:  # This runs for every message, so the default virtual host skips the properties.
-        user, vhost = caller.user, state.vhosts.get(caller.vhost)
-        if vhost is None or vhost.is_deleted:
-            return _VHOST_NOT_FOUND
+    user, number = split_principal(caller.principal)
+    if number and (number not in state.vhosts or state.vhosts[number].is_deleted):
+        return _VHOST_NOT_FOUND
     if state.version >= 2 and is_external(caller.consumer):
         is_known = state.accounts.user(user) is not None
         return None if is_known and not state.outside.has_ended(caller) else _UNAUTHENTICATED
@@ -76,9 +74,8 @@ def is_monitor(state: State, name: str) -> bool:
 
 def grants_of(state: State, caller: Caller) -> Grants:
     """Return the effective permissions of an existing user in the caller's virtual host."""
-    if "/" not in caller.principal:
-        return state.accounts.grants_of(caller.principal, DEFAULT_VHOST)
-    return state.accounts.grants_of(caller.user, caller.vhost)
+    user, vhost = split_principal(caller.principal)
+    return state.accounts.grants_of(user, vhost)
 
 
 def authorise(state: State, caller: Caller, action: Action, entities: Sequence[str]) -> Rejected | None:

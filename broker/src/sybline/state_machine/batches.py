@@ -83,8 +83,9 @@ def _plain_count(command: Enqueue) -> int:
     if type(command) is EnqueueFrame:
         if command.sizes or command.marks or command.exchanges[1:]:
             return 0
-        if command.headers.sets and any(map(has_copies, command.headers.sets)):
-            return 0
+        for stored in command.headers.sets:
+            if has_copies(stored):
+                return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
     return run.count if is_whole and not run.key_number else 0

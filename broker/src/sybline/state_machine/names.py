@@ -4,7 +4,10 @@ Commands, replies and the tables of a virtual host have plain names. Only what s
 default virtual host both equal the plain name, so everything that earlier releases wrote belongs to it.
 """
 
+from functools import lru_cache
 from typing import Final, NewType
+
+from sybline import limits
 
 DEFAULT_VHOST: Final = 0
 QueueKey = NewType("QueueKey", str)  # Identifies a queue in the cluster. It is never shown.
@@ -24,3 +27,10 @@ def name_of(key: QueueKey) -> str:
 def principal_of(user: str, vhost: int) -> str:
     """Return the identity of a user that acts in a virtual host. No user has a slash in its name."""
     return f"{user}/{vhost}" if vhost else user
+
+
+@lru_cache(maxsize=limits.SESSIONS_MAX)  # Every message needs this several times on every member.
+def split_principal(principal: str) -> tuple[str, int]:
+    """Return the user and the virtual host. This is the inverse of `principal_of`."""
+    user, slash, vhost = principal.partition("/")
+    return user, int(vhost) if slash else DEFAULT_VHOST

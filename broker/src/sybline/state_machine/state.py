@@ -21,7 +21,7 @@ from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.losses import DeletedQueues, Losses
-from sybline.state_machine.names import DEFAULT_VHOST, QueueKey
+from sybline.state_machine.names import DEFAULT_VHOST, QueueKey, split_principal
 from sybline.state_machine.ownership import Ownership
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
 from sybline.state_machine.queues.messages import ByteCount
@@ -179,7 +179,7 @@ class State:
 
     def find_queue(self, caller: Caller, name: str) -> Queue | None:
         """Return the queue that an authenticated caller means by a name."""
-        return self.vhosts[caller.vhost].queues.get(name)
+        return self.vhosts[split_principal(caller.principal)[1]].queues.get(name)
 
     def add_vhost(self, number: int, name: str, *, is_deleted: bool = False) -> Vhost:
         """Create a virtual host whose number and name are free."""

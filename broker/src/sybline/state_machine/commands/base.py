@@ -1,6 +1,6 @@
 """The base of all commands, and the values that several of them carry."""
 
-from sybline.state_machine.names import DEFAULT_VHOST, QueueKey, principal_of, queue_key
+from sybline.state_machine.names import QueueKey, principal_of, queue_key, split_principal
 from sybline.state_machine.versions import Stored
 
 
@@ -12,11 +12,11 @@ class Caller(Stored, frozen=True):
 
     @property
     def user(self) -> str:
-        return self.principal.partition("/")[0] if "/" in self.principal else self.principal
+        return split_principal(self.principal)[0]
 
     @property
     def vhost(self) -> int:
-        return int(self.principal.partition("/")[2]) if "/" in self.principal else DEFAULT_VHOST
+        return split_principal(self.principal)[1]
 
     def in_vhost(self, vhost: int) -> "Caller":
         """Return the same user and session in another virtual host."""
