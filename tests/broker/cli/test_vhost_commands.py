@@ -94,6 +94,26 @@ async def test_a_permission_counts_only_in_the_virtual_host_where_it_was_granted
     assert await succeeds(typed, "roles list user.") == ["ROLE USERS PERMISSIONS"]
 
 
+async def test_the_permissions_in_a_deleted_virtual_host_do_not_return(typed: Typed, tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("battery staple")
+    await succeeds(typed, "vhosts create shop")
+    await succeeds(typed, f"users add ann --producer a --vhost shop --new-password-file {tmp_path}/password")
+    await succeeds(typed, "vhosts delete shop --yes")
+    await succeeds(typed, "vhosts create shop")
+    await succeeds(typed, "users allow ann --producer b --vhost shop")
+    assert [(await typed(f"users may ann SubmitMessage {key} --vhost shop"))[0] for key in "ab"] == [1, 0]
+
+
+async def test_a_removed_user_leaves_no_role_of_a_deleted_virtual_host(typed: Typed, tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("battery staple")
+    await succeeds(typed, "roles put user.anna --allow Ack")
+    await succeeds(typed, "vhosts create shop")
+    await succeeds(typed, f"users add ann --producer a --vhost shop --new-password-file {tmp_path}/password")
+    await succeeds(typed, "vhosts delete shop --yes")
+    await succeeds(typed, "users remove ann --yes")
+    assert (await succeeds(typed, "roles list user."))[1:] == ["user.anna 0 Ack"]
+
+
 async def test_show_says_which_policy_each_changed_option_comes_from(typed: Typed) -> None:
     await succeeds(typed, 'policies set short ^q {"max-length":50,"message-ttl":60000} --priority -2')
     await succeeds(typed, 'policies set cap . {"max-length":10} --operator')

@@ -141,7 +141,10 @@ async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResu
     if not (arguments.publish or arguments.consume):
         raise CommandFailed("nothing to allow: give --producer or --consumer")
     role = await _name_own_role(client, arguments.name)
-    await _allow(client, arguments, role, await find_role(client, role))
+    found = await find_role(client, role)
+    if found is not None and not found.users and role != own_role(arguments.name):
+        found = None  # A deleted virtual host of this name may have left it.
+    await _allow(client, arguments, role, found)
     request = pb.AssignRoleRequest(username=arguments.name, role=role)
     response = await client.call_with_retries("Accounts.AssignRole", request)
     return CommandResult(response, f"user {arguments.name} has the permission through the role {role}")
@@ -187,11 +190,11 @@ async def _allow(client: MemberClient, arguments: Namespace, name: str, role: pb
 @USERS.command("remove", "delete a user and end its sessions", _NAME, in_vhost=False, confirm="Delete user {name}?")
 async def _remove_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete a user. Its own roles go with it, unless other users have them."""
-    user = await _find_user(client, arguments.name)
     response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
-    for vhost in ("", *(user.vhosts if user else ())):
-        role = await find_role(client, own_role(arguments.name, vhost))
-        if role is not None and not role.users:
+    own = own_role(arguments.name)
+    listed = await list_all(client.call, "Accounts.ListRoles", pb.ListRolesRequest(prefix=own), pb.ListRolesResponse())
+    for role in listed.roles:
+        if not role.users and role.name == own_role(arguments.name, role.name.partition("/")[2]):
             await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
     return CommandResult(response, f"user {arguments.name} is deleted")
 
