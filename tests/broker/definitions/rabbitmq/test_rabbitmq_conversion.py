@@ -290,6 +290,12 @@ def test_a_delayed_exchange_has_its_delayed_type_and_the_alternate_of_a_merged_p
         ({"policies": [policy("a", {"expires": 5000}, pattern=r"\Qq\E")]}, "policy a", "PCRE"),
         ({"policies": [policy("a", {"expires": 5000}), policy("b", {"expires": 6000})]}, "queue q", "same priority"),
         ({"policies": [policy("a", {"ha-mode": "all", "expires": 5000})]}, "queue q", "does not apply to it here"),
+        (
+            {"policies": [policy("a", {"consumer-timeout": 9000}, **{"apply-to": "classic_queues"})]},
+            "queue q",
+            "consumer-timeout is none, not 9000",
+        ),
+        ({"policies": [policy("a", {"consumer-timeout": 0})]}, "queue q", "consumer-timeout is none, not 0"),
     ],
 )
 def test_nothing_is_left_out_in_silence(sections: dict[str, Any], item: str, reason: str) -> None:

@@ -144,9 +144,12 @@ class RabbitPolicies:
         effective = (ALTERNATE,) if kind == EXCHANGE else QUEUE_KEYS
         definition = {key: value for key, value in _convert_keys(chosen).items() if key in effective}
         try:
-            return definition and policy_keys.read_definition(json.dumps(definition), is_operator=False)
+            if definition:
+                policy_keys.read_definition(json.dumps(definition), is_operator=False)
         except ValueError as error:
             raise ValueError(f"{named}: {error}") from error
+        # This key never becomes an option, so an unsupported value does not keep a queue from being imported.
+        return definition | {key: value for key, value in chosen.definition.items() if key == CONSUMER_TIMEOUT}
 
 
 def _convert_keys(policy: RabbitPolicy) -> Definition:

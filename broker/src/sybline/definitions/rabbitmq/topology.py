@@ -17,7 +17,7 @@ from sybline.amqp_codec.arguments import (
     queue_options,
 )
 from sybline.amqp_codec.binding_arguments import write_arguments
-from sybline.amqp_codec.policy_keys import ALTERNATE, EXCHANGE, apply_definition
+from sybline.amqp_codec.policy_keys import ALTERNATE, CONSUMER_TIMEOUT, EXCHANGE, apply_definition
 from sybline.definitions.model import HASH_KEYS, VHOSTS_SINCE, Definition, Definitions, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import RabbitBinding, RabbitExchange, RabbitQueue, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
@@ -144,6 +144,7 @@ class RabbitTopology:
             self.policies.find_in_rabbitmq(queue.name, kind),
             self.policies.find_here(queue.name, IMPORTED_TYPE),
         )
+        timeouts = here.get(CONSUMER_TIMEOUT, "none"), there.pop(CONSUMER_TIMEOUT, "none")
         has_limit = "delivery-limit" in there or given.max_attempts is not None
         if kind == "quorum" and not (has_limit or self._export.is_before_4):
             own = replace(own, max_attempts=_QUORUM_DELIVERY_LIMIT + 1)
@@ -166,10 +167,12 @@ class RabbitTopology:
                 f"its policy does not apply to it here, so it has {', '.join(merged)} as its own; change that with "
                 "`sybline queues update`"
             )
+        differences = {name: (value or "none", expected[name] or "none") for name, value in find_differences().items()}
         notes += (
-            f"with the policies that match it here, {name} is {value or 'none'}, not {expected[name] or 'none'}; an "
-            "imported queue counts as a quorum queue"
-            for name, value in find_differences().items()
+            f"with the policies that match it here, {name} is {value}, not {wanted}; an imported queue counts as a "
+            "quorum queue"
+            for name, (value, wanted) in (differences | {CONSUMER_TIMEOUT: timeouts}).items()
+            if value != wanted
         )
         return declared, own, notes
 
