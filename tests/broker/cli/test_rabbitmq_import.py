@@ -55,6 +55,14 @@ async def test_a_dry_run_and_a_diff_change_nothing(typed: Typed) -> None:
     assert await typed("definitions export") == before
 
 
+async def test_the_output_names_the_only_virtual_host_with_queues_as_in_release_0_3(
+    typed: Typed, tmp_path: Path
+) -> None:
+    export = {"vhosts": [{"name": "/"}, {"name": "shop"}], "queues": [{"name": "q", "vhost": "shop"}]}
+    (file := tmp_path / "rabbit.json").write_text(json.dumps(export))
+    assert json.loads((await typed(f"definitions import {file} --dry-run --output json"))[1])["vhost"] == "shop"
+
+
 async def test_a_mistaken_command_says_what_to_do(typed: Typed, tmp_path: Path) -> None:
     (own := tmp_path / "own.json").write_text('{"queues": {"a": {}}}')
     for line, advice in (
