@@ -89,8 +89,7 @@ async def _put(client: MemberClient, name: str, settings: dict[str, Any]) -> Com
     fields = {key: value for key, value in settings.items() if value is not _REMOVED}
     limits = {key: fields.pop(key) for key in _LIMITS if key in fields}
     await client.call_newer("Vhosts.PutVhost", pb.PutVhostRequest(name=name, limits=limits, **fields))
-    vhost = await find_vhost(client, name)  # ManageCluster alone does not let a user see it
-    return CommandResult(pb.Vhost(name=name), f"virtual host {name} exists") if vhost is None else _show(vhost)
+    return _show(await _get(client, name))
 
 
 def _show(vhost: pb.Vhost) -> CommandResult:
