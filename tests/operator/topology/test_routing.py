@@ -199,3 +199,26 @@ async def test_a_claim_that_a_user_wrote_deletes_no_operator_policy(world: World
         await world.call("Vhosts.SetClaim", vhosts_pb2.SetClaimRequest(name=name, owner=owner))
     await world.settle()
     assert await policies(world) == ["limit", "manual"]
+
+
+async def test_a_claim_that_a_user_wrote_holds_up_no_operator_policy(world: World) -> None:
+    claim = vhosts_pb2.SetClaimRequest(name="operator-policy/limit", owner={"name": "a controller"})
+    await world.call("Vhosts.SetClaim", claim)
+    first = world.policy("limit", namespace="messaging", operator=True)
+    second = world.policy("rival", namespace="messaging", operator=True, name="limit")
+    await world.settle()
+    assert (world.reason(first), world.reason(second)) == ("Applied", "Conflict")
+
+
+async def test_a_rejected_spec_keeps_what_is_within_the_prefix_and_nothing_else(world: World) -> None:
+    world.set_cluster(tenants=WHOLE)
+    world.exchange("events", alternate="billing.rest")
+    world.policy("short")
+    await world.settle()
+    world.policy("short", definition={"unknown": 1})
+    await world.settle()
+    assert await policies(world) == ["short"]
+    path = world.exchange("events", type="topic")
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}])
+    await world.settle()
+    assert (world.reason(path), (await exchange(world)).alternate) == ("InvalidSpec", "")

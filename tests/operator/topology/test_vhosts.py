@@ -229,3 +229,40 @@ async def test_members_without_vhosts_still_get_the_queues_of_the_default_one(
     paths = tenant.queue("orders"), tenant.queue("eu", vhost=SHOP), tenant.exchange("events")
     await tenant.settle()
     assert list(map(tenant.reason, paths)) == ["Applied", "MembersTooOld", "MembersTooOld"]
+
+
+async def test_a_tenant_does_not_get_the_default_vhost_by_its_new_name(tenant: World) -> None:
+    path = tenant.user("app", vhost=SHOP, publish=["*"])
+    await tenant.settle()
+    tenant.set_cluster(tenants=WHOLE, amqp={"enabled": True, "virtualHost": SHOP})
+    tenant.queue("orders")
+    await tenant.settle()
+    assert (tenant.reason(path), await roles(tenant), await queues(tenant)) == ("Conflict", [], [])
+
+
+async def test_the_names_of_the_default_vhost_create_no_other_before_the_members_restart(world: World) -> None:
+    world.set_cluster(amqp={"enabled": True, "virtualHost": "main"})
+    new, old = world.vhost("main", limits={"maxQueues": 5}), world.vhost("old", name="/")
+    await world.settle()
+    assert {name: each.limits.max_queues for name, each in (await vhosts(world)).items()} == {"/": 5}
+    assert (world.reason(new), world.reason(old)) == ("Applied", "Conflict")
+
+
+async def test_a_spec_that_cannot_be_applied_keeps_no_lost_vhost(tenant: World) -> None:
+    path = tenant.user("app", vhost=SHOP, publish=["*"])
+    await tenant.settle()
+    tenant.delete(path)
+    tenant.user("app", commonMetadata={"labels": {"not a key": ""}})
+    tenant.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}])
+    await tenant.settle()
+    assert (tenant.reason(path), await roles(tenant, SHOP)) == ("InvalidSpec", [])
+
+
+async def test_a_restored_user_whose_resource_fails_is_disabled_in_its_vhost(tenant: World) -> None:
+    path = tenant.user("app", vhost=SHOP, publish=["*"])
+    await tenant.settle()
+    tenant.set_cluster(cluster_uid="8", tenants=WHOLE)
+    tenant.user("app", vhost=SHOP, publish=["*"], passwordFrom={"name": "missing"})
+    await tenant.settle()
+    assert (tenant.reason(path), "DENY" in await roles(tenant, SHOP)) == ("PasswordMissing", True)
+    assert await roles(tenant) == []

@@ -17,7 +17,7 @@ from sybline_operator.resource import claimed as specs
 from sybline_operator.resource.topology import Scope
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Outcome, Topology, Vhost
-from sybline_operator.topology.resources import BindingKey, NotReady, Reason, Resource
+from sybline_operator.topology.resources import BindingKey, NotReady, Reason, Resource, namespace_of
 
 _BYTES_MAX: Final = 2**64 - 1
 _CLAIM_BYTES_MAX: Final = 1024
@@ -74,14 +74,17 @@ class _Vhost(Claimed):
         limits = given.limits.model_dump(exclude_none=True)
         if given.limits.max_bytes is not None:
             limits["max_bytes"] = min(bytes_of(str(given.limits.max_bytes)), _BYTES_MAX)
+        # Members learn a new name of the default virtual host when they restart.
+        found, default_name = topology.vhosts.get(key), topology.vhosts[""].about.name
+        if key == default_name:
+            raise NotReady(Reason.CONFLICT, f"{key!r} names the default virtual host until the members have restarted")
         wanted = vhosts_pb2.PutVhostRequest(
-            name=self.name,
+            name=key or default_name,
             description=given.description,
             tags=given.tags,
             default_queue_type=given.default_queue_type,
             limits=limits,
         )
-        found = topology.vhosts.get(key)
         changes = (
             []
             if found is None
@@ -210,7 +213,8 @@ class _Policy(Claimed):
 
     def confine(self, vhost: Vhost, scope: Scope) -> None:
         """Delete the policy if the namespace now shares the virtual host: it could divert others' dead letters."""
-        if scope.prefixes and not self.is_administrative and (self.name, False) in vhost.policies:
+        is_shared = bool(scope.prefixes) and not scope.allows("")
+        if is_shared and not self.is_administrative and (self.name, False) in vhost.policies:
             self.delete(vhost)
 
     def is_in_use(self, vhost: Vhost) -> bool:
@@ -270,8 +274,11 @@ def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> N
     if len(claim.encode()) > _CLAIM_BYTES_MAX:
         raise NotReady(Reason.INVALID_SPEC, f"its names, key and arguments exceed {_CLAIM_BYTES_MAX} bytes as JSON")
     before, subject = vhost.claim(claim), claim.replace("/", " ", 1)
-    topology.check_owner(resource, before.name)
-    applied = read_claim(claim).apply(topology, vhost, resource.spec)
+    claimed = read_claim(claim)
+    # Otherwise, a user of the virtual host could write a claim that keeps its limits from being applied.
+    if not claimed.is_administrative or namespace_of(before.name) == resource.namespace:
+        topology.check_owner(resource, before.name)
+    applied = claimed.apply(topology, vhost, resource.spec)
     owner = topology.build_owner(resource.owner, resource.on_delete)
     if before != owner:
         vhost.set_claim(claim, owner)

@@ -126,7 +126,9 @@ class Topology:
             listed = self.broker.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest()).vhosts
         for about in listed:
             if not about.is_default and not self.resolve(about.name):
-                continue  # The default virtual host is about to take this name.
+                # Members leave the name to this one, so its tenants must not be given the default one.
+                text = f"the default virtual host has the name of another one, {about.name!r}; change spec.amqp"
+                raise ClusterUnavailable(Reason.CONFLICT, text)
             vhost = Vhost(self.broker, "" if about.is_default else about.name, about)
             try:
                 vhost.read_owners(has_claims=self._has_vhosts)

@@ -34,7 +34,7 @@ def confine_queue(topology: Topology, resource: Resource, scope: Scope) -> None:
     if vhost is None or queue is None or queue.owner.name != resource.owner or not scope.allows(queue.name):
         return  # In the last case, the namespace's users cannot consume from it any more.
     lost = [key for key in queue.routing_keys if not scope.allows(key)]
-    if len(lost) == len(queue.routing_keys):  # A queue needs one binding.
+    if lost and len(lost) == len(queue.routing_keys):  # A queue needs one binding.
         vhost.call("Queues.BindQueue", pb.BindQueueRequest(name=queue.name, routing_key=queue.name))
     for key in lost:
         vhost.call("Queues.UnbindQueue", pb.UnbindQueueRequest(name=queue.name, routing_key=key))

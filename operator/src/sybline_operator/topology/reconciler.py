@@ -4,6 +4,7 @@ New and changed resources are applied at once. The others are checked in rounds,
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from http import HTTPStatus
@@ -207,11 +208,11 @@ class _Reconcile:
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
         """Apply a resource, and return why it is not ready. An ApiError means that its Secret changed meanwhile."""
-        topology = self._topology
+        topology, confine = self._topology, _CONFINEMENTS.get(resource.kind, confine_claimed)
+        scope = Scope.of(topology.cluster, resource.namespace, resource.vhost)
         try:
             if (problem := self._check_scope(resource)) is not None:
-                confine = _CONFINEMENTS.get(resource.kind, confine_claimed)
-                confine(topology, resource, Scope.of(topology.cluster, resource.namespace, resource.vhost))
+                confine(topology, resource, scope)
                 return problem
             if resource.kind == QUEUE_KIND:
                 apply_queue(topology, resource, outcome)
@@ -220,6 +221,9 @@ class _Reconcile:
             else:
                 apply_claimed(topology, resource, outcome)
         except NotReady as error:
+            if not scope.is_own and not isinstance(error, ClusterUnavailable):
+                with suppress(NotReady):  # An earlier spec still applies, and may have had a wider scope.
+                    confine(topology, resource, scope)
             return error
         except ApiError as error:
             if error.status != HTTPStatus.CONFLICT:

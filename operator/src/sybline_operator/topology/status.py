@@ -99,9 +99,8 @@ class Reporter:
 
 
 def _names(resource: Resource) -> Json:
-    if (
-        resource.kind == QUEUE_KIND
-    ):  # Counts that are not known are removed, so that nobody takes an old one for current.
+    if resource.kind == QUEUE_KIND:
+        # Counts that are not known are removed, so that nobody takes an old one for current.
         return {"queue": resource.target, **dict.fromkeys(COUNTS)}
     if resource.kind == USER_KIND:
         return {"username": resource.target}

@@ -3,6 +3,7 @@
 import secrets
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Final
 
 from sybline.role_names import own_role
@@ -108,24 +109,11 @@ def apply_user(
     topology.check_owner(resource, found.owner.name if found else "")
     secret = UserSecret(api, resource, spec, vhost)
     elsewhere = [] if listed is None else _keep_to_vhost(topology, resource, listed, vhost)
-    allowed = {action: frozenset(getattr(spec, field)) for field, actions in ACTIONS.items() for action in actions}
-    owner = topology.build_owner(resource.owner, resource.on_delete)
-    is_new_owner = found is not None and found.owner.name != resource.owner
+    drift = [*elsewhere, *_find_drift(topology, found, resource, has_secret=bool(secret.password))]
     restored = found if found is not None and topology.is_from_backup(found.owner) else None
-
-    def send(password: str, version: str, *, is_last: bool = False) -> None:
-        request = _build_request(resource, allowed)
-        request.owner.CopyFrom(owner)
-        request.expected_owner = topology.users[name].owner.name if name in topology.users else ""
-        request.password, request.password_version = password, version
-        if restored is not None and not is_last:  # Its password may have been revoked since the backup.
-            request.owner.data, request.grace_ms = restored.owner.data, 0
-        topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
-        # A later resource may name the same user.
-        topology.users[name] = pb.User(name=name, owner=request.owner, roles=listed.roles if listed else ())
-
-    drift = [*elsewhere, *_find_drift(topology, found, resource, allowed, has_secret=bool(secret.password))]
+    send = partial(_send, topology, resource, vhost, restored)
     stored, trusted = secret.password, secret.ca
+    owner = topology.build_owner(resource.owner, resource.on_delete)
     is_current = found is not None and found.owner == owner and found.password_version == secret.version
     if stored and (drift or not is_current or not resource.was_applied):
         send(stored, secret.version)
@@ -138,15 +126,13 @@ def apply_user(
         send(password, secret.version)
     if restored is not None:
         let_in(topology, restored, secret.version)
-        send(password, secret.version, is_last=True)
-    if found is not None and is_new_owner and not resource.was_applied:
+        _send(topology, resource, vhost, None, password, secret.version)
+    if found is not None and found.owner.name != resource.owner and not resource.was_applied:
         outcome.events.append(("Normal", "Adopted", f"Adopted the existing user {name}"))
-        outcome.adoption += [*elsewhere, *_find_other_permissions(topology, found, resource, allowed)]
+        outcome.adoption += [*elsewhere, *_find_other_permissions(topology, found, resource)]
     if stored and password != stored:
         outcome.events.append(("Normal", "PasswordRotated", f"The Secret {secret.name} has a new password"))
-    if trusted and listeners.ca and not _split_pem(trusted) & _split_pem(listeners.ca):
-        text = f"The cluster has a new CA, as after a restore: restart the pods that read the Secret {secret.name}"
-        outcome.events.append(("Warning", "CaReplaced", text))
+    outcome.events += _find_replaced_ca(secret, trusted, listeners.ca)
     outcome.drift += drift if resource.was_applied and restored is None else ()
     user = topology.users[name]
     if user is not listed:  # It was changed.
@@ -155,6 +141,28 @@ def apply_user(
     _describe(user, secret, outcome)
     if DISABLED in (*user.roles, *(found or user).roles):
         raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
+
+
+def _send(
+    topology: Topology, resource: Resource, vhost: str, restored: pb.User | None, password: str, version: str
+) -> None:
+    """Apply the spec with a password. A `restored` user keeps the owner's data from the backup."""
+    name, request = resource.target, _build_request(resource, _allowed_by(resource))
+    before = topology.users.get(name, pb.User())
+    request.owner.CopyFrom(topology.build_owner(resource.owner, resource.on_delete))
+    request.expected_owner, request.password, request.password_version = before.owner.name, password, version
+    if restored is not None:  # Its password may have been revoked since the backup.
+        request.owner.data, request.grace_ms = restored.owner.data, 0
+    topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
+    # A later resource may name the same user, and `hold_back` must find its virtual host.
+    roles = [role for role in before.roles if not vhost or role == DISABLED]
+    topology.users[name] = pb.User(name=name, owner=request.owner, roles=roles, vhosts=[vhost] if vhost else [])
+
+
+def _find_replaced_ca(secret: UserSecret, trusted: str, ca: str) -> Iterator[tuple[str, str, str]]:
+    if trusted and ca and not _split_pem(trusted) & _split_pem(ca):
+        text = f"The cluster has a new CA, as after a restore: restart the pods that read the Secret {secret.name}"
+        yield "Warning", "CaReplaced", text
 
 
 def _split_pem(bundle: str) -> set[str]:
@@ -179,6 +187,11 @@ def _build_request(resource: Resource, allowed: Allowed) -> pb.ApplyUserRequest:
     )
 
 
+def _allowed_by(resource: Resource) -> Allowed:
+    given = ((field, actions) for field, actions in ACTIONS.items() if resource.spec.get(field))
+    return {action: frozenset(resource.spec[field]) for field, actions in given for action in actions}
+
+
 def _read_allowed(topology: Topology, username: str) -> Allowed:
     role = topology.roles.get(own_role(username), pb.Role())
     return {right.action: frozenset(right.allow) for right in role.rights}
@@ -189,9 +202,7 @@ def _read_roles(user: pb.User) -> set[str]:
     return set(user.roles) - {own_role(user.name), DISABLED}
 
 
-def _find_drift(
-    topology: Topology, user: pb.User | None, resource: Resource, allowed: Allowed, *, has_secret: bool
-) -> Iterator[str]:
+def _find_drift(topology: Topology, user: pb.User | None, resource: Resource, *, has_secret: bool) -> Iterator[str]:
     """Yield how the broker and the Secret differ from the spec."""
     name = resource.target
     if not has_secret:
@@ -199,16 +210,15 @@ def _find_drift(
     if user is None:
         yield f"user {name} was missing"
         return
-    yield from _find_other_permissions(topology, user, resource, allowed)
+    yield from _find_other_permissions(topology, user, resource)
     if not user.password_version:
         yield f"user {name} had another password than its Secret"
 
 
-def _find_other_permissions(topology: Topology, user: pb.User, resource: Resource, allowed: Allowed) -> Iterator[str]:
+def _find_other_permissions(topology: Topology, user: pb.User, resource: Resource) -> Iterator[str]:
     name = user.name
     role = topology.roles.get(own_role(name), pb.Role())
-    wanted = {action: names for action, names in allowed.items() if names}
-    if _read_allowed(topology, name) != wanted or any(right.deny for right in role.rights):
+    if _read_allowed(topology, name) != _allowed_by(resource) or any(right.deny for right in role.rights):
         yield f"user {name} had other permissions"
     if _read_roles(user) != set(resource.spec.get("roles", ())) - {own_role(name), DISABLED} or (
         own_role(name) not in user.roles
