@@ -117,6 +117,13 @@ async def test_a_queue_says_which_policy_has_set_each_option(page: Page, amqp: A
     await expect(options).to_be_hidden()
 
 
+async def test_a_length_limit_of_0_is_a_limit(page: Page, amqp: Amqp) -> None:
+    await (await amqp.channel()).call("queue.declare", queue="orders", durable=True, arguments={"x-max-length": 0})
+    await log_in(page)
+    await move_to(page, "queues?name=orders")
+    await expect(page.get_by_text("Max messages: 0 ")).to_be_visible()
+
+
 async def test_a_connection_lists_its_channels_with_prefetch_and_confirm_mode(page: Page, amqp: Amqp) -> None:
     connection = await amqp.connect(properties={"connection_name": HOSTILE})
     publisher, consumer = await connection.channel(1), await connection.channel(7)

@@ -9,9 +9,10 @@ function writeDuration(ms) {
   return ms ? `${ms / length}${unit}` : "0";
 }
 
-function parseDuration({ label }, text) {
-  if (!/^(0|(\d{1,15}(ms|s|m|h|d))+)$/.test(text)) throw new Error(`${label} must be a duration such as 30s or 5m.`);
-  return [...text.matchAll(/(\d+)(ms|s|m|h|d)/g)].reduce((sum, [, number, unit]) => sum + number * UNITS_MS[unit], 0);
+/** Return a duration as it was typed, for app.py to read. That would take a number without a unit for milliseconds. */
+function requireUnit({ label }, text) {
+  if (text !== "0" && !/[a-z]$/i.test(text)) throw new Error(`${label} must be a duration such as 30s or 5m.`);
+  return text;
 }
 
 /** Return an option as a form shows it. `options` is the message QueueOptions, which leaves out defaults. */
@@ -21,10 +22,10 @@ function shown(field, options) {
   return field.kind === "Flag" ? value : String(value);
 }
 
-/** Return the value of one of the LIMITS as text. */
-export function describeLimit({ unit, maximum }, value) {
+/** Return the value of one of the LIMITS as text. One that has a minimum is not turned off by 0. */
+export function describeLimit({ unit, minimum, maximum }, value) {
   const number = Number(value ?? 0);
-  return !number || number === maximum ? "no limit" : (unit === "bytes" ? bytes : count)(number);
+  return (!number && !minimum) || number === maximum ? "no limit" : (unit === "bytes" ? bytes : count)(number);
 }
 
 /** Return every limit and option as [name, label, text]. */
@@ -67,7 +68,7 @@ export const policyOf = (given, options) =>
   Object.fromEntries(
     changed(given, options).map(([field, value]) => [
       field.name,
-      field.kind === "Duration" ? String(parseDuration(field, value)) : value,
+      field.kind === "Duration" ? requireUnit(field, value) : value,
     ]),
   );
 

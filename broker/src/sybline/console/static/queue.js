@@ -40,7 +40,7 @@ function describe({ limits, routing_keys: keys, dead_letter_queue: letters, coun
   const limit = (field) => `${field.label}: ${describeLimit(field, limits[field.key])}`;
   const last = `${target ? `moved to ${target}` : "deleted"} after the last attempt`;
   return [
-    ...LIMITS.filter(({ key }) => Number(limits[key])).map(limit),
+    ...LIMITS.filter(({ key, minimum }) => minimum || Number(limits[key])).map(limit),
     `failed messages are ${limits.deliveries ? last : "requeued"}`,
     `routing keys: ${keys.join(", ") || "none"}`,
     Number(counts.delayed) && `${messages(counts.delayed)} delayed`,

@@ -240,7 +240,9 @@ export function usersPage(main) {
   function remove(one) {
     ask({
       title: `Delete ${one.name}`,
-      text: "Its sessions end, and their unacked messages are requeued.",
+      text:
+        (knownVhosts().length > 1 ? "It is deleted in all virtual hosts. " : "") +
+        "Its sessions end, and their unacked messages are requeued.",
       typed: one.name,
       action: "Delete",
       danger: true,
