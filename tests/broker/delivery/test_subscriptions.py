@@ -118,10 +118,22 @@ async def test_a_standby_consumer_learns_that_its_queue_was_deleted():
     assert standby.consumer.failure.reason is Reason.QUEUE_NOT_FOUND
 
 
-async def test_open_consumers_are_drained_when_their_queue_begins_to_track_them():
+async def test_open_consumers_subscribe_when_their_queue_begins_to_track_them():
     scene = Scene()
     worker = await scene.consume(1, "r")
     scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueuePolicy(expires_ms=1_000)))
+    await pass_time(scene, 2 * limits.SUBSCRIPTION_MS, alive=(0,))
+    assert not worker.consumer.is_draining
+    assert scene.log.machine.queue("r").consumers == 1
+    await close(scene, worker)
+    assert scene.log.machine.queue("r").consumers == 0
+
+
+async def test_only_the_first_open_consumer_goes_on_when_their_queue_gets_a_single_active_one():
+    scene = Scene()
+    first, second = await scene.consume(10, "r"), await scene.consume(10, "r")
+    scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueuePolicy(single_active_consumer=True)))
+    await asyncio.gather(scene.publish("r"), scene.publish("r"))
     await pass_time(scene, 4_000, alive=(0,))
-    assert worker.consumer.is_draining
-    assert scene.log.machine.queue("r") is not None
+    await wait_for(lambda: len(first.received) == 2, what="both messages")
+    assert second.received == []

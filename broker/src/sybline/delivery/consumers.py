@@ -204,7 +204,7 @@ class Consumers:
         self._renew_subscriptions()
 
     def _renew_subscriptions(self) -> None:
-        """Renew the subscriptions of the consumers that are served, and drain those that lack one."""
+        """Renew and add the subscriptions of the consumers that are served, and drain those that have lost theirs."""
         machine = self._machine()
         subscribed = machine.subscriptions_of_process(self._process)
         for holder, (queue, has_gone) in subscribed.items():
@@ -219,8 +219,22 @@ class Consumers:
         for holder, consumer in self._open.items():
             if holder in subscribed or holder in self._subscribing or consumer.is_draining or consumer.is_poller:
                 continue
-            if consumer.is_subscribed or machine.tracks_consumers(consumer.key):
-                consumer.drain()  # Its subscription has lapsed or was taken over, or the queue's policy has changed.
+            if consumer.is_subscribed:
+                consumer.drain()  # Its subscription has lapsed or was taken over.
+            elif machine.tracks_consumers(
+                consumer.key
+            ):  # Its options have changed. A drain would end an AMQP consumer.
+                self._subscribing.add(holder)
+                command = Subscribe(consumer.login, consumer.queue, holder, consumer.subscription)
+                self._multiplexer.submit(command, partial(self._on_subscribed_late, consumer), RENEW_S)
+
+    def _on_subscribed_late(self, consumer: Consumer, outcome: Outcome) -> None:
+        """Take the outcome of a running consumer's Subscribe. The next renewal repeats or ends it if needed."""
+        self._subscribing.discard(consumer.holder.consumer)
+        if consumer.holder.consumer in self._open and not consumer.is_draining:
+            consumer.is_subscribed = isinstance(outcome, Done)
+            if isinstance(outcome, Rejected):
+                consumer.drain()
 
     def _renew_leases(self) -> None:
         machine, held, renewals = self._machine(), [], []
