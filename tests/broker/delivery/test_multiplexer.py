@@ -5,14 +5,19 @@ import asyncio
 import pytest
 
 from sybline import limits
+from sybline.amqp_codec.binding_arguments import write_arguments
+from sybline.amqp_codec.fields import encode_table
+from sybline.amqp_codec.properties import join_properties
 from sybline.delivery import batcher, consumer, consumers, scheduler
 from sybline.errors import DeadlinePassed, NoLeader
 from sybline.replication.calls import codec
+from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import (
     AddBinding,
     Caller,
     ConsumerBatch,
     DeclareExchange,
+    DeclareQueue,
     DeleteQueue,
     DeliveryOptions,
     Enqueue,
@@ -21,6 +26,7 @@ from sybline.state_machine.commands import (
     LeaseMessages,
     RaiseVersion,
 )
+from sybline.state_machine.headers import shared_headers
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.multiplexers import Scene
 from tests.support.replicas import batch, frame
@@ -116,6 +122,25 @@ async def test_costly_routes_fill_an_entry_and_are_not_looked_up_beyond_the_budg
     scene.multiplexers[0].publish(command, outcomes.append)
     await until(lambda: len(outcomes) == 3, "the third is applied")
     assert ("x", keys[3], b"") not in scene.log.machine._state.vhosts[0].exchanges._cache
+
+
+@pytest.mark.parametrize(("exchange", "headers"), [("amq.headers", {"to": "all"}), ("amq.direct", {"CC": ["all"]})])
+async def test_the_queues_that_only_headers_lead_to_count_toward_the_work_of_an_entry(
+    monkeypatch: pytest.MonkeyPatch, exchange: str, headers: dict[str, object]
+) -> None:
+    monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 10)
+    scene = Scene()
+    scene.log.apply(AddBinding(scene.root, exchange, "all", "amq.fanout", True, write_arguments({"to": "all"})))
+    for name in map(str, range(20)):
+        scene.log.apply(DeclareQueue(scene.root, name, name, 10, -1, False))
+        scene.log.apply(AddBinding(scene.root, "amq.fanout", "", name))
+    stored = amqp_header_set(join_properties({"headers": encode_table(headers)}), has_copies="CC" in headers)
+    command = frame(scene.root, ("k", b"x"), exchanges=(exchange,), headers=shared_headers(stored))
+    outcomes: list[object] = []
+    for _ in range(2):
+        scene.multiplexers[0].publish(command, outcomes.append)
+    await until(lambda: len(outcomes) == 2, "both are applied")
+    assert (scene.kinds(), scene.log.machine.queue("19").ready) == (["EnqueueFrame"] * 2, 2)
 
 
 async def test_the_routes_of_a_forwarded_frame_are_not_looked_up_beyond_its_budget(

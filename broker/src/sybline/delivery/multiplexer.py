@@ -5,9 +5,9 @@ the same commit, and the credit of an ack is used at once.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from sybline import limits
 from sybline.clock import Clock
@@ -46,6 +46,8 @@ _STEPS_PER_WEIGHT: Final = 20  # A batch holds no more routing steps than one fr
 _BUSY_CONSUMERS: Final = 5
 _BUSY_COMMANDS: Final = 50
 _BUSY_PERIOD_S: Final = 0.5
+# A routing key and an exchange, and the header set if the route depends on it.
+_Destination: TypeAlias = tuple[str, str] | tuple[str, str, bytes]
 
 
 class Multiplexer:
@@ -59,8 +61,8 @@ class Multiplexer:
         self._commands = Batcher(ConsumerBatch)
         self.scheduler = LeaseScheduler(machine, clock, self.request_flush, self.submit)
         self.traffic = ExchangeTraffic()
-        # The queues and the cost of a run, by routing key and exchange, since the flush.
-        self._routes: dict[tuple[int, tuple[str, str]], tuple[tuple[QueueKey, ...], int]] = {}
+        # The queues and the cost of a run, by virtual host and destination, since the flush.
+        self._routes: dict[tuple[int, _Destination], tuple[tuple[QueueKey, ...], int]] = {}
         self._deferred: list[Callable[[], None]] = []
         self._linger: asyncio.TimerHandle | None = None
         self._is_due = False  # Commands are about to enter the log.
@@ -82,6 +84,8 @@ class Multiplexer:
             return
         weight = 1 + len(command.runs)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
+        steps, vhost = 0, command.caller.vhost
+        runs: Sequence[tuple[_Destination, int]] = ready_runs(command)
         if isinstance(command, EnqueueFrame):
             if type(command) is EnqueuePart:
                 size += BATCH_BYTES_MAX  # It gets an entry of its own.
@@ -92,12 +96,13 @@ class Multiplexer:
                 size += sum(map(len, command.exchanges))
             if command.exchanges:
                 on_outcome = partial(self.traffic.count, command, on_outcome)
-        steps, vhost = 0, command.caller.vhost
-        for destination, messages in ready_runs(command):
+            if command.headers.sets and self._machine().may_route_by_headers(vhost, command.headers.sets):
+                runs = self._add_headers(command, runs)
+        for destination, messages in runs:
             route = self._routes.get((vhost, destination))
             if route is None:
                 routes = self._machine().vhost(vhost)
-                if destination[1]:
+                if any(destination[1:]):
                     if steps > limits.FRAME_ROUTE_STEPS_MAX:
                         break  # Apply rejects the other keys without routing them (R-7).
                     steps += routes.route_steps(*destination)
@@ -110,6 +115,15 @@ class Multiplexer:
                 self.scheduler.expect(queues, messages)
         self._publishes.add(command, on_outcome, deadline_s, (weight + steps // _STEPS_PER_WEIGHT) // 2, size)
         self.request_flush()
+
+    def _add_headers(
+        self, command: EnqueueFrame, runs: Sequence[tuple[_Destination, int]]
+    ) -> list[tuple[_Destination, int]]:
+        headers = self._machine().vhost(command.caller.vhost).destinations(command).headers
+        return [
+            ((*destination[:2], headers.get(run.key_number, b"")), messages)
+            for run, (destination, messages) in zip(command.runs, runs, strict=True)
+        ]
 
     def submit(
         self, command: ConsumerCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S, *, weight: int = 0

@@ -18,6 +18,7 @@ from sybline.state_machine.names import DEFAULT_VHOST, QueueKey, queue_key
 from sybline.state_machine.policy import DEFAULT_POLICY, QueuePolicy
 from sybline.state_machine.queues import (
     dead_letter_routes,
+    destinations,
     leasing,
     live_bodies,
     options,
@@ -267,6 +268,11 @@ class StateReads:
     def vhost_names(self) -> dict[int, str]:
         """Return the name of each virtual host that is not deleted, by number. That of the default one is empty."""
         return {each.number: name for name, each in self._state.named_vhosts.items()}
+
+    def may_route_by_headers(self, vhost: int, sets: Sequence[bytes]) -> bool:
+        """Return False if no route of messages with these header sets depends on them. This is cheap."""
+        found = self._state.vhosts.get(vhost)
+        return found is not None and destinations.may_route_by_headers(found, sets)
 
     def exchange_count(self) -> int:
         """Return the number of named exchanges."""
