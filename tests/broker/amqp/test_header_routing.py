@@ -7,10 +7,14 @@ from urllib.parse import quote
 import pytest
 
 import sybline
+from sybline.amqp_codec.fields import encode_table
+from sybline.amqp_codec.properties import join_properties
+from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun, Tick
 from sybline.state_machine.headers import join_headers
 from sybline.state_machine.queues.matching import choose_by_hash
 from sybline.state_machine.replies import Reason
+from sybline.state_machine.vhosts.vhost import Vhost
 from sybline.v1.streams_pb2 import Headers
 from tests.support.api_server import ADMIN, ADMIN_PASSWORD
 from tests.support.tenants import call, confirming, drain, publish
@@ -146,6 +150,17 @@ async def test_cc_and_bcc_add_routing_keys_and_consumers_never_see_bcc(amqp):
     got = await channel.call("basic.get", queue="b")
     assert (got["routing_key"], got.properties["headers"]) == ("a", {"CC": ["b", "a", "missing"]})
     assert await drain(channel, "a") == [b"1"]
+
+
+async def test_the_route_of_cc_is_not_searched_again_for_each_run(amqp, monkeypatch):
+    channel = await confirming(amqp, "q")
+    searches, route = [], Vhost.route
+    monkeypatch.setattr(Vhost, "route", lambda *arguments: searches.append(1) or route(*arguments))
+    stored = amqp_header_set(join_properties({"headers": encode_table({"CC": ["q"]})}), has_copies=True)
+    runs, headers = (EnqueueRun(0, 1, 1),) * 20, join_headers([(20, stored)])
+    amqp.api.log.apply(EnqueueFrame(amqp.api.admin, ("k",), runs, bytes(20), headers=headers))
+    assert len(searches) < 10
+    assert len(await drain(channel, "q")) == 20
 
 
 async def test_cc_needs_the_permission_on_each_key(amqp):

@@ -131,7 +131,9 @@ def store_parts(
     vhost = state.vhost_of(destinations.command.caller)
     if parts and parts[0].due_ms and not first and _schedule_all(state, destinations, parts, position):
         return []
+    keys = destinations.command.routing_keys
     stored: dict[int, int] = {}  # By key number.
+    routes: dict[int, tuple[Queue, ...]] = {}  # The budget of a frame has paid for one search of each key.
     skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.
     for run, own_sizes, marks, due_ms in parts:
         number, messages = run.key_number, run.count
@@ -139,8 +141,9 @@ def store_parts(
         if number in first:
             messages = min(messages, first[number] - before)
         stored[number] = before + messages
-        exchange, key, headers = destinations.of(number)
-        for queue in (vhost.route(exchange, key, headers) or ()) if messages else ():
+        if messages and number not in routes:
+            routes[number] = vhost.route(*destinations.of(number)) or ()
+        for queue in routes[number] if messages else ():
             taken = messages
             if queue.policy.overflow == "skip":
                 taken = 0 if (number, queue) in skips else min(messages, _room(queue, run.size_bytes, own_sizes))
@@ -153,7 +156,7 @@ def store_parts(
             if queue.is_plain and marks is NO_DELIVERY_OPTIONS:
                 queue.enter(position, taken, run.size_bytes, state.now_ms, sizes)
             else:
-                kept = MessageMarks(marks.ttl_ms, marks.priority, group_number(marks.group), key)
+                kept = MessageMarks(marks.ttl_ms, marks.priority, group_number(marks.group), keys[number])
                 overflow.store(state, queue, MessageRange(position, taken, run.size_bytes, 0), sizes, kept, due_ms)
             queue.counters.published += taken
         position += run.count
