@@ -132,3 +132,10 @@ async def test_the_default_queue_type_applies_to_a_declaration_without_one(amqp)
     add_vhost(amqp.api, "shop", default_queue_type="quorum")
     channel = await confirming(amqp, "q", virtual_host="shop")
     await channel.call("queue.declare", queue="q", durable=True, arguments={"x-queue-type": "quorum"})
+
+
+@pytest.mark.parametrize("fields", [{"owner": {"data": "of nobody"}}, {"expected_owner": "x" * 2_000}])
+async def test_a_claim_with_an_invalid_owner_is_rejected(amqp, fields):
+    async with amqp.api.client() as client:
+        with refused("INVALID_ARGUMENT"):
+            await call(client, "", "SetClaim", name="exchange/x", **fields)

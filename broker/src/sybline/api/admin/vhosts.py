@@ -10,7 +10,7 @@ from sybline.service.gate import Gate
 from sybline.service.validation import check_known_fields, check_notes, invalid
 from sybline.service.vhosts import VhostOperations
 from sybline.service.visibility import sees_policies
-from sybline.state_machine.commands import Owner, Policy, SetClaim, VhostSettings
+from sybline.state_machine.commands import Policy, SetClaim, VhostSettings
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.v1 import vhosts_pb2 as pb
 
@@ -95,7 +95,8 @@ class VhostAdministration:
         if not request.name:
             raise invalid("name", "the name of a claim cannot be empty")
         check_notes((request.name,), what="name", field="name")
-        owner = read_owner(request.owner) if request.owner.name else Owner("", "")
+        check_notes((request.expected_owner,), what="expected_owner", field="expected_owner")
+        owner = read_owner(request.owner)
         await self._gate.admit_all_queues(call)
         await self._gate.execute(call, SetClaim(call.caller, request.name, owner, request.expected_owner))
         return b""
