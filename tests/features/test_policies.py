@@ -5,8 +5,9 @@ import json
 
 import pytest
 
-from sybline.state_machine.commands import DeletePolicy
-from tests.broker.amqp.steps import pass_time
+from sybline.state_machine.commands import DeclareExchange, DeleteExchange, DeletePolicy, Tick
+from sybline.state_machine.read_vhost import VhostReads
+from tests.broker.amqp.steps import pass_time, renew
 from tests.support.refusals import refused
 from tests.support.tenants import call, confirming, drain, publish, put_policy
 
@@ -162,3 +163,30 @@ async def test_a_policy_needs_the_permissions_to_create_and_delete_every_queue(a
         await call(client, "", "PutPolicy", policy=policy)
         with refused("PERMISSION_DENIED"):
             await call(client, "", "PutPolicy", policy=policy | {"operator": True})
+
+
+async def test_expires_neither_cancels_a_running_consumer_nor_deletes_its_queue(amqp):
+    channel, consuming = await confirming(amqp, "q"), await amqp.channel()
+    await consuming.call("basic.consume", queue="q", no_ack=True)
+    put_policy(amqp.api, {"expires": 1_000})
+    await pass_time(amqp, 60)
+    renew(amqp)
+    amqp.api.log.apply(Tick())
+    await publish(channel, "q")
+    assert (await consuming.receive()).name == "basic.deliver"
+
+
+async def test_costly_patterns_do_not_stall_a_member_that_lists_exchanges(amqp, monkeypatch):
+    log, admin, match = amqp.api.log, amqp.api.admin, VhostReads.exchange_policy
+    for number in range(20):
+        put_policy(amqp.api, {"alternate-exchange": "x"}, "a.{250}c", name=str(number))
+    for name in "ab":
+        log.apply(DeclareExchange(admin, name * 250, "direct"))
+
+    def delete_the_second_in_the_next_turn(vhost, name):
+        asyncio.get_running_loop().call_soon(log.apply, DeleteExchange(admin, "b" * 250))
+        return match(vhost, name)
+
+    monkeypatch.setattr(VhostReads, "exchange_policy", delete_the_second_in_the_next_turn)
+    async with amqp.api.client() as client:
+        assert [each.name for each in (await call(client, "", "ListExchanges")).exchanges] == ["a" * 250]

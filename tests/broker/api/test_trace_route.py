@@ -15,6 +15,7 @@ from tests.support.api_server import Api
 from tests.support.client import Client
 from tests.support.python_client import connect, total
 from tests.support.refusals import refused
+from tests.support.tenants import call
 
 
 @pytest.fixture
@@ -118,3 +119,11 @@ async def test_a_trace_leaves_out_what_the_user_may_not_see(api: Api, broker: sy
         for exchange, key in (("bank.x", ""), ("unknown", ""), ("", "bank.q"), ("amq.default", "unknown")):
             with refused("PERMISSION_DENIED", f"on '{key or exchange}'"):
                 await trace(ann, exchange, key)
+
+
+async def test_a_trace_does_not_reveal_whether_a_queue_in_cc_exists(api: Api, client: Client) -> None:
+    await call(client, "", "PutRole", name="shop", rights=[{"action": "CreateQueue", "allow": ["shop.*"]}])
+    await api.add_user("ann", "shop")
+    async with api.client("ann") as ann:
+        with refused("PERMISSION_DENIED", "on 'bank.q'"):
+            await call(ann, "", "TraceRoute", exchange="amq.default", routing_key="shop.q", headers='{"CC":["bank.q"]}')

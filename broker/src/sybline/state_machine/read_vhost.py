@@ -89,6 +89,10 @@ class VhostReads:
         """Return the policies that match an exchange."""
         return self._vhost.policies.match(exchange, EXCHANGE)
 
+    def exchange_policy_steps(self, exchange: str) -> int:
+        """Return the most work that `exchange_policy` can take, in the steps of a route."""
+        return self._vhost.policies.match_steps(exchange, EXCHANGE)
+
     @property
     def has_stale_queues(self) -> bool:
         """Return whether some queues may not follow the current policies yet."""

@@ -1,5 +1,7 @@
 """The methods of sybline.v1.Exchanges: exchanges and their bindings (R-7)."""
 
+import asyncio
+from collections.abc import Iterable
 from functools import cache, partial
 from itertools import islice
 from typing import Final
@@ -32,7 +34,7 @@ from sybline.service.validation import (
 from sybline.service.visibility import manages, sees_exchange, sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
-from sybline.state_machine.header_values import list_copies
+from sybline.state_machine.header_values import list_copies, read_copies
 from sybline.state_machine.queues.exchanges import Binding
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import Reason, Rejected
@@ -56,12 +58,24 @@ class ExchangeAdministration:
         vhost = await self._gate.read_vhost(call)
         names = [name for name in vhost.exchange_names(request.prefix) if sees_exchange(vhost, call.caller.user, name)]
         page, following = paginate_names(names, request.page_size, request.page_token)
-        shown = [_describe(vhost, name) for name in page]
+        shown = await self._describe_page(call, page)
         if request.with_rates:
             await self._add_rates(call, shown)
         return pb.ListExchangesResponse(
             exchanges=shown, next_page_token=following, total=len(names)
         ).SerializeToString()
+
+    async def _describe_page(self, call: Call, names: Iterable[str]) -> list[pb.Exchange]:
+        """Return the exchanges that still exist. Other work gets turns, because matching policies may be slow."""
+        shown, steps = [], 0
+        for name in names:
+            vhost = self._machine().vhost(call.caller.vhost)
+            if vhost.exchange(name) is not None:
+                shown.append(_describe(vhost, name))
+            if (steps := steps + vhost.exchange_policy_steps(name)) > limits.ROUTE_STEPS_MAX:
+                steps = 0
+                await asyncio.sleep(0)
+        return shown
 
     async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
         """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
@@ -109,8 +123,9 @@ class ExchangeAdministration:
         headers = _read_headers(request.headers)
         vhost = await self._gate.read_vhost(call)
         if exchange in DEFAULT_EXCHANGES:
-            if not sees_queue(vhost, user, key):
-                raise forbidden(Action.PEEK_QUEUE, key)
+            for queue in (key, *read_copies(headers)):
+                if not sees_queue(vhost, user, queue):
+                    raise forbidden(Action.PEEK_QUEUE, queue)
         elif not sees_exchange(vhost, call.caller.user, exchange):
             raise forbidden(Action.CREATE_QUEUE, exchange)
         return explain_route(self._machine(), call.caller, exchange, key, headers).SerializeToString()
