@@ -9,6 +9,7 @@ from sybline.state_machine.commands import DeclareExchange, DeleteExchange, Dele
 from sybline.state_machine.read_vhost import VhostReads
 from tests.broker.amqp.steps import pass_time, renew
 from tests.support.refusals import refused
+from tests.support.replicas import frame
 from tests.support.tenants import call, confirming, drain, publish, put_policy
 
 
@@ -190,3 +191,22 @@ async def test_costly_patterns_do_not_stall_a_member_that_lists_exchanges(amqp, 
     monkeypatch.setattr(VhostReads, "exchange_policy", delete_the_second_in_the_next_turn)
     async with amqp.api.client() as client:
         assert [each.name for each in (await call(client, "", "ListExchanges")).exchanges] == ["a" * 250]
+
+
+@pytest.mark.parametrize(("key", "reason"), [("ha-mode", "UNROUTABLE"), ("alternate-exchange", "ROUTE_TOO_COMPLEX")])
+async def test_the_patterns_that_decide_about_an_alternate_count_toward_the_steps_of_a_route(amqp, key, reason):
+    for number in range(20):
+        put_policy(amqp.api, {key: "all"}, "a.{250}c", name=str(number))
+    amqp.api.log.apply(DeclareExchange(amqp.api.admin, "a" * 250, "direct"))
+    reply = amqp.api.log.apply(frame(amqp.api.admin, ("k", b"1"), exchanges=("a" * 250,)))
+    assert reply.keys[0].refused.reason.name == reason
+
+
+async def test_a_policy_of_a_higher_priority_hides_the_alternate_of_another(amqp):
+    channel = await confirming(amqp, "rest")
+    await channel.call("queue.bind", queue="rest", exchange="amq.fanout")
+    put_policy(amqp.api, {"alternate-exchange": "amq.fanout"})
+    put_policy(amqp.api, {"ha-mode": "all"}, "direct", name="high", priority=1)
+    for exchange in ("amq.direct", "amq.topic"):
+        await publish(channel, "k", exchange.encode(), exchange=exchange)
+    assert await drain(channel, "rest") == [b"amq.topic"]

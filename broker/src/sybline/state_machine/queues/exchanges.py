@@ -13,7 +13,6 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.amqp_codec.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
 from sybline.amqp_codec.declarations import read_declaration
-from sybline.amqp_codec.policy_keys import ALTERNATE, EXCHANGE
 from sybline.exchange_kinds import FIRST_PREDECLARED, PREDECLARED, ExchangeKind
 from sybline.state_machine.header_values import read_values
 from sybline.state_machine.pages import Capture, PageReader, Table
@@ -26,7 +25,6 @@ from sybline.state_machine.vhosts.policies import Policies
 _ROWS_PER_PAGE: Final = 256
 _EXCHANGE_STEPS: Final = 4  # What visiting an exchange costs, besides its patterns and bindings.
 _BINDINGS_PER_STEP: Final = 4
-_POLICY_STEPS_MAX: Final = limits.ROUTE_STEPS_MAX // 4  # So that patterns alone make no route too complex.
 
 
 class Binding(NamedTuple):
@@ -224,7 +222,7 @@ class Exchanges:
         return route is not None and route.reads_headers
 
     def _cache_route(self, exchange: str, routing_key: str, headers: bytes) -> _Route | None:
-        if exchange not in self.named and not (self._policies.weight and exchange in self._predeclared):
+        if exchange not in self.named and not (self._policies.alternates_weight and exchange in self._predeclared):
             return _NOWHERE if exchange in self._predeclared else None
         route = self._find_route(exchange, routing_key, headers)
         self._caches.make_room(self._cache, len(route.queues), len(headers))
@@ -243,7 +241,7 @@ class Exchanges:
             steps += own_steps
             reads_headers |= exchange.reads_headers
             if not (bindings or exchange.alternate):
-                steps += min(self._policies.match_steps(exchange.name, EXCHANGE), _POLICY_STEPS_MAX)
+                steps += self._policies.alternate_steps(exchange.name)
             if steps > limits.ROUTE_STEPS_MAX:
                 # The exact number depends on the order of the search, and so do the exchanges that it has met.
                 return _Route((), limits.ROUTE_STEPS_MAX + 1, self.header_readers > 0)
@@ -260,9 +258,7 @@ class Exchanges:
 
     def alternate_of(self, exchange: Exchange) -> str:
         """Return the alternate that an exchange was declared with, or else that of its policy (V-6)."""
-        if exchange.alternate or not self._policies.weight:
-            return exchange.alternate
-        return str(self._policies.match(exchange.name, EXCHANGE).definition().get(ALTERNATE, ""))
+        return exchange.alternate or self._policies.find_alternate(exchange.name)
 
     def count_bindings_to(self, queue: str) -> int:
         """Return the number of bindings of a queue to named exchanges."""

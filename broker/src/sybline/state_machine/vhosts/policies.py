@@ -66,13 +66,15 @@ def _decode(page: bytes) -> Iterator[tuple[_Key, CompiledPolicy]]:
 class Policies:
     """The table, with an index by kind and priority."""
 
-    __slots__ = ("_ranked", "_weights", "rows", "weight")
+    __slots__ = ("_alternates", "_ranked", "_weights", "alternates_weight", "rows", "weight")
 
     def __init__(self) -> None:
         self.rows: Table[_Key, CompiledPolicy] = Table(_POLICIES_PER_PAGE, _encode)
         self._ranked: dict[tuple[str, bool], list[CompiledPolicy]] = {}
         self._weights: dict[str, int] = {}  # By kind.
         self.weight = 0  # Of all patterns.
+        self._alternates: list[CompiledPolicy] = []  # Those of exchanges by rank, up to the last with an alternate.
+        self.alternates_weight = 0
 
     def match(self, name: str, kind: str) -> PolicyMatch:
         """Return the policies with the highest priority that match. Of two equal ones, the first by name applies."""
@@ -84,6 +86,15 @@ class Policies:
     def match_steps(self, name: str, kind: str) -> int:
         """Return the most work that `match` can take, in the steps of a route."""
         return self._weights.get(kind, 0) * len(name) // _WEIGHT_PER_STEP
+
+    def find_alternate(self, exchange: str) -> str:
+        """Return the alternate in the policy of an exchange, or "" if it has none."""
+        definition = next((each.definition for each in self._alternates if each.pattern.matches(exchange)), {})
+        return str(definition.get(policy_keys.ALTERNATE, ""))
+
+    def alternate_steps(self, exchange: str) -> int:
+        """Like `match_steps`, for `find_alternate`."""
+        return self.alternates_weight * len(exchange) // _WEIGHT_PER_STEP
 
     def put(self, policy: CompiledPolicy) -> None:
         """Add or replace a policy."""
@@ -102,6 +113,10 @@ class Policies:
             for kind in each.kinds:
                 self._ranked.setdefault((kind, each.stored.is_operator), []).append(each)
                 self._weights[kind] = self._weights.get(kind, 0) + each.pattern.weight
+        self._alternates = list(self._ranked.get((policy_keys.EXCHANGE, False), ()))
+        while self._alternates and not self._alternates[-1].definition.get(policy_keys.ALTERNATE):
+            self._alternates.pop()
+        self.alternates_weight = sum([each.pattern.weight for each in self._alternates])
 
     def capture(self, capture: Capture) -> bytes:
         """Include all policies and return the numbers of their pages."""
