@@ -1,4 +1,4 @@
-"""Clusters for the tests with real processes. Tests share one of three members, and leave all of them running."""
+"""Clusters for the tests with real processes. The tests of a module share one, and leave all members running."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -30,7 +30,7 @@ LONGEST = (
     "test_startup",
     "test_limits",
 )
-SESSIONS = 3  # logins that tests share: each costs a password hash
+SESSIONS = 3  # logins that tests share
 SESSION_S = "86400"  # all tests of a slow machine
 
 
@@ -62,7 +62,7 @@ def _forks() -> Iterator[None]:
         yield
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")  # Idle members would take CPU time from the other modules.
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
     with Cluster(tmp_path_factory.mktemp("shared"), settings={"TOKEN_DURATION": SESSION_S}) as cluster:
         shared_cluster = SharedCluster(cluster)

@@ -31,6 +31,7 @@ from tests.support.engines import ENGINE
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_log import MemoryLog
 from tests.support.ports import free_port
+from tests.support.preloaded import CHEAP_COST_N
 from tests.support.replicas import consumer_named
 from tests.support.waiting import HANG_S
 
@@ -38,7 +39,6 @@ CLUSTER_ID = "test-cluster"
 TOKEN_S = 1_800.0
 LEASE_S = 300.0
 OUTAGE_S = 60.0
-CHEAP_COST_N = 2  # of scrypt: tests log in often
 
 
 class CountedCalls:

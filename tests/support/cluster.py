@@ -15,6 +15,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import IO, ClassVar
 
@@ -26,7 +27,7 @@ from tests.support.channels import Trust, open_channel
 from tests.support.engines import ENGINE
 from tests.support.partition import PeerNetwork
 from tests.support.ports import free_port
-from tests.support.preloaded import Forked, Starter
+from tests.support.preloaded import PROGRAM, Forked, Starter
 from tests.support.waiting import HANG_S, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -35,6 +36,7 @@ ADMIN, ADMIN_PASSWORD = "sybline", "correct horse battery"
 START_S = HANG_S  # three at once, on a slow machine that runs other tests, too
 LEADER_S = HANG_S
 HTTP_S = 30.0
+POLL_S = 0.1  # Each poll opens connections, which takes CPU time from the members that it waits for.
 KILLED_S = 60.0  # a process that waits for a slow disk ends when the disk has answered
 STOPPED_S = 90.0  # a member that stops may wait 25 s for its calls
 # How long a member that stops takes new connections. No load balancer has to notice it here.
@@ -57,7 +59,7 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
 class Member:
     """One broker process, across restarts."""
 
-    starter: ClassVar[Starter | None] = None  # where it is set, members start by forks
+    starters: ClassVar[dict[str, Starter] | None] = None  # By LD_PRELOAD. Where it is set, members start by forks.
 
     id: int
     directory: Path
@@ -108,9 +110,11 @@ class Member:
         environment = {**_clean_environment(), **self.environment}
         if ENGINE != "auto" and self.program == SYBLINE:  # Earlier releases reject the setting.
             environment.setdefault("SYBLINE_GRPC__ENGINE", ENGINE)
-        if Member.starter is not None and Member.starter.can_start(self.program, environment):
-            log = self.log_file.name
-            self.process = Member.starter.start(["serve"], self.directory, environment, log, log)
+        if Member.starters is not None and self.program == PROGRAM:
+            log, shim = self.log_file.name, environment.get("LD_PRELOAD", "")
+            if shim not in Member.starters:
+                Member.starters[shim] = Starter({**_clean_environment(), "LD_PRELOAD": shim})
+            self.process = Member.starters[shim].start(["serve"], self.directory, environment, log, log)
         else:
             self.process = subprocess.Popen(
                 [str(self.program), "serve"],
@@ -252,7 +256,10 @@ class Cluster:
         """Wait until the members (default: all) say they are ready."""
         for member in ids or tuple(self.members):
             await wait_until(
-                lambda m=member: self._ready_or_dead(m), what=f"member {member} ready", deadline_s=deadline_s
+                partial(self._ready_or_dead, member),
+                what=f"member {member} ready",
+                deadline_s=deadline_s,
+                poll_s=POLL_S,
             )
 
     async def wait_leader(self, *, among: set[int] | None = None, deadline_s: float = LEADER_S) -> int:
@@ -264,7 +271,7 @@ class Cluster:
             leaders = [m for m, answer in zip(asked, answers, strict=True) if answer]
             return leaders[0] if len(leaders) == 1 else None
 
-        return await wait_until(one_leader, what="one leader", deadline_s=deadline_s)
+        return await wait_until(one_leader, what="one leader", deadline_s=deadline_s, poll_s=POLL_S)
 
     async def says_leader(self, member: int, *, timeout_s: float = 10.0) -> bool | None:
         """Return the member's answer to IsLeaderNode; None: no answer in time."""
@@ -410,13 +417,14 @@ class Cluster:
 
 @contextlib.contextmanager
 def started_by_forks() -> Iterator[None]:
-    """Start members by forks for the time of a block, which takes a third of the processor time."""
-    Member.starter = Starter(_clean_environment())
+    """Start members by forks for the time of a block, which takes a fraction of the CPU time."""
+    Member.starters = starters = {}
     try:
         yield
     finally:
-        Member.starter.close()
-        Member.starter = None
+        Member.starters = None
+        for starter in starters.values():
+            starter.close()
 
 
 def parse_metrics(text: str) -> dict[str, float]:

@@ -88,7 +88,8 @@ static void open_undo(void) {
   }
 }
 
-static void begin(void) {
+/* A fork that gets another environment calls this again. */
+EXPORT void read_environment(void) {
   const char *page = getenv("SHIM_CONTROL");
   root = getenv("SHIM_ROOT");
   side = getenv("SHIM_SIDE");
@@ -104,7 +105,7 @@ static void begin(void) {
 }
 
 static int is_ours(const char *path) {
-  pthread_once(&once, begin);
+  pthread_once(&once, read_environment);
   return root && !strncmp(path, root, root_length) && (path[root_length] == '/' || !path[root_length]);
 }
 
@@ -483,7 +484,7 @@ EXPORT int rmdir(const char *path) { /* moved away: its inode must not be used a
 /* --- the wall clock --- */
 
 EXPORT int clock_gettime(clockid_t id, struct timespec *now) {
-  pthread_once(&once, begin);
+  pthread_once(&once, read_environment);
   int done = REAL(clock_gettime)(id, now);
   if (!done && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) now->tv_sec += control->wall_clock_s;
   return done;
@@ -507,7 +508,7 @@ EXPORT time_t time(time_t *out) {
 
 /* Threads wait by the wall clock if their Python was built for a glibc before 2.30, as that of conda-forge is. */
 EXPORT int sem_timedwait(sem_t *semaphore, const struct timespec *until) {
-  pthread_once(&once, begin);
+  pthread_once(&once, read_environment);
   struct timespec exact = *until;
   exact.tv_sec -= control->wall_clock_s;
   return REAL(sem_timedwait)(semaphore, &exact);

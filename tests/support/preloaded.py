@@ -2,6 +2,7 @@
 
 `Starter` belongs to the tests. Run as a module, this file is the loaded process: for each line on standard input it
 forks a member and prints its pid. Members become children of the tests, which wait for them as for any process.
+Forks hash passwords cheaply. Members that `sybline dev`, an image or a script starts have the real cost.
 """
 
 import ctypes
@@ -21,6 +22,7 @@ PR_SET_CHILD_SUBREAPER: Final = 36
 POLL_S: Final = 0.01
 ROOT: Final = Path(__file__).resolve().parents[2]
 PROGRAM: Final = Path(sys.executable).with_name("sybline")
+CHEAP_COST_N: Final = 2  # of scrypt: tests log in often
 
 
 class Forked:
@@ -65,10 +67,6 @@ class Starter:
             command, cwd=ROOT, env=dict(environment), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
 
-    def can_start(self, program: Path, environment: Mapping[str, str]) -> bool:
-        """Return whether a fork does the same as this program in this environment."""
-        return program == PROGRAM and "LD_PRELOAD" not in environment
-
     def start(
         self, arguments: Sequence[str], directory: Path, environment: Mapping[str, str], out: str, err: str
     ) -> Forked:
@@ -92,6 +90,8 @@ def _serve_requests(modules: Sequence[str]) -> int:
 
     if not modules:
         load_program()
+    defaults = importlib.import_module("sybline.auth.passwords").PasswordHasher.__init__.__kwdefaults__
+    defaults["cost_n"] = CHEAP_COST_N
     for module in modules:
         importlib.import_module(module)
     gc.freeze()  # Otherwise each fork's collector would visit, and so copy, all that is loaded.
@@ -115,6 +115,8 @@ def _serve_requests(modules: Sequence[str]) -> int:
         os.chdir(directory)
         os.environ.clear()
         os.environ.update(environment)
+        if shim := environment.get("LD_PRELOAD"):
+            ctypes.CDLL(shim).read_environment()
         for stream, path in enumerate((os.devnull, out, err)):
             file = os.open(path, os.O_WRONLY | os.O_APPEND if stream else os.O_RDONLY)
             os.dup2(file, stream)

@@ -13,8 +13,9 @@ from sybline.auth.passwords import PasswordHasher
 from sybline.auth.rabbitmq_hashes import read_exported_hash
 from sybline.state_machine import versions
 from sybline.state_machine.commands import CreateUser, PasswordHash
-from tests.support.api_server import CHEAP_COST_N, Api
+from tests.support.api_server import Api
 from tests.support.client import Client
+from tests.support.preloaded import CHEAP_COST_N
 from tests.support.refusals import refused
 from tests.support.waiting import HANG_S, wait_for
 

@@ -32,11 +32,12 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.read_accounts import Credential
 from sybline.v1 import mq_pb2
-from tests.support.api_server import CHEAP_COST_N, LEASE_S, TOKEN_S, Api, serving_api
+from tests.support.api_server import LEASE_S, TOKEN_S, Api, serving_api
 from tests.support.balancer import Balancer
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.old_client import OldClient, OldClientError
+from tests.support.preloaded import CHEAP_COST_N
 from tests.support.refusals import refused
 from tests.support.waiting import HANG_S, wait_for
 
