@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from sybline.cli.commands.member_commands import run_command
+from sybline.cli.commands.members import run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import MemberClient
 from sybline.client.access import Access

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from sybline.cli.commands.member_commands import run_command
+from sybline.cli.commands.members import run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import CallFailed, connected
 from sybline.client import connection

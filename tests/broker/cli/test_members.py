@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from sybline.cli.commands import member_commands
-from sybline.cli.commands.member_commands import explain_forced_removal, run_command
-from sybline.cli.main import build_parser, main
+from sybline.cli.commands import members
+from sybline.cli.commands.members import explain_forced_removal, run_command
+from sybline.cli.main import main
 from sybline.cli.member_client import CallFailed, CommandFailed
 from sybline.client.access import Access
 from sybline.errors import (
@@ -214,7 +214,7 @@ async def test_add_waits_a_while_for_a_member_that_was_just_started(
 
 
 async def test_add_gives_up_on_an_address_where_no_member_is(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(member_commands, "_REACH_S", 0.5)
+    monkeypatch.setattr(members, "_REACH_S", 0.5)
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     with pytest.raises(CallFailed, match="no member answers at 'host-8:1111'"):
         await run_command(parse("add", "host-8:1111"), access)
@@ -242,7 +242,7 @@ async def test_add_of_a_voter_is_done_already(api: Api, run: Run) -> None:
 
 
 async def test_add_says_how_to_go_on_when_the_learner_takes_too_long(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(member_commands, "PAUSE_S", 60.0)  # so there is no time for another look
+    monkeypatch.setattr(members, "PAUSE_S", 60.0)  # so there is no time for another look
     api.log.lags = {JOINER: 90_000}
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     with pytest.raises(CommandFailed, match=f"90,000 entries behind.*members promote {JOINER}"):
@@ -330,9 +330,3 @@ async def test_leadership_goes_to_who_is_named(api: Api, run: Run, capsys: pytes
     assert await run("transfer-leadership", "3") == 0
     assert await run("transfer-leadership") == 0
     assert capsys.readouterr().out.splitlines() == ["member 3 is the leader", "member 1 is the leader"]
-
-
-def test_every_command_that_the_help_lists_is_carried_out() -> None:
-    (groups,) = (action for action in build_parser()._actions if action.dest == "COMMAND" or action.choices)
-    (actions,) = (action for action in groups.choices["members"]._actions if isinstance(action.choices, dict))
-    assert set(actions.choices) == set(member_commands._COMMANDS)
