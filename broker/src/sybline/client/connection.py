@@ -262,15 +262,6 @@ class Connection(LoopBound):
         """Make one attempt at `Login.open_session`, for another user than this connection's."""
         return await self.login.open_session(self.members.get(at), credentials, (), self._left_s(ends_s))
 
-    @property
-    def has_own_session(self) -> bool:
-        """See `Login.has_own_session`."""
-        return self.login.has_own_session
-
-    def show_password(self) -> None:
-        """See `Login.show_password`."""
-        self.login.show_password()
-
     def recover(self, session: SessionChannel, error: grpc.aio.AioRpcError) -> None:
         """Prepare a retry after an error, by dropping the session or failing over.
 

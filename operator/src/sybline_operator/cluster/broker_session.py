@@ -83,8 +83,8 @@ class BrokerSession:
         connection = self._connection
         if not at:
             await connection.session()
-        elif not connection.has_own_session:
-            connection.show_password()
+        elif not connection.login.has_own_session:
+            connection.login.show_password()
         try:
             return await connection.ask(method, request, at=at, ends_s=asyncio.get_running_loop().time() + timeout_s)
         except grpc.aio.AioRpcError as error:
