@@ -1,10 +1,10 @@
 """Plans the calls that give a cluster the exchanges and bindings of a file. Pure."""
 
-import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from sybline.amqp_codec.binding_arguments import write_arguments
+from sybline.definitions.claims import BindingKey
 from sybline.definitions.model import HASH_KEYS, Change, Definition, Definitions, InvalidDefinitions
 from sybline.exchange_kinds import kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
@@ -20,9 +20,7 @@ class _Binding(NamedTuple):
     arguments: str
 
     def claim_name(self) -> str:
-        destination = ("queue", self.queue) if self.queue else ("exchange", self.destination_exchange)
-        parts = (self.exchange, self.routing_key, *destination, json.loads(self.arguments or "{}"))
-        return json.dumps(parts, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
+        return str(BindingKey.from_binding(self))
 
     def describe(self, verb: str, preposition: str) -> str:
         destination = f"queue {self.queue}" if self.queue else f"exchange {self.destination_exchange}"

@@ -30,6 +30,7 @@ from typing import Any, Final, Protocol
 from google.protobuf.message import Message
 
 from sybline import limits
+from sybline.definitions.claims import ClaimNoun, split_claim
 from sybline.exchange_kinds import kind_from_proto
 from sybline.queue_options import LIMITS, QueueOptions, count_messages
 from sybline.queue_options.setting_names import documented_setting
@@ -47,13 +48,12 @@ EXPRESSIONS: Final = ("configure", "write", "read")  # RabbitMQ's permissions, i
 NO_LIMIT: Final = "no limit"  # the largest `max_messages`
 CONSUMERS: Final = "its consumers"  # They manage an exclusive or auto-delete queue.
 DECLARER: Final = "the program that declared it"  # It manages an auto-delete exchange.
-# The operator claims `NOUN/NAME`, and a binding as a JSON array. It claims virtual hosts in the default one.
-_CLAIMED_SECTIONS: Final = {
-    "vhost": "vhosts",
-    "exchange": "exchanges",
-    "binding": "bindings",
-    "policy": "policies",
-    "operator-policy": "operator_policies",
+_CLAIMED_SECTIONS: Final[dict[str, str]] = {
+    ClaimNoun.VHOST: "vhosts",
+    ClaimNoun.EXCHANGE: "exchanges",
+    ClaimNoun.BINDING: "bindings",
+    ClaimNoun.POLICY: "policies",
+    ClaimNoun.OPERATOR_POLICY: "operator_policies",
 }
 # State versions.
 EXCHANGES_SINCE: Final = 3  # Members also read the names of limits in files from then on.
@@ -161,7 +161,7 @@ class Definitions:
         """Return these definitions with the controllers that have claimed names in this virtual host."""
         managers = dict(self.managers)
         for claim in claims:
-            noun, _, name = claim.name.partition("/")
+            noun, name = split_claim(claim.name)
             if noun in _CLAIMED_SECTIONS:
                 managers[_CLAIMED_SECTIONS[noun], name] = claim.owner.name
         return replace(self, managers=managers)

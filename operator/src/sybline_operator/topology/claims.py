@@ -9,6 +9,7 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 from pydantic.alias_generators import to_camel
 
+from sybline.definitions.claims import BindingKey, ClaimNoun, split_claim
 from sybline.exchange_kinds import kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
@@ -17,7 +18,7 @@ from sybline_operator.resource import claimed as specs
 from sybline_operator.resource.topology import Scope
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Outcome, Topology, Vhost
-from sybline_operator.topology.resources import BindingKey, NotReady, Reason, Resource, namespace_of
+from sybline_operator.topology.resources import NotReady, Reason, Resource, namespace_of
 
 _BYTES_MAX: Final = 2**64 - 1
 _CLAIM_BYTES_MAX: Final = 1024
@@ -231,11 +232,11 @@ class _OperatorPolicy(_Policy):
 
 
 _BY_NOUN: Final[dict[str, type[Claimed]]] = {
-    "vhost": _Vhost,
-    "exchange": _Exchange,
-    "binding": _Binding,
-    "policy": _Policy,
-    "operator-policy": _OperatorPolicy,
+    ClaimNoun.VHOST: _Vhost,
+    ClaimNoun.EXCHANGE: _Exchange,
+    ClaimNoun.BINDING: _Binding,
+    ClaimNoun.POLICY: _Policy,
+    ClaimNoun.OPERATOR_POLICY: _OperatorPolicy,
 }
 
 
@@ -245,7 +246,7 @@ def read_claim(claim: str) -> Claimed:
     Raises:
         ValueError: the operator does not write such a claim.
     """
-    noun, _, name = claim.partition("/")
+    noun, name = split_claim(claim)
     if noun not in _BY_NOUN:
         raise ValueError(f"{claim!r} is no claim of a resource")
     return _BY_NOUN[noun](name)

@@ -7,6 +7,7 @@ from functools import cached_property
 from types import ModuleType
 from typing import Any, Final
 
+from sybline.definitions.claims import BindingKey
 from sybline.definitions.model import Definitions, define
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
@@ -14,7 +15,6 @@ from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, 
 from sybline_operator.topology.brokers import Broker, Rejected
 from sybline_operator.topology.resources import (
     CLAIMED_KINDS,
-    BindingKey,
     ClusterUnavailable,
     NotReady,
     Owned,
@@ -66,7 +66,9 @@ class Vhost:
     @cached_property
     def bindings(self) -> set[str]:
         """The bindings, as `BindingKey` writes them."""
-        return {str(_binding_key(each)) for each in self._list("Exchanges.ListBindings", exchanges_pb2).bindings}
+        return {
+            str(BindingKey.from_binding(each)) for each in self._list("Exchanges.ListBindings", exchanges_pb2).bindings
+        }
 
     @cached_property
     def policies(self) -> dict[tuple[str, bool], vhosts_pb2.Policy]:
@@ -89,11 +91,6 @@ class Vhost:
         name = method.partition(".")[2]
         request, found = getattr(messages, f"{name}Request")(), getattr(messages, f"{name}Response")()
         return self._broker.list_all(method, request, found, vhost=self.name)
-
-
-def _binding_key(binding: exchanges_pb2.Binding) -> BindingKey:
-    destination = ("queue", binding.queue) if binding.queue else ("exchange", binding.destination_exchange)
-    return BindingKey(binding.exchange, binding.routing_key, *destination, json.loads(binding.arguments or "{}"))
 
 
 class Topology:

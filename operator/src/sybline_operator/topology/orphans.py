@@ -1,5 +1,6 @@
 """Deletes or releases an object whose resource is gone. This takes the place of finalizers (ADR-0017)."""
 
+from sybline.definitions.claims import ClaimNoun, build_claim
 from sybline.queue_options import count_messages
 from sybline.v1 import accounts_pb2, queues_pb2
 from sybline_operator.crash_points import reach
@@ -30,7 +31,7 @@ def collect(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, final: 
     if owned.kind == QUEUE_KIND:
         return _collect_queue(topology, vhost, owned.key, policy if scope.allows(owned.key) else "Retain")
     claimed = read_claim(owned.key)
-    is_default = owned.key == f"vhost/{topology.vhosts[''].about.name}"  # It cannot be deleted.
+    is_default = owned.key == build_claim(ClaimNoun.VHOST, topology.vhosts[""].about.name)  # It cannot be deleted.
     if is_default or any(claimed.check_scope(scope, {})) or (claimed.is_administrative and final is None):
         policy = "Retain"
     return _collect_claimed(topology, vhost, owned, policy)

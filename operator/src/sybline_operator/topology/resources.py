@@ -1,11 +1,11 @@
 """A resource that declares an object in the broker, as read from the API server, and why it may not be ready."""
 
-import json
 import re
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from sybline.definitions.claims import BindingKey, ClaimNoun, build_claim
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.names import GROUP, VERSION
@@ -15,7 +15,13 @@ from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete
 API_VERSION: Final = f"{GROUP}/{VERSION}"
 # In the order in which they are applied: each may name the earlier ones, as an access list names users.
 KINDS: Final = (VHOST_KIND, USER_KIND, EXCHANGE_KIND, POLICY_KIND, QUEUE_KIND, BINDING_KIND)
-CLAIMED_KINDS: Final = (VHOST_KIND, EXCHANGE_KIND, POLICY_KIND, BINDING_KIND)  # Their owners are claims.
+_NOUNS: Final = {
+    VHOST_KIND: ClaimNoun.VHOST,
+    EXCHANGE_KIND: ClaimNoun.EXCHANGE,
+    POLICY_KIND: ClaimNoun.POLICY,
+    BINDING_KIND: ClaimNoun.BINDING,
+}
+CLAIMED_KINDS: Final = tuple(_NOUNS)  # Their owners are claims.
 _OWNER: Final = re.compile(rf"(?:{'|'.join(KINDS)}) ([a-z0-9-]{{1,63}})/[a-z0-9.-]+")
 
 
@@ -60,31 +66,6 @@ class Owned(NamedTuple):
     @property
     def kind(self) -> str:
         return self.owner.partition(" ")[0]
-
-
-class BindingKey(NamedTuple):
-    """What identifies a binding."""
-
-    source: str
-    routing_key: str
-    destination_type: str
-    destination: str
-    arguments: Json
-
-    def __str__(self) -> str:
-        return json.dumps(self, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
-
-    @classmethod
-    def parse(cls, text: str) -> "BindingKey":
-        """Return the binding that `str` has written, or raise ValueError."""
-        try:
-            parts = json.loads(text)
-        except RecursionError:
-            parts = None
-        match parts:
-            case [str(source), str(routing_key), str(kind), str(destination), dict(arguments)]:
-                return cls(source, routing_key, kind, destination, arguments)
-        raise ValueError(f"{text!r} names no binding")
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,8 +128,8 @@ class Resource:
         """Return the name under which the broker records its owner: that of a queue, of a user or of a claim."""
         if self.kind not in CLAIMED_KINDS:
             return self.target
-        noun = "operator-policy" if self.spec.get("operator") else self.kind.removeprefix("Sybline").lower()
-        return f"{noun}/{self.target}"
+        noun = ClaimNoun.OPERATOR_POLICY if self.spec.get("operator") else _NOUNS[self.kind]
+        return build_claim(noun, self.target)
 
     @property
     def vhost(self) -> str:

@@ -1,0 +1,57 @@
+"""The names of the operator's claims, which are `NOUN/NAME`. The operator writes them, and definitions read them."""
+
+import json
+from enum import StrEnum
+from typing import Any, NamedTuple
+
+
+class ClaimNoun(StrEnum):
+    """The kind of a claimed object."""
+
+    VHOST = "vhost"  # It is claimed in the default virtual host.
+    EXCHANGE = "exchange"
+    BINDING = "binding"  # Its name is a `BindingKey`.
+    POLICY = "policy"
+    OPERATOR_POLICY = "operator-policy"
+
+
+def build_claim(noun: ClaimNoun, name: str) -> str:
+    """Return the name of the claim on an object."""
+    return f"{noun}/{name}"
+
+
+def split_claim(claim: str) -> tuple[str, str]:
+    """Return the noun and the object's name. The claim of another controller may have any noun."""
+    noun, _, name = claim.partition("/")
+    return noun, name
+
+
+class BindingKey(NamedTuple):
+    """What identifies a binding."""
+
+    source: str
+    routing_key: str
+    destination_type: str
+    destination: str
+    arguments: dict[str, Any]
+
+    def __str__(self) -> str:
+        return json.dumps(self, sort_keys=True, ensure_ascii=False, separators=(",", ":"))
+
+    @classmethod
+    def from_binding(cls, binding: Any) -> "BindingKey":
+        """Return the key of a `Binding` message, or of anything with its fields."""
+        destination = ("queue", binding.queue) if binding.queue else ("exchange", binding.destination_exchange)
+        return cls(binding.exchange, binding.routing_key, *destination, json.loads(binding.arguments or "{}"))
+
+    @classmethod
+    def parse(cls, text: str) -> "BindingKey":
+        """Return the binding that `str` has written, or raise ValueError."""
+        try:
+            parts = json.loads(text)
+        except RecursionError:
+            parts = None
+        match parts:
+            case [str(source), str(routing_key), str(kind), str(destination), dict(arguments)]:
+                return cls(source, routing_key, kind, destination, arguments)
+        raise ValueError(f"{text!r} names no binding")
