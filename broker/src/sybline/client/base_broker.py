@@ -111,7 +111,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             timeout: Seconds for the whole call.
             idempotency_key: The same user's publishes with this key are stored once within five minutes, so the call
                 may be retried after any error. Such a message is not batched. A retry must have the same body,
-                headers and options.
+                headers and options. It needs the permission `SubmitMessage`; with headers, options or an empty body,
+                it needs `SubmitBatchedMessages` instead.
             options: Exchange, delay, TTL and so on; see `PublishKeywords`.
 
         Returns:
