@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.delivery.frames import join_rows
+from sybline.delivery.publish_batch import join_rows
 from sybline.replication.calls import codec
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (

@@ -19,8 +19,8 @@ from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
-from sybline.delivery.frames import EntryBudget, build_frame
 from sybline.delivery.in_flight import LARGE_BYTES
+from sybline.delivery.publish_batch import EntryBudget, build_batch
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueRun
@@ -62,7 +62,7 @@ class _Batch:
         self.bytes = held_bytes(message)
         rows, body = (EnqueueRun(0, 1, len(message.body)),), memoryview(message.body)
         headers, marks = (message.headers,), () if message.marks is NO_DELIVERY_OPTIONS else (message.marks,)
-        self.command = build_frame(
+        self.command = build_batch(
             client.login, (key,), rows, body, exchanges=(exchange,), headers=headers, marks=marks
         )
 
@@ -89,7 +89,7 @@ class _Batch:
         bodies = memoryview(b"".join([each.body for each in self.messages]))
         headers = [each.headers for each in self.messages]
         marks = [each.marks for each in self.messages] if has_marks else ()
-        self.command = build_frame(client.login, keys, rows, bodies, exchanges=exchanges, headers=headers, marks=marks)
+        self.command = build_batch(client.login, keys, rows, bodies, exchanges=exchanges, headers=headers, marks=marks)
 
 
 class AmqpPublisher:

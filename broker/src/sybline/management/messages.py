@@ -15,7 +15,7 @@ from sybline.amqp_codec.properties import join_properties, split_properties
 from sybline.delivery.bodies import MemoryClaim
 from sybline.delivery.consumer import LEASE_BYTES
 from sybline.delivery.fetch import Fetch
-from sybline.delivery.frames import build_frame
+from sybline.delivery.publish_batch import build_batch
 from sybline.delivery.rows import Row, Rows
 from sybline.management.bodies import BODY_BYTES_MAX, Table, read_body, read_table
 from sybline.management.context import Json, ManagementRequest, RequestActor
@@ -86,7 +86,7 @@ async def publish(request: ManagementRequest) -> Response:
         messages.read_marks(values, headers),
     )
     check_body_size(len(body) + len(stored), bytes_max, allows_empty=True)
-    command = build_frame(
+    command = build_batch(
         actor.login,
         (key,),
         (EnqueueRun(0, 1, len(body)),),

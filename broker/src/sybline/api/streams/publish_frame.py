@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.api.streams.publish_options import RowOptions, has_options, read_destinations, read_options
-from sybline.delivery.frames import build_frame
+from sybline.delivery.publish_batch import build_batch
 from sybline.service.errors import CallError, strip_traceback
 from sybline.service.validation import check_body_size, check_known_fields, invalid
 from sybline.state_machine.commands import Caller, EnqueueFrame, EnqueueRun
@@ -71,7 +71,7 @@ def read_frame(
     check_known_fields(request, "frame")
     if (key := _key_of_single_message(request, len(bodies), body_bytes_max)) is not None:
         rows = [EnqueueRun(0, 1, len(bodies))]
-        command = build_frame(caller, (key,), rows, bodies, numbering=(request.producer, first - 1, first))
+        command = build_batch(caller, (key,), rows, bodies, numbering=(request.producer, first - 1, first))
         return FrameContent(command, rows, [])
     has_headers = request.headers or request.header_numbers
     exchanges: tuple[str, ...] = ()
@@ -101,7 +101,7 @@ def read_frame(
     if rejected:
         kept = _kept_rows(first, rows, rejected)
         valid, bodies = [rows[at] for at in kept], _bodies(bodies, rows, set(kept))
-    command = build_frame(
+    command = build_batch(
         caller,
         keys,
         valid,

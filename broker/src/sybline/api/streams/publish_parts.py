@@ -8,7 +8,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.api.streams.publish_frame import ROUTING_KEYS_MAX, FrameContent
-from sybline.delivery.frames import ROW_MESSAGES, EntryBudget
+from sybline.delivery.publish_batch import ROW_MESSAGES, EntryBudget
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun
 from sybline.state_machine.machine import StateMachine

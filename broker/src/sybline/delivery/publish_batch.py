@@ -1,4 +1,4 @@
-"""Builds the command of a publish from its rows. A row is consecutive messages that differ only in their bodies."""
+"""Builds the command for one publisher's batch. A row is consecutive messages that differ only in their bodies."""
 
 from array import array
 from collections.abc import Sequence
@@ -45,7 +45,7 @@ class EntryBudget:
         return self.cost <= limits.PUBLISH_COST_MAX
 
 
-def build_frame(
+def build_batch(
     caller: Caller,
     keys: tuple[str, ...],
     rows: Sequence[EnqueueRun],
@@ -89,7 +89,7 @@ def build_frame(
 def _join_marked_rows(
     rows: Sequence[EnqueueRun], marks: Sequence[DeliveryOptions]
 ) -> tuple[list[EnqueueRun], bytes, tuple[DeliveryOptions, ...]]:
-    """Like `join_rows`, and return the marks of each run, or none if the frame does not need state version 3.
+    """Like `join_rows`, and return the marks of each run, or none if the batch does not need state version 3.
 
     Empty bodies get runs of their own, because in a run with own sizes, readers take the size 0 for a removed message.
     """
