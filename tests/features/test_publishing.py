@@ -21,7 +21,7 @@ async def test_publish_many_stores_the_other_messages_when_one_fails(broker: Bro
     assert await drain(broker, "q") == [b"1"]
 
 
-async def test_an_idempotency_key_stores_a_repeated_publish_once(broker: Broker) -> None:
+async def test_an_idempotency_key_stores_a_retried_publish_once(broker: Broker) -> None:
     await broker.create_queue("q")
     for _ in range(2):
         await broker.publish("q", b"1", idempotency_key="k")

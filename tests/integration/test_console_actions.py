@@ -29,7 +29,7 @@ __all__ = ["amqp", "api", "client", "context", "page", "port"]
 pytestmark = [pytest.mark.integration, IN_ONE_BROWSER]
 
 
-async def test_an_administrator_looks_after_users_roles_and_queues(page: Page) -> None:
+async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> None:
     await log_in(page)
     await page.get_by_role("link", name="Queues").click()
     await page.get_by_role("button", name="New queue").click()
@@ -166,7 +166,7 @@ async def test_dead_letters_go_back_by_reason(page: Page, api: Api, client: Clie
     assert [body for _, body in await client.fetch("orders")] == [b"wrong"]
 
 
-async def test_a_consumer_that_hangs_is_told_from_a_busy_one(page: Page, api: Api, client: Client) -> None:
+async def test_a_hanging_consumer_is_distinguished_from_a_busy_one(page: Page, api: Api, client: Client) -> None:
     await client.create_queue("orders")
     await client.publish_batch([("orders", b"x")] * 4)
     for user in ("busy", "hangs"):

@@ -70,7 +70,7 @@ def test_members_find_the_file_and_the_passwords_in_one_directory() -> None:
         ({"definitions": {"secretName": "orders-admin"}}, r"secretName: the Secret orders-admin is the operator's"),
     ],
 )
-def test_a_spec_from_which_no_member_could_start_is_refused_with_the_field(spec: Json, words: str) -> None:
+def test_a_spec_from_which_no_member_could_start_is_rejected_with_the_field(spec: Json, words: str) -> None:
     with pytest.raises(SpecError, match=words):
         check_references(parse_spec(spec), NAMES)
 

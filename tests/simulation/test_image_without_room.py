@@ -69,7 +69,7 @@ def installs(stage: Stage) -> bool:
     return stage.nodes[BEHIND].applied_index >= stage.journal(LEADER).checkpoint_index > 0
 
 
-def test_an_image_that_cannot_fit_is_not_begun_and_no_data_is_sent(stage: Stage) -> None:
+def test_a_snapshot_transfer_that_cannot_fit_does_not_start_and_sends_no_data(stage: Stage) -> None:
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 1)
     assert stage.nodes[BEHIND].lacks_room
@@ -80,7 +80,7 @@ def test_an_image_that_cannot_fit_is_not_begun_and_no_data_is_sent(stage: Stage)
     assert stage.nodes[BEHIND].leader == LEADER
 
 
-def test_a_member_that_hears_of_nothing_but_an_image_is_not_ready_before_it_has_that(stage: Stage) -> None:
+def test_a_member_that_receives_only_a_snapshot_is_not_ready_before_it_is_installed(stage: Stage) -> None:
     behind = stage.nodes[BEHIND]
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 4)
@@ -114,7 +114,7 @@ def test_a_member_that_goes_away_keeps_no_old_files_at_the_leader(stage: Stage) 
 
 
 @pytest.mark.slow
-def test_a_member_arrives_although_a_checkpoint_takes_less_time_than_its_image(stage: Stage) -> None:
+def test_a_member_catches_up_although_a_checkpoint_takes_less_time_than_its_snapshot_transfer(stage: Stage) -> None:
     leader, behind = stage.nodes[LEADER], stage.nodes[BEHIND]
     for _ in range(100):
         stage.propose(LEADER, 15)
@@ -125,7 +125,7 @@ def test_a_member_arrives_although_a_checkpoint_takes_less_time_than_its_image(s
     assert stage.journal(LEADER).checkpoint_index >= leader.applied_index - 100, "and they go on"
 
 
-def test_a_disk_that_fills_up_while_an_image_arrives_loses_the_image_and_nothing_else(stage: Stage) -> None:
+def test_a_disk_that_fills_up_during_a_snapshot_transfer_loses_only_the_snapshot(stage: Stage) -> None:
     disk = stage.disks[BEHIND]
     names = set(disk.durable_files(stage.journal(BEHIND)._path.parent))
     pass_heartbeats(stage, 1)  # begun
@@ -138,7 +138,7 @@ def test_a_disk_that_fills_up_while_an_image_arrives_loses_the_image_and_nothing
     assert installs(stage)
 
 
-def test_an_image_that_takes_the_place_of_another_waits_until_that_is_removed(stage: Stage) -> None:
+def test_a_snapshot_that_replaces_another_waits_until_that_is_removed(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND, rounds=5)
     behind, disk = stage.nodes[BEHIND], stage.disks[BEHIND]
@@ -156,7 +156,7 @@ def test_an_image_that_takes_the_place_of_another_waits_until_that_is_removed(st
     assert installs(stage)
 
 
-def test_a_disk_that_is_full_when_the_image_is_verified_loses_the_image_alone(stage: Stage) -> None:
+def test_a_disk_that_is_full_when_the_snapshot_is_verified_loses_only_the_snapshot(stage: Stage) -> None:
     no_space = OSError(errno.ENOSPC, "No space left on device")
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND)
@@ -176,7 +176,7 @@ def test_another_error_of_the_disk_ends_the_member(stage: Stage) -> None:
         pass_heartbeats(stage, 1)
 
 
-def test_a_paused_follower_gets_the_newest_image_so_that_the_leader_need_not_keep_old_files(stage: Stage) -> None:
+def test_a_paused_follower_gets_the_newest_snapshot_so_that_the_leader_need_not_keep_old_files(stage: Stage) -> None:
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 2)
     before = stage.journal(LEADER).checkpoint_index

@@ -231,7 +231,7 @@ async def test_a_connection_is_a_session_that_lasts_while_its_member_renews_it(m
     assert (ending(await channel.receive()), counts(member)) == (("connection", 320), None)
 
 
-async def test_a_close_that_was_not_applied_is_repeated(member: Amqp) -> None:
+async def test_a_close_that_was_not_applied_is_retried(member: Amqp) -> None:
     channel = await with_queue(member, exclusive=True)
     member.api.log.error = Overloaded("pending proposals")
     await channel.client.drop()
@@ -269,7 +269,7 @@ async def test_a_method_that_finds_no_leader_closes_the_connection(member: Amqp,
     assert ending(await channel.ask(method, queue="q")) == ("connection", 320)
 
 
-async def test_a_login_is_refused_while_members_are_too_old(member: Amqp) -> None:
+async def test_a_login_is_rejected_while_members_are_too_old(member: Amqp) -> None:
     member.api.log.error = MembersTooOld("member 3 runs an earlier release")
     close = await (await member.dial()).log_in()
     assert (ending(close), "member 3 runs an earlier release" in close["reply_text"]) == (("connection", 320), True)

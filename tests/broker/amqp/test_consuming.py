@@ -277,7 +277,7 @@ async def test_gets_of_many_channels_write_only_while_the_socket_has_room(member
     assert sorted([(await each.receive()).body for each in channels]) == list(THREE)
 
 
-async def test_empty_gets_repeated_declarations_channels_and_idle_consumers_write_nothing(member: Amqp) -> None:
+async def test_empty_gets_redeclarations_channels_and_idle_consumers_write_nothing(member: Amqp) -> None:
     async def start(channel: Channel) -> None:
         await channel.call("exchange.declare", exchange="x", exchange_type="topic")
         await channel.call("queue.declare", queue="q", arguments={"x-message-ttl": 1000})

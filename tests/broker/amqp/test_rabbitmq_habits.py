@@ -172,7 +172,7 @@ async def test_an_unbind_removes_only_the_binding_with_its_arguments(member: Amq
     assert counts(member) == (4, 0)
 
 
-async def test_a_user_who_may_not_bind_repeats_a_binding_with_any_arguments(member: Amqp) -> None:
+async def test_a_user_who_may_not_bind_can_redeclare_a_binding_with_any_arguments(member: Amqp) -> None:
     binding = {"queue": "q", "exchange": "amq.direct", "routing_key": "k"}
     await (await with_queue(member)).call("queue.bind", **binding)
     await member.api.add_user("worker", "CONSUMER")

@@ -61,7 +61,7 @@ def test_arguments_become_options() -> None:
         assert arguments.queue_options(given_arguments) == QueueOptions(**options), given_arguments
 
 
-def test_a_refusal_names_the_argument_and_the_remedy() -> None:
+def test_an_error_names_the_argument_and_the_remedy() -> None:
     for name, value, remedy in REFUSED:
         with pytest.raises(ValueError, match=f"invalid arg '{name}': .*{remedy}"):
             arguments.queue_options({name: value})
@@ -88,7 +88,7 @@ VALUES = (
 
 
 @given(st.dictionaries(st.sampled_from(arguments.COMPARED_ARGUMENTS), VALUES, max_size=2))
-def test_any_arguments_are_refused_or_give_options_within_their_ranges(values: dict[str, Any]) -> None:
+def test_any_arguments_are_rejected_or_give_options_within_their_ranges(values: dict[str, Any]) -> None:
     try:
         options, refusal = arguments.queue_options(values), ""
     except ValueError as error:

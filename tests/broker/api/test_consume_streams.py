@@ -22,7 +22,7 @@ from tests.support.waiting import wait_for
 pytestmark = pytest.mark.usefixtures("queue")
 
 
-async def test_headers_come_with_their_messages_and_malformed_ones_refuse_no_other_message(client: Client) -> None:
+async def test_headers_are_delivered_and_malformed_ones_fail_no_other_message(client: Client) -> None:
     large = pb.Headers(data={"large": bytes(limits.HEADERS_BYTES_MAX)})
     sets = [pb.Headers(), pb.Headers(texts={"a": "1"}), large, pb.Headers(texts={"b": "2"}, data={"c": b"\xff"})]
     async with stream(client, "Publish") as publish, stream(client, "Consume") as consume:
@@ -146,7 +146,7 @@ async def test_a_publish_takes_the_lease_of_one_waiting_consumer_along_into_the_
         assert count_leases(api) == 1
 
 
-async def test_a_stream_that_ends_gives_back_what_has_no_answer_and_not_as_failed(client: Client) -> None:
+async def test_a_closed_stream_requeues_unacked_messages_without_a_failed_attempt(client: Client) -> None:
     await client.publish_batch([("q", b"1"), ("q", b"2")])
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=2))
@@ -174,7 +174,7 @@ async def test_a_stream_ends_although_no_majority_stores_the_end_of_its_session(
         await consume.read_all()
 
 
-async def test_a_stream_that_breaks_gives_back_its_messages(api: Api, client: Client) -> None:
+async def test_a_broken_stream_requeues_its_messages(api: Api, client: Client) -> None:
     await client.publish("q", b"1")
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
@@ -311,7 +311,7 @@ async def test_a_member_that_stops_takes_no_new_stream(api: Api, client: Client)
         )
 
 
-async def test_a_stream_whose_session_has_ended_brings_no_message_but_takes_answers(
+async def test_a_stream_whose_session_has_ended_delivers_nothing_but_accepts_acks(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consumers, "RENEW_S", 0.02)
@@ -372,7 +372,7 @@ async def test_a_connection_outlives_each_of_its_streams(api: Api) -> None:
 
 
 # --- bounds ---
-async def test_a_consumer_keeps_all_its_credit_while_its_answers_are_stored(client: Client) -> None:
+async def test_a_consumer_keeps_all_its_credit_while_its_acks_are_stored(client: Client) -> None:
     await client.publish_batch([("q", b"x")] * 3)
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=10_000))
@@ -381,7 +381,7 @@ async def test_a_consumer_keeps_all_its_credit_while_its_answers_are_stored(clie
         assert (await consume.read()).answered == 2
 
 
-async def test_a_consumer_may_send_many_requests_while_answers_are_slow(api: Api, client: Client) -> None:
+async def test_a_consumer_may_send_many_requests_while_acks_are_slow(api: Api, client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
         await client.publish("q", b"x")
@@ -447,7 +447,7 @@ async def test_a_message_whose_body_is_gone_takes_no_credit(api: Api, client: Cl
         ),
     ],
 )
-async def test_a_consumer_answers_no_more_messages_than_it_can_have(
+async def test_a_consumer_cannot_ack_or_nack_more_messages_than_it_can_hold(
     client: Client, request_: pb.ConsumeRequest, text: str
 ) -> None:
     async with stream(client, "Consume") as consume:
@@ -455,7 +455,7 @@ async def test_a_consumer_answers_no_more_messages_than_it_can_have(
         assert await consume.fails_with() == (grpc.StatusCode.INVALID_ARGUMENT, text)
 
 
-async def test_an_answer_to_the_largest_id_is_too_late(client: Client) -> None:
+async def test_an_ack_of_the_largest_id_counts_as_too_late(client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[2**64 - 1])))
         assert (await consume.read()).answered_too_late == 1

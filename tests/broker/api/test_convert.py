@@ -151,7 +151,9 @@ def test_one_message_and_a_batch_of_one_are_the_same_content() -> None:
         ),
     ],
 )
-def test_a_malformed_message_refuses_its_batch_by_number(second: tuple[str, bytes], field: str, text: str) -> None:
+def test_a_malformed_message_fails_its_batch_and_is_named_by_number(
+    second: tuple[str, bytes], field: str, text: str
+) -> None:
     with pytest.raises(CallError) as info:
         read_batch(batch(("k", b"a"), second, ("k", b"")))
     assert (info.value.code, info.value.text) == ("INVALID_ARGUMENT", text)
@@ -170,7 +172,7 @@ def test_the_entry_of_the_most_wasteful_request_fits_into_the_log() -> None:
     assert len(encode_request(1 << 63, 1 << 62, 1 << 62, command)) <= limits.ENTRY_BYTES_MAX
 
 
-def test_too_many_distinct_keys_are_refused() -> None:
+def test_too_many_distinct_keys_are_rejected() -> None:
     keys = [(f"k{number}", b"a") for number in range(limits.BATCH_KEYS_MAX + 1)]
     with pytest.raises(CallError, match="distinct routing keys in a batch exceeds the limit of"):
         read_batch(batch(*keys))
@@ -199,5 +201,5 @@ def test_a_message_is_encoded_as_protobuf_does_and_as_long_as_the_checkout_count
     assert len(encoded) == encoded_bytes(size)
 
 
-def test_the_largest_body_fits_into_an_answer() -> None:
+def test_the_largest_body_fits_into_a_response() -> None:
     assert encoded_bytes(limits.BODY_BYTES_DEFAULT) <= limits.MESSAGE_BYTES_MAX

@@ -64,7 +64,7 @@ def test_these_are_all_methods() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", WITH_SESSION)
-async def test_a_call_without_a_session_is_refused_before_its_shape_is_looked_at(api: Api, method: str) -> None:
+async def test_a_call_without_a_session_is_rejected_before_it_is_validated(api: Api, method: str) -> None:
     async with Client(api.address) as client:
         with refused("UNAUTHENTICATED", NO_AUTH) as info:
             await client.call(method, METHODS[method])
@@ -77,7 +77,7 @@ async def test_a_call_without_a_session_is_refused_before_its_shape_is_looked_at
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", WITH_SESSION)
-async def test_an_unknown_token_is_looked_up_at_the_leader_before_it_is_refused(api: Api, method: str) -> None:
+async def test_an_unknown_token_is_looked_up_at_the_leader_before_it_is_rejected(api: Api, method: str) -> None:
     async with Client(api.address) as client:
         client.metadata = (("username", ADMIN), ("syb-token", "6f1a2b3c"))
         with refused("UNAUTHENTICATED", NO_AUTH):
@@ -118,7 +118,7 @@ async def test_a_token_ends_with_its_time(api: Api, client: Client) -> None:
         await client.create_queue("q")
 
 
-async def test_a_session_that_ended_elsewhere_is_refused_by_the_command_itself(api: Api, client: Client) -> None:
+async def test_a_session_that_ended_elsewhere_is_rejected_by_the_command_itself(api: Api, client: Client) -> None:
     await client.create_queue("q")
     command = api.log.proposed[-1]
     api.log.commit_elsewhere(CloseSession(command.caller))
@@ -153,7 +153,7 @@ async def test_unknown_methods_are_unimplemented(client: Client) -> None:
         assert info.value.code() == grpc.StatusCode.UNIMPLEMENTED
 
 
-async def test_too_much_metadata_is_refused_for_good(client: Client) -> None:
+async def test_too_much_metadata_is_a_permanent_error(client: Client) -> None:
     """RESOURCE_EXHAUSTED, with which gRPC refuses it, tells a client to try again."""
     fitting = client.metadata
     for size in (limits.METADATA_BYTES_MAX, 3 * limits.METADATA_BYTES_MAX):
@@ -169,7 +169,7 @@ async def test_too_much_metadata_is_refused_for_good(client: Client) -> None:
 
 
 @pytest.mark.parametrize("size", [limits.MESSAGE_BYTES_MAX, 20 * limits.MIB])
-async def test_z4_a_body_above_what_grpc_takes_at_once_is_refused_for_good_and_the_connection_goes_on(
+async def test_z4_a_body_above_the_grpc_limit_is_a_permanent_error_and_the_connection_stays_open(
     client: Client, size: int
 ) -> None:
     with refused("INVALID_ARGUMENT", f"exceeds the limit of {limits.MESSAGE_BYTES_MAX} bytes"):
@@ -213,14 +213,14 @@ async def test_the_outcome_of_a_command_shows_in_the_code(
         await client.publish("q", b"a")
 
 
-async def test_a_lost_reply_is_an_unknown_outcome_and_a_repeat_is_ok(api: Api, client: Client) -> None:
+async def test_a_lost_reply_is_an_unknown_outcome_and_a_retry_succeeds(api: Api, client: Client) -> None:
     api.log.lost_reply = OutcomeUnknown("the leader changed")
     with refused("UNKNOWN", "the outcome of the call is unknown"):
         await client.create_queue("q")
     await client.create_queue("q")
 
 
-async def test_a_bug_is_an_answer_with_a_constant_text_and_is_counted(api: Api, client: Client) -> None:
+async def test_a_bug_is_an_error_with_a_constant_text_and_is_counted(api: Api, client: Client) -> None:
     api.log.error = ZeroDivisionError("secrets of the broker")
     with refused("INTERNAL", "internal error of this member") as info:
         await client.create_queue("q")
@@ -302,7 +302,7 @@ async def test_a_call_whose_client_leaves_is_counted_and_its_command_stays(api: 
 
 
 # --- counts ---
-async def test_refused_calls_are_counted_with_their_code(api: Api, client: Client) -> None:
+async def test_rejected_calls_are_counted_with_their_code(api: Api, client: Client) -> None:
     async with Client(api.address) as stranger:
         with refused("UNAUTHENTICATED"):
             await stranger.publish("q", b"a")
@@ -327,7 +327,7 @@ async def test_refused_calls_are_counted_with_their_code(api: Api, client: Clien
         ("/sybline.v1.Streams/Publish", frame(1, b"x" * 1_000_000).SerializeToString()),
     ],
 )
-async def test_a_member_keeps_nothing_of_a_request_that_it_has_refused(
+async def test_a_member_keeps_nothing_of_a_request_that_it_has_rejected(
     api: Api, client: Client, path: str, request_: bytes
 ) -> None:
     async def send(times: int) -> None:
@@ -349,7 +349,7 @@ async def test_a_member_keeps_nothing_of_a_request_that_it_has_refused(
         gc.enable()
 
 
-async def test_a_call_that_was_refused_is_gone_with_what_nobody_has_read_of_it(client: Client) -> None:
+async def test_a_rejected_call_is_freed_with_its_unread_data(client: Client) -> None:
     def count_calls() -> int:
         kinds = map(type, gc.get_objects())
         return sum(kind.__name__ in ("_ServicerContext", "Stream") and hasattr(kind, "peer") for kind in kinds)

@@ -54,7 +54,9 @@ async def test_messages_come_in_order_with_ids_that_name_their_positions(client:
     assert ids == sorted(ids)
 
 
-async def test_the_amount_bounds_the_answer_and_the_next_one_brings_others(client: Client, queue: str) -> None:
+async def test_the_amount_bounds_the_response_and_the_next_fetch_returns_other_messages(
+    client: Client, queue: str
+) -> None:
     await client.publish_batch([(queue, b"a"), (queue, b"b"), (queue, b"c")])
     first = await client.fetch(queue, 2)
     assert [body for _, body in first] == [b"a", b"b"]
@@ -63,13 +65,13 @@ async def test_the_amount_bounds_the_answer_and_the_next_one_brings_others(clien
     assert await client.fetch(queue, 3, repeated=True) == [*first, *second]
 
 
-async def test_the_header_of_a_repeated_fetch_has_one_value(client: Client, queue: str) -> None:
+async def test_the_header_syb_repeated_accepts_only_true(client: Client, queue: str) -> None:
     request = mq_pb2.RequestMessageData(queueName=queue, amount=1)
     with refused("INVALID_ARGUMENT", "syb-repeated must be true, or left out"):
         await client.call("GetMessages", request, more=(("syb-repeated", "yes"),))
 
 
-async def test_before_all_members_know_repeated_fetches_each_fetch_is_one(client: Client, api: Api, queue: str) -> None:
+async def test_in_state_version_1_every_fetch_acts_as_with_syb_repeated(client: Client, api: Api, queue: str) -> None:
     api.log.machine._state.version = versions.FIRST
     await client.publish(queue, b"a")
     first = await client.fetch(queue)
@@ -77,7 +79,7 @@ async def test_before_all_members_know_repeated_fetches_each_fetch_is_one(client
     assert await client.fetch(queue, repeated=True) == first
 
 
-async def test_a_caller_that_leaves_before_its_answer_gives_the_messages_back(
+async def test_messages_are_requeued_if_the_caller_leaves_before_the_response(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     await client.publish_batch([(queue, b"a"), (queue, b"b")])
@@ -116,7 +118,7 @@ async def test_workers_that_share_a_login_handle_each_message_once(client: Clien
 
 
 # --- nothing to fetch ---
-async def test_an_empty_queue_is_answered_without_a_log_entry(api: Api, client: Client, queue: str) -> None:
+async def test_a_fetch_from_an_empty_queue_writes_no_log_entry(api: Api, client: Client, queue: str) -> None:
     before, barriers = len(api.log.proposed), api.log.barriers
     for _ in range(3):
         assert await client.fetch(queue) == []
@@ -141,7 +143,9 @@ async def test_a_queue_created_or_deleted_elsewhere_a_moment_ago_is_known(api: A
         await client.fetch(queue)
 
 
-async def test_an_empty_queue_without_a_leader_is_no_answer(api: Api, client: Client, queue: str) -> None:
+async def test_a_fetch_from_an_empty_queue_is_unavailable_without_a_leader(
+    api: Api, client: Client, queue: str
+) -> None:
     api.log.error = NoLeader("none")
     with refused("UNAVAILABLE", "cannot communicate with non-leader nodes"):
         await client.fetch(queue)
@@ -192,7 +196,7 @@ async def test_the_leader_remembers_its_own_pollers(api: Api, client: Client, qu
     assert api.log.notes == []
 
 
-async def test_a_follower_tells_the_leader_of_a_poller_once_in_a_while(api: Api, client: Client, queue: str) -> None:
+async def test_a_follower_reports_a_poller_to_the_leader_periodically(api: Api, client: Client, queue: str) -> None:
     api.log.is_leader = False
     consumer = api.log.proposed[-1].caller.consumer
     note = poll_note(queue, consumer)
@@ -253,7 +257,9 @@ async def test_a_follower_asks_the_leader_who_polls(api: Api, client: Client, qu
 
 
 # --- answers ---
-async def test_answers_are_not_compressed_for_who_echoes_the_servers_offer(client: Client, queue: str) -> None:
+async def test_responses_are_not_compressed_for_a_client_that_echoes_the_servers_offer(
+    client: Client, queue: str
+) -> None:
     await client.publish(queue, bytes(20_000))
     request = mq_pb2.RequestMessageData(queueName=queue, amount=1).SerializeToString()
     answer = await raw_unary(client.address, GET_MESSAGES, request, [*client.metadata, ECHO, ECHO])
@@ -261,7 +267,7 @@ async def test_answers_are_not_compressed_for_who_echoes_the_servers_offer(clien
     assert mq_pb2.MessageCollection.FromString(answer.message).messages[0].data == bytes(20_000)
 
 
-async def test_an_answer_of_exactly_the_limit_passes_and_one_more_byte_waits(client: Client, queue: str) -> None:
+async def test_a_response_of_exactly_the_limit_passes_and_one_more_byte_waits(client: Client, queue: str) -> None:
     """Two messages that fill 4,194,304 encoded bytes; a third of one byte finds no room."""
     answer = mq_pb2.MessageCollection()
     size = 2_000_000
@@ -282,7 +288,7 @@ async def test_an_answer_of_exactly_the_limit_passes_and_one_more_byte_waits(cli
     assert [body for _, body in await client.fetch(queue)] == [b"x"]
 
 
-async def test_large_messages_come_in_answers_that_fit(client: Client, queue: str) -> None:
+async def test_large_messages_come_in_responses_that_fit(client: Client, queue: str) -> None:
     for number in range(6):
         await client.publish(queue, bytes([number]) * 1_000_000)
     seen: list[int] = []
@@ -294,7 +300,7 @@ async def test_large_messages_come_in_answers_that_fit(client: Client, queue: st
     assert seen == list(range(6))
 
 
-async def test_a_body_that_was_settled_while_the_answer_was_built_is_left_out(
+async def test_a_message_that_was_acked_while_the_response_was_built_is_left_out(
     api: Api, client: Client, queue: str
 ) -> None:
     for body in (b"a", b"b"):
@@ -323,7 +329,7 @@ async def test_a_disk_that_hangs_ends_a_fetch_with_its_deadline(
     assert [body for _, body in await client.fetch(queue)] == [b"a"], "it was given back"
 
 
-async def test_a_session_that_takes_no_answers_keeps_a_few_and_waits(
+async def test_a_session_that_reads_no_responses_buffers_a_few_and_waits(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     large = bytes(limits.LARGE_ANSWER_BYTES)
@@ -383,7 +389,7 @@ async def test_a_fetch_that_waits_gets_a_message_as_soon_as_it_is_published(
     assert api.log.barriers == barriers
 
 
-async def test_without_a_message_a_waiting_fetch_answers_with_nothing_in_time(
+async def test_without_a_message_a_waiting_fetch_returns_empty_in_time(
     client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert await client.fetch(queue, wait_ms=50) == []
@@ -441,7 +447,7 @@ async def test_a_waiting_fetch_ends_with_its_queue_and_without_an_error_when_its
 
 
 @pytest.mark.usefixtures("long_waits")
-async def test_too_many_waiting_fetches_are_refused_and_others_go_on(
+async def test_too_many_waiting_fetches_are_rejected_and_others_go_on(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LONG_CALLS_MAX", 1)

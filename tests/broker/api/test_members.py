@@ -78,7 +78,7 @@ def test_these_are_all_methods() -> None:
 
 
 @pytest.mark.parametrize("method", REQUESTS)
-async def test_a_call_without_a_session_is_refused(api: Api, method: str) -> None:
+async def test_a_call_without_a_session_is_rejected(api: Api, method: str) -> None:
     async with Client(api.address) as stranger:
         with refused("UNAUTHENTICATED", NO_AUTH):
             await call_as(stranger, method, REQUESTS[method])
@@ -86,7 +86,7 @@ async def test_a_call_without_a_session_is_refused(api: Api, method: str) -> Non
 
 
 @pytest.mark.parametrize("roles", [(), ("PRODUCER", "CONSUMER")])
-async def test_who_may_not_manage_the_cluster_is_refused_everything(api: Api, roles: tuple[str, ...]) -> None:
+async def test_a_user_who_may_not_manage_the_cluster_is_denied_every_call(api: Api, roles: tuple[str, ...]) -> None:
     await api.add_user("ann", *roles)
     async with api.client("ann") as ann:
         for method, request in REQUESTS.items():
@@ -200,7 +200,7 @@ async def test_the_status_says_what_the_member_is(api: Api, call: Call) -> None:
     assert status.publishes_refused_because == ""
 
 
-async def test_the_status_tells_what_is_wrong(api: Api, call: Call) -> None:
+async def test_the_status_reports_what_is_wrong(api: Api, call: Call) -> None:
     certificates = (
         CertificateInUse("clients", 86_400.0, ends_soon=True),
         CertificateInUse("peers", -1.5, ends_soon=True),
@@ -232,7 +232,7 @@ async def test_a_stop_is_judged_on_the_leaders_view(api: Api, call: Call) -> Non
     assert verdict.evidence.lag_entries_max == limits.CAUGHT_UP_LAG_ENTRIES_MAX
 
 
-async def test_a_leader_is_to_hand_over_first(api: Api, call: Call) -> None:
+async def test_a_leader_must_transfer_leadership_before_it_stops(api: Api, call: Call) -> None:
     verdict = await call("MayStop", pb.MayStopRequest(id=1))
     assert (verdict.allowed, verdict.reason) == (False, pb.STOP_REASON_LEADS)
     assert verdict.evidence.hand_over_to in (2, 3)
@@ -271,7 +271,7 @@ async def test_nobody_is_added_who_does_not_say_who_it_is(api: Api, call: Call) 
     assert api.log.changes == []
 
 
-async def test_who_listens_at_an_address_is_told_whatever_it_belongs_to(api: Api, call: Call) -> None:
+async def test_the_member_at_an_address_is_identified_whatever_its_cluster(api: Api, call: Call) -> None:
     api.log.listeners[NEW] = MemberIdentity(JOINER, "nine", cluster_uid=78)
     found = await call("IdentifyMember", pb.IdentifyMemberRequest(address=NEW))
     assert (found.id, found.name, found.cluster_uid) == (JOINER, "nine", 78)
@@ -325,7 +325,7 @@ CODES = {
 
 
 @pytest.mark.parametrize("reason", ChangeReason)
-async def test_a_refused_change_says_why_in_code_text_and_details(api: Api, call: Call, reason: ChangeReason) -> None:
+async def test_a_rejected_change_says_why_in_code_text_and_details(api: Api, call: Call, reason: ChangeReason) -> None:
     api.log.change_error = ChangeRejected(reason, "because of the moon")
     with refused(CODES[reason], "because of the moon") as info:
         await call("RemoveMember", pb.RemoveMemberRequest(id=3, expected_version=4))
@@ -347,7 +347,7 @@ async def test_a_refused_change_says_why_in_code_text_and_details(api: Api, call
     ],
 )
 @pytest.mark.parametrize("method", CHANGES)
-async def test_a_change_without_an_answer_says_whether_it_may_be_made(
+async def test_a_change_without_a_reply_reports_whether_it_may_have_been_applied(
     api: Api, call: Call, method: str, raised: Any, code: str, reason: str
 ) -> None:
     api.log.change_error = raised
@@ -356,7 +356,7 @@ async def test_a_change_without_an_answer_says_whether_it_may_be_made(
     assert reason_of(info.value) == reason
 
 
-async def test_a_change_that_was_made_without_an_answer_is_not_made_twice(api: Api, call: Call) -> None:
+async def test_a_change_that_was_applied_without_a_reply_is_not_applied_twice(api: Api, call: Call) -> None:
     api.log.lost_change = OutcomeUnknown("the leader changed")
     request = pb.RemoveMemberRequest(id=3, expected_version=4)
     with refused("UNKNOWN"):
@@ -374,7 +374,7 @@ async def test_leadership_moves_to_who_is_named_or_to_the_fittest(api: Api, call
     assert api.log.transfers == [target or None]
 
 
-async def test_a_learner_and_a_stranger_cannot_lead(api: Api, call: Call) -> None:
+async def test_a_learner_and_an_unknown_member_cannot_become_leader(api: Api, call: Call) -> None:
     await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
     with refused("FAILED_PRECONDITION", "is a learner") as info:
         await call("TransferLeadership", pb.TransferLeadershipRequest(target=JOINER))
@@ -385,7 +385,7 @@ async def test_a_learner_and_a_stranger_cannot_lead(api: Api, call: Call) -> Non
     assert api.log.transfers == []
 
 
-async def test_a_transfer_that_nobody_takes_is_refused(api: Api, call: Call) -> None:
+async def test_a_leadership_transfer_that_no_member_accepts_fails(api: Api, call: Call) -> None:
     api.log.can_transfer = False
     with refused("FAILED_PRECONDITION", "did not move away from member 1") as info:
         await call("TransferLeadership", pb.TransferLeadershipRequest())

@@ -54,7 +54,9 @@ async def test_calls_that_never_send_their_request_keep_nobody_out(api: Api, cli
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", METHODS)
-async def test_calls_that_never_take_their_answer_keep_nobody_out(api: Api, client: Client, method: str) -> None:
+async def test_calls_that_never_read_their_response_block_no_other_client(
+    api: Api, client: Client, method: str
+) -> None:
     async with unfinished_calls(api.address, method, 2 * CALLS_MAX, request=b""):
         await client.create_queue("q")
         async with api.client() as newcomer:
@@ -176,7 +178,7 @@ async def _is_answered(stub: health_pb2_grpc.HealthStub) -> bool:
     return True
 
 
-async def test_a_stranger_is_refused_while_its_request_is_still_to_come(api: Api) -> None:
+async def test_an_unauthenticated_client_is_rejected_before_its_request_arrives(api: Api) -> None:
     never_ending = asyncio.Event()
 
     async def requests() -> AsyncIterator[bytes]:

@@ -35,7 +35,7 @@ async def test_frames_are_confirmed_by_the_number_of_their_last_message(client: 
     assert [body for _, body in await client.fetch("q")] == [b"one", b"two", b"three"]
 
 
-async def test_a_message_that_is_refused_spoils_no_other(client: Client) -> None:
+async def test_a_rejected_message_fails_no_other(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         request = pb.PublishRequest(
             producer=PRODUCER,
@@ -101,7 +101,7 @@ async def test_a_stream_waits_for_room_on_the_disks_by_ending_with_a_reason(api:
         assert await publish.fails_with() == (grpc.StatusCode.RESOURCE_EXHAUSTED, "disk is almost full on member 2")
 
 
-async def test_a_stream_without_a_session_is_refused(client: Client) -> None:
+async def test_a_stream_without_a_session_is_rejected(client: Client) -> None:
     client.metadata = ()
     async with stream(client, "Publish") as publish:
         assert await publish.fails_with() == (grpc.StatusCode.UNAUTHENTICATED, "no valid auth token provided")

@@ -71,7 +71,7 @@ async def test_a_body_above_the_limit_is_named_and_the_connection_goes_on(client
     assert await client.fetch(queue) == []
 
 
-async def test_permission_comes_before_existence_and_a_batch_is_refused_whole(
+async def test_permission_comes_before_existence_and_the_whole_batch_is_denied(
     api: Api, client: Client, queue: str
 ) -> None:
     await api.add_user("ann", "CONSUMER")
@@ -85,7 +85,7 @@ async def test_permission_comes_before_existence_and_a_batch_is_refused_whole(
     assert published(api) == []
 
 
-async def test_a_batch_that_no_queue_could_take_is_refused_before_it_is_replicated(
+async def test_a_batch_that_no_queue_could_take_is_rejected_before_it_is_replicated(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 2)
@@ -137,7 +137,7 @@ async def test_a_right_granted_elsewhere_a_moment_ago_counts_here(api: Api, clie
         await ann.publish(queue, b"a")
 
 
-async def test_an_unknown_key_refuses_the_batch_and_up_to_ten_are_named(client: Client, queue: str) -> None:
+async def test_an_unknown_key_fails_the_batch_and_up_to_ten_are_named(client: Client, queue: str) -> None:
     with refused("NOT_FOUND", "routing key does not exist: 'k0', 'k1'") as info:
         await client.publish_batch([(queue, b"a"), *((f"k{n}", b"b") for n in range(12))])
     assert "'k9'" in (info.value.details() or "")
@@ -146,14 +146,14 @@ async def test_an_unknown_key_refuses_the_batch_and_up_to_ten_are_named(client: 
 
 
 # --- idempotency keys ---
-async def test_a_repeat_with_the_same_key_is_stored_once(client: Client, queue: str) -> None:
+async def test_a_retry_with_the_same_key_is_stored_once(client: Client, queue: str) -> None:
     for _ in range(3):
         await client.publish(queue, b"a", idempotency_key="one")
     await client.publish(queue, b"a", idempotency_key="two")
     assert await client.drain(queue) == [b"a", b"a"]
 
 
-async def test_a_key_with_other_content_is_refused(client: Client, queue: str) -> None:
+async def test_a_key_with_other_content_is_rejected(client: Client, queue: str) -> None:
     await client.publish(queue, b"a", idempotency_key="one")
     with refused("ALREADY_EXISTS", "idempotency key 'one' was used for other content"):
         await client.publish(queue, b"b", idempotency_key="one")
@@ -168,7 +168,7 @@ async def test_a_batch_takes_a_key_too(client: Client, queue: str) -> None:
 
 
 @pytest.mark.parametrize("key", ["", "a b", "k" * 129])
-async def test_a_malformed_key_is_refused(client: Client, queue: str, key: str) -> None:
+async def test_a_malformed_key_is_rejected(client: Client, queue: str, key: str) -> None:
     client.metadata = (*client.metadata, ("syb-idempotency-key", key))
     with refused("INVALID_ARGUMENT", "syb-idempotency-key must be 1 to 128 bytes"):
         await client.publish(queue, b"a")
@@ -179,7 +179,7 @@ async def test_a_malformed_key_is_refused(client: Client, queue: str, key: str) 
     ("resource", "text"),
     [(Resource.DISK, "disk is almost full on member 2"), (Resource.MEMORY, "memory is almost full on member 2")],
 )
-async def test_z5_a_shortage_refuses_publishes_and_nothing_else(
+async def test_z5_a_resource_alarm_blocks_only_publishes(
     api: Api, client: Client, queue: str, resource: Resource, text: str
 ) -> None:
     await client.publish(queue, b"a")
@@ -195,7 +195,9 @@ async def test_z5_a_shortage_refuses_publishes_and_nothing_else(
     await client.publish(queue, b"b")
 
 
-async def test_in_a_shortage_a_repeat_is_ok_and_writes_nothing(api: Api, client: Client, queue: str) -> None:
+async def test_during_a_resource_alarm_a_duplicate_succeeds_and_writes_nothing(
+    api: Api, client: Client, queue: str
+) -> None:
     await client.publish(queue, b"a", idempotency_key="one")
     api.log.short = ResourceAlarm(2, Resource.DISK)
     before = len(api.log.proposed)
@@ -207,7 +209,7 @@ async def test_in_a_shortage_a_repeat_is_ok_and_writes_nothing(api: Api, client:
     assert len(api.log.proposed) == before
 
 
-async def test_who_may_not_publish_is_told_nothing_of_shortages(api: Api, queue: str) -> None:
+async def test_a_user_who_may_not_publish_learns_nothing_of_resource_alarms(api: Api, queue: str) -> None:
     await api.add_user("ann")
     api.log.short = ResourceAlarm(2, Resource.DISK)
     async with api.client("ann") as ann:

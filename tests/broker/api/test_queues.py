@@ -25,7 +25,7 @@ async def test_a_request_of_the_first_release_has_no_limit_and_no_dead_letters(a
     assert (command.retry_limit, command.dead_letter) == (0, False)
 
 
-async def test_a_repeated_creation_is_ok_and_a_different_one_says_how(client: Client) -> None:
+async def test_creation_is_idempotent_and_a_conflict_names_the_difference(client: Client) -> None:
     for _ in range(2):
         await client.create_queue("q", size=7)
     text = "failed to create new queue: 'q' has max_messages 7; you asked for 8"
@@ -52,13 +52,13 @@ async def test_bindings_come_and_go_as_the_contract_says(client: Client) -> None
             await client.call(method, request(queueName="no-such-queue", routeName="k"))
 
 
-async def test_a_deletion_may_be_repeated(client: Client) -> None:
+async def test_deletion_is_idempotent(client: Client) -> None:
     await client.create_queue("q")
     for _ in range(2):
         await client.call("DeleteQueue", mq.DeleteQueueInfo(queueName="q"))
 
 
-async def test_dead_letters_are_got_rid_of_as_the_refusal_to_delete_their_queue_says(client: Client) -> None:
+async def test_dead_letters_can_be_removed_as_the_error_of_deleting_their_queue_advises(client: Client) -> None:
     await client.create_queue("q", retry_limit=1, dead_letter=True)
     for body in (b"a", b"b"):
         await client.publish("q", body)

@@ -63,7 +63,7 @@ async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
 
 
 @pytest.mark.parametrize("host", ["::1", "localhost", ""])
-async def test_it_listens_where_it_is_told(api: Api, host: str) -> None:
+async def test_it_listens_on_the_configured_host(api: Api, host: str) -> None:
     server = ApiServer(api.parts, host=host, port=0, reflection=False, engine=ENGINE)
     await server.start()
     with socket.create_connection((host or "127.0.0.1", server.port), timeout=60):
@@ -91,7 +91,9 @@ async def test_a_path_that_is_no_text_is_one_that_nobody_serves(api: Api, client
 # --- many calls ---
 @pytest.mark.slow
 @pytest.mark.parametrize("connections", [1, 5])
-async def test_thousands_of_calls_at_once_are_all_answered(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_thousands_of_concurrent_calls_all_get_a_response(
+    connections: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """What gRPC refuses by itself, old clients hand to their application."""
     for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
         monkeypatch.setattr(limits, shortest_or_longest, SLOW_S)  # a slow machine reads the requests late …
@@ -105,7 +107,7 @@ async def test_thousands_of_calls_at_once_are_all_answered(connections: int, mon
 
 
 # --- health ---
-async def test_a_member_serves_when_it_is_told_so(api: Api, channel: grpc.aio.Channel) -> None:
+async def test_the_health_check_reports_serving_once_that_is_set(api: Api, channel: grpc.aio.Channel) -> None:
     for service in ("", "MQ.MQEndpoints", "sybline.v1.Admin"):
         api.server.set_serving(False)
         assert await check(channel, service) == NOT_SERVING

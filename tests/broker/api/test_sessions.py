@@ -52,7 +52,7 @@ async def stranger(api: Api) -> AsyncIterator[Client]:
         yield client
 
 
-async def test_a_login_answers_with_exactly_two_keys(stranger: Client) -> None:
+async def test_a_login_response_has_exactly_two_metadata_keys(stranger: Client) -> None:
     call = stranger.stub.Login(mq_pb2.Credentials(username=ADMIN, password=ADMIN_PASSWORD))
     assert (await call).status
     assert [key for key, _ in await call.initial_metadata()] == ["username", "syb-token"]
@@ -76,7 +76,7 @@ async def test_before_there_is_an_administrator_no_password_is_called_wrong(
     assert api.metrics.failed_logins == 0
 
 
-async def test_unknown_users_and_wrong_passwords_are_not_told_apart(
+async def test_unknown_users_and_wrong_passwords_are_indistinguishable(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By text, by code, and by time: each costs one hash (U-5)."""
@@ -135,7 +135,7 @@ async def test_guesses_that_come_together_are_slowed_down_like_those_in_turn(str
     }
 
 
-async def test_a_right_guess_among_too_many_wrong_ones_is_not_told_apart(
+async def test_a_right_guess_among_too_many_wrong_ones_is_indistinguishable(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify = api.hasher.verify
@@ -359,7 +359,7 @@ async def test_the_leader_says_so_only_while_a_quorum_does(api: Api, stranger: C
     assert not await stranger.is_leader()
 
 
-async def test_without_a_leader_the_answer_is_ok_and_no(
+async def test_without_a_leader_the_leader_check_succeeds_with_false(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked_s: list[float] = []
@@ -419,7 +419,7 @@ async def test_old_clients_connect_through_one_address_for_all_members(*, is_sha
 
 
 # --- overload ---
-async def test_more_logins_than_can_be_hashed_are_refused_at_once(
+async def test_more_logins_than_can_be_hashed_are_rejected_at_once(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PASSWORD_HASH_QUEUE_MAX", 0)

@@ -44,7 +44,7 @@ def test_a_malformed_field_is_named() -> None:
     assert (violation.field, violation.description) == ("queueName", "queue name cannot be empty")
 
 
-def test_a_retry_delay_is_told() -> None:
+def test_an_error_carries_its_retry_delay() -> None:
     error = call_error("UNAVAILABLE", "later", reason="R", retry_after_s=1.5)
     assert sent(error)["RetryInfo"].retry_delay.ToMilliseconds() == 1500
 
@@ -94,7 +94,7 @@ def test_the_leader_text_stands_for_no_leader_and_nothing_else() -> None:
         assert text not in describe(raised, 1.0).text
 
 
-def test_a_full_disk_is_told_with_its_member() -> None:
+def test_the_error_for_a_full_disk_names_the_member() -> None:
     error = describe(DiskFull(3), 1.0)
     assert (error.text, error.facts) == ("disk is full on member 3, nothing was done", {"member": "3"})
 

@@ -101,7 +101,7 @@ def test_a_name_with_unusual_characters_is_a_name(entity: str) -> None:
     ],
 )
 @pytest.mark.parametrize("verdict", ["allow", "deny"])
-def test_a_pattern_of_another_kind_is_refused_and_not_taken_for_a_name(entity: str, verdict: str) -> None:
+def test_a_pattern_of_another_kind_is_rejected_and_not_taken_for_a_name(entity: str, verdict: str) -> None:
     told = refusal(document({"SubmitMessage": f"{verdict}:{entity}"}))
     assert told.startswith("invalid entity: ")
     assert told.endswith("is not understood; write a name, or its beginning and '*'")
@@ -150,7 +150,7 @@ def test_every_action_is_known() -> None:
         (document({"CreateUser": "allow:q"}), "action can only be: deny or allow"),
     ],
 )
-def test_a_bad_document_is_refused_in_the_words_old_clients_know(raw: str, text: str) -> None:
+def test_a_bad_document_is_rejected_in_the_words_old_clients_know(raw: str, text: str) -> None:
     assert refusal(raw).startswith(text)
 
 
@@ -176,7 +176,7 @@ def test_a_bad_document_is_refused_in_the_words_old_clients_know(raw: str, text:
         '{"a":' * (limits.ROLE_DOCUMENT_BYTES_MAX // 5),
     ],
 )
-def test_what_is_not_json_is_refused_as_such(raw: str) -> None:
+def test_what_is_not_json_is_rejected_as_such(raw: str) -> None:
     assert refusal(raw).startswith("role is not valid JSON: ")
 
 
@@ -216,7 +216,7 @@ _documents = st.fixed_dictionaries(
 
 @pytest.mark.slow
 @given(raw=st.text() | _json.map(json.dumps) | _documents)
-def test_any_text_is_either_a_role_or_refused(raw: str) -> None:
+def test_any_text_is_either_a_role_or_rejected(raw: str) -> None:
     try:
         parsed = parse_role_document(raw)
     except BadRoleDocument as error:

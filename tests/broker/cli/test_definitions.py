@@ -90,7 +90,7 @@ roles: {clerk: {GetMessages: {allow: [b, a, a]}, Ack: {allow: , deny: [x]}}}
     assert await typed(f"definitions apply {file}") == (0, "nothing to change")
 
 
-async def test_changes_are_made_one_by_one_and_deletions_only_when_told(typed: Typed, file: Path) -> None:
+async def test_changes_are_made_one_by_one_and_deletions_only_on_request(typed: Typed, file: Path) -> None:
     await typed(f"definitions apply {file}")
     file.write_text(
         FILE.replace("messages: 500", "messages: 600")
@@ -124,7 +124,7 @@ async def test_changes_are_made_one_by_one_and_deletions_only_when_told(typed: T
         ("queues: {new: {consumers: [nobody]}}", "access list of queue new: no user has the name 'nobody'"),
     ],
 )
-async def test_a_file_that_a_cluster_refuses_in_part_changes_nothing(
+async def test_a_file_that_a_cluster_rejects_in_part_changes_nothing(
     typed: Typed, file: Path, more: str, text: str
 ) -> None:
     await typed(f"definitions apply {file}")
@@ -151,7 +151,7 @@ async def test_a_file_with_a_change_that_some_members_do_not_know_changes_nothin
     assert (await typed(f"definitions apply {file}"))[0] == 0
 
 
-async def test_a_user_without_all_rights_for_a_file_changes_nothing_and_may_ask_for_the_difference(
+async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may_diff(
     api: Api, typed: Typed, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await typed("roles put clerk --allow ListAccounts --allow CreateRole")

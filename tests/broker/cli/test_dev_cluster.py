@@ -146,7 +146,7 @@ def test_new_data_gets_the_password_of_the_environment_and_old_data_says_that_it
     assert warning.startswith("SYBLINE_ADMIN_PASSWORD has no effect")
 
 
-def test_a_variable_for_another_administrator_is_told_to_have_no_effect(options: DevOptions) -> None:
+def test_a_variable_for_another_administrator_warns_that_it_has_no_effect(options: DevOptions) -> None:
     plan_cluster(options, {})
     environment = {"SYBLINE_ADMIN_USER": "root", "SYBLINE_ADMIN__PASSWORD_FILE": "/file"}
     assert [*warn_of_login(options, environment)] == [
@@ -157,7 +157,7 @@ def test_a_variable_for_another_administrator_is_told_to_have_no_effect(options:
 
 
 @pytest.mark.parametrize("password", ["p\udcfc", "p" * 1025], ids=["not UTF-8", "too long"])
-def test_a_password_that_members_would_refuse_is_named_and_makes_no_data(options: DevOptions, password: str) -> None:
+def test_a_password_that_members_would_reject_is_named_and_makes_no_data(options: DevOptions, password: str) -> None:
     with pytest.raises(DevError, match=r"SYBLINE_ADMIN_PASSWORD: .* allowed: 1 to 1024 bytes of UTF-8"):
         plan_cluster(options, {"SYBLINE_ADMIN_PASSWORD": password})
     plan_cluster(options, {"SYBLINE_ADMIN_PASSWORD": "mended"})
@@ -223,7 +223,7 @@ def test_ports_that_overlap_or_do_not_exist_are_named(tmp_path: Path) -> None:
     ]
 
 
-def test_data_of_another_number_of_members_is_refused(tmp_path: Path) -> None:
+def test_data_of_another_number_of_members_is_rejected(tmp_path: Path) -> None:
     plan(build_options(tmp_path, members=3))
     with pytest.raises(DevError, match=r"has the data of 3 members, not 5: use --members 3, or ano"):
         plan(build_options(tmp_path, members=5))
@@ -231,7 +231,7 @@ def test_data_of_another_number_of_members_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", "3", json.dumps({"other": 1})])
-def test_a_damaged_description_is_refused(tmp_path: Path, content: str) -> None:
+def test_a_damaged_description_is_rejected(tmp_path: Path, content: str) -> None:
     options = build_options(tmp_path)
     options.directory.mkdir()
     (options.directory / "dev.json").write_text(content)
@@ -239,7 +239,7 @@ def test_a_damaged_description_is_refused(tmp_path: Path, content: str) -> None:
         plan(options)
 
 
-def test_a_directory_that_cannot_be_made_is_told(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_created_is_reported(tmp_path: Path) -> None:
     (tmp_path / "dev").write_text("in the way")
     with pytest.raises(DevError, match="dev is not a directory"):
         plan(build_options(tmp_path))

@@ -122,7 +122,7 @@ def test_a_directory_that_is_no_members_is_an_error(
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
 @pytest.mark.parametrize(("name", "words"), [("data", "not the data directory of a member"), ("no", "No such file")])
-def test_a_directory_of_no_member_is_told_as_that_and_not_as_damaged(
+def test_a_directory_of_no_member_is_reported_as_that_and_not_as_damaged(
     command: str, name: str, words: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "data" / "member-1").mkdir(parents=True)

@@ -106,7 +106,7 @@ async def test_with_a_ca_the_command_talks_tls_and_shows_its_certificate() -> No
 
 
 @pytest.mark.parametrize("options", [["--cert", "c"], ["--key", "k"], ["--cert", "c", "--key", "k"]])
-def test_half_of_what_tls_needs_is_refused(
+def test_incomplete_tls_options_are_rejected(
     options: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", "p")
@@ -125,7 +125,7 @@ async def test_a_command_that_outlasts_its_session_logs_in_again(api: Api, capsy
     assert "is a voter" in capsys.readouterr().out
 
 
-async def test_what_a_session_held_is_settled_by_the_one_that_follows_it(api: Api) -> None:
+async def test_the_next_session_acks_what_the_previous_one_leased(api: Api) -> None:
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     async with api.client() as other, connected(access, timeout_s=60) as client:
         await other.create_queue("orders")
@@ -140,7 +140,7 @@ async def test_what_a_session_held_is_settled_by_the_one_that_follows_it(api: Ap
 
 @pytest.mark.slow
 @pytest.mark.parametrize("passing", [NoLeader("x"), Behind("x"), OutcomeUnknown("x")])
-async def test_a_login_that_fails_for_a_while_is_repeated(api: Api, run: Run, passing: SyblineError) -> None:
+async def test_a_login_that_fails_for_a_while_is_retried(api: Api, run: Run, passing: SyblineError) -> None:
     api.log.error = passing
     listing = asyncio.create_task(run("list"))
     await wait_for(lambda: api.log.barriers > 1, what="it is repeated")

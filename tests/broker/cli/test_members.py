@@ -147,7 +147,7 @@ async def test_what_a_member_knows_itself_is_to_be_had_while_the_cluster_takes_n
     assert await run("may-stop", "2") == 0
 
 
-async def test_without_a_leader_others_than_the_first_administrator_are_told_why_not(api: Api) -> None:
+async def test_without_a_leader_the_error_says_that_only_the_first_administrator_can_log_in(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     lose_leader(api)
     with pytest.raises(CommandFailed, match="a member knows only its first administrator"):
@@ -175,7 +175,9 @@ async def test_status_shows_the_member_that_is_asked(api: Api, run: Run, capsys:
     assert shown["log"].endswith("3.0 MiB, of these 1.0 MiB queued messages")
 
 
-async def test_may_stop_answers_with_text_and_status(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_may_stop_prints_its_verdict_and_sets_the_exit_status(
+    api: Api, run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert await run("may-stop", "2") == 0
     assert capsys.readouterr().out.startswith("yes: 2 of 3 voters are healthy and caught up")
     assert await run("may-stop", "1") == 1
@@ -294,7 +296,7 @@ async def test_a_version_that_is_given_is_sent_as_it_is(api: Api, run: Run) -> N
 
 
 @pytest.mark.parametrize("lost", [OutcomeUnknown("x"), DeadlinePassed("x")])
-async def test_a_change_whose_answer_was_lost_counts_as_made_once(api: Api, run: Run, lost: OutcomeUnknown) -> None:
+async def test_a_change_whose_reply_was_lost_counts_as_applied_once(api: Api, run: Run, lost: OutcomeUnknown) -> None:
     api.log.lost_change = lost
     assert await run("remove", "3") == 0
     assert api.log.configuration.version == 5
@@ -307,7 +309,7 @@ async def test_a_change_is_sent_again_while_there_is_no_leader(api: Api, run: Ru
     assert len(api.log.changes) == 3
 
 
-async def test_a_refused_change_is_not_sent_again(api: Api, run: Run) -> None:
+async def test_a_rejected_change_is_not_retried(api: Api, run: Run) -> None:
     with pytest.raises(CallFailed, match=r"there is no member 8 \(NOT_FOUND, UNKNOWN_MEMBER\)"):
         await run("remove", "8")
     assert len(api.log.changes) == 1

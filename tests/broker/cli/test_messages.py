@@ -90,7 +90,7 @@ async def test_ctrl_c_ends_a_publish_that_waits_for_its_next_line_and_its_sessio
     assert api.log.machine.session_count() == sessions
 
 
-async def test_what_is_published_is_consumed_in_order_and_settled(
+async def test_published_messages_are_consumed_in_order_and_acked(
     run: Run, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     assert await run("publish", "orders", "first", "--create", "zweite \u00fc", os.fsdecode(b"any \xff bytes")) == 0
@@ -162,7 +162,7 @@ async def test_fewer_messages_than_asked_for_is_a_failure_after_the_time(
     assert printed.err.startswith(b"sybline: 1 of 2 messages came within 60 s")
 
 
-async def test_what_kept_messages_from_coming_in_time_is_told(
+async def test_a_consume_timeout_reports_its_cause(
     api: Api,
     run: Run,
     end_time: Callable[[], None],
@@ -300,7 +300,7 @@ async def test_a_queue_that_is_there_with_other_settings_is_there(
     assert "--create" not in told, "it was given"
 
 
-async def test_a_message_too_large_for_the_cluster_is_refused_at_once_and_not_stored(api: Api) -> None:
+async def test_a_message_too_large_for_the_cluster_is_rejected_at_once_and_not_stored(api: Api) -> None:
     large = "x" * (limits.MESSAGE_BYTES_MAX + 1)
     arguments = ["publish", "--timeout", "3600", "--create", "orders", "small", large]
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
@@ -330,7 +330,7 @@ async def publish_amid(api: Api, disturb: Callable[[], None], mend: Callable[[],
         assert await publishing == 0
 
 
-async def test_a_publish_whose_answer_was_lost_is_sent_again_and_stored_once(
+async def test_a_publish_whose_reply_was_lost_is_retried_and_stored_once(
     api: Api, run: Run, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     await run("publish", "--create", "orders", "before")

@@ -56,7 +56,7 @@ def test_white_space_around_the_variable_is_no_part_of_it(monkeypatch: pytest.Mo
         "sybline://a/b/c",
     ],
 )
-def test_a_variable_that_is_no_url_of_a_cluster_is_refused_without_telling_the_password(
+def test_an_invalid_url_in_the_variable_is_rejected_without_showing_the_password(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SYBLINE_URL", url)
@@ -96,7 +96,7 @@ def test_a_password_in_a_variable_of_its_own_is_taken_as_it_is_but_for_white_spa
     assert (given.password, given.untrimmed_password) == ("100%25 sure", "100%25 sure\n")
 
 
-def test_an_address_that_is_none_is_refused_by_name() -> None:
+def test_an_invalid_address_is_rejected_by_name() -> None:
     with pytest.raises(ValueError, match="'broker:x' is not an address of a member: not a port"):
         sybline.connect("broker:x")
     with pytest.raises(ValueError, match="these are several; give each by itself"):
@@ -138,7 +138,7 @@ async def test_a_client_that_reaches_no_member_says_whether_it_uses_tls() -> Non
             pass
 
 
-def test_a_program_without_asyncio_is_told_what_to_write() -> None:
+def test_a_program_without_asyncio_gets_an_error_that_names_the_blocking_api() -> None:
     with pytest.raises(TypeError, match=r"\.blocking\(\)"), sybline.connect("localhost", password="x"):
         pass
 

@@ -51,7 +51,7 @@ async def test_a_consumer_has_no_more_bytes_than_it_asked_for_but_gets_each_mess
     await wait_for(lambda: stats("q").bytes == 0, what="all are done", deadline_s=WAIT_S)
 
 
-async def test_a_wrong_number_for_a_queue_is_refused_by_its_name(broker: sybline.Broker) -> None:
+async def test_a_wrong_number_for_a_queue_is_rejected_by_its_name(broker: sybline.Broker) -> None:
     for option, number in (("max_messages", -1), ("max_messages", "5"), ("max_attempts", 2**32)):
         options: dict[str, Any] = {option: number}
         with pytest.raises(ValueError, match=f"{option} must be a whole number from . to 4294967295, not {number!r}"):
@@ -87,7 +87,7 @@ async def test_a_consumer_hears_that_its_queue_is_deleted(api: Api, broker: sybl
         assert (await anext(consumer)).body == b"new"
 
 
-async def test_a_message_tells_when_it_was_published_and_how_it_became_a_dead_letter(
+async def test_a_message_reports_when_it_was_published_and_how_it_became_a_dead_letter(
     api: Api, broker: sybline.Broker
 ) -> None:
     await broker.create_queue("work", retry_limit=2, dead_letters=True)
@@ -112,7 +112,7 @@ async def test_a_message_tells_when_it_was_published_and_how_it_became_a_dead_le
     assert rejected.dead_letter == ("work", "discarded", 0, None, times[2])
 
 
-async def test_a_message_that_is_given_back_for_later_comes_then_and_holds_up_no_other(
+async def test_a_message_nacked_with_a_delay_returns_after_it_and_blocks_no_other(
     api: Api, broker: sybline.Broker
 ) -> None:
     for body in (b"1", b"2", b"3"):
@@ -283,7 +283,7 @@ async def test_a_message_whose_work_a_program_gives_up_is_a_failed_attempt(
     assert (await anext(messages)).failures == 1
 
 
-async def test_messages_that_are_here_when_a_consumer_closes_are_given_back(api: Api, broker: sybline.Broker) -> None:
+async def test_buffered_messages_are_requeued_when_a_consumer_closes(api: Api, broker: sybline.Broker) -> None:
     for _ in range(3):
         await broker.publish("q", b"x")
     async with broker.consume("q") as consumer:
@@ -296,7 +296,7 @@ async def test_messages_that_are_here_when_a_consumer_closes_are_given_back(api:
     assert (stats.ready, stats.leased) == (2, 0)
 
 
-async def test_an_answer_that_is_stored_outlives_the_stream(api: Api, broker: sybline.Broker) -> None:
+async def test_a_stored_ack_outlives_the_stream(api: Api, broker: sybline.Broker) -> None:
     for _ in range(2):
         await broker.publish("q", b"x")
     async with broker.consume("q") as consumer:
@@ -308,7 +308,7 @@ async def test_an_answer_that_is_stored_outlives_the_stream(api: Api, broker: sy
         assert not done.is_lost
 
 
-async def test_an_answer_after_the_end_of_its_lease_is_not_taken_for_stored(api: Api, broker: sybline.Broker) -> None:
+async def test_an_ack_after_the_lease_has_expired_does_not_count_as_stored(api: Api, broker: sybline.Broker) -> None:
     for _ in range(2):
         await broker.publish("q", b"x")
     async with broker.consume("q", prefetch=1) as consumer:

@@ -49,7 +49,7 @@ async def test_the_largest_message_spoils_none_that_is_sent_with_it(api: Api, br
         ("k" * 256, b"x", sybline.NotStored),
     ],
 )
-async def test_what_is_no_message_is_refused_alone(
+async def test_an_invalid_message_fails_alone(
     broker: sybline.Broker, key: str, body: bytes, error: type[Exception]
 ) -> None:
     outcomes = await asyncio.gather(broker.publish(key, body), broker.publish("q", b"x"), return_exceptions=True)
@@ -99,7 +99,7 @@ async def test_messages_of_any_mix_arrive_whole_and_in_order(broker: sybline.Bro
         (dict.fromkeys(map(str, range(101)), ""), sybline.NotStored),
     ],
 )
-async def test_headers_that_cannot_be_sent_refuse_no_other_message(
+async def test_headers_that_cannot_be_sent_fail_no_other_message(
     broker: sybline.Broker, headers: Any, error: type[Exception]
 ) -> None:
     outcomes = await asyncio.gather(
@@ -185,7 +185,7 @@ async def test_callers_hear_of_it_when_the_task_that_sends_has_ended(api: Api, b
     await broker.publish("q", b"x")
 
 
-async def test_a_message_that_may_be_stored_is_not_called_safe_to_repeat(api: Api) -> None:
+async def test_a_publish_that_may_be_stored_is_not_retryable(api: Api) -> None:
     """Its session ends before the confirm, and then the login fails."""
     other = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
@@ -205,14 +205,14 @@ async def test_a_message_that_may_be_stored_is_not_called_safe_to_repeat(api: Ap
             await broker.publish("q", b"y")
 
 
-async def test_another_event_loop_gets_an_error_instead_of_no_answer(broker: sybline.Broker) -> None:
+async def test_another_event_loop_gets_an_error_instead_of_hanging(broker: sybline.Broker) -> None:
     await broker.publish("q", b"x")
     for use in (lambda: broker.publish("q", b"x"), lambda: broker.create_queue("q"), broker.consume("q").__anext__):
         with pytest.raises(RuntimeError, match="another event loop"):
             await asyncio.to_thread(lambda use=use: asyncio.run(use()))
 
 
-async def test_a_password_that_is_refused_is_sent_once_for_each_publish(api: Api) -> None:
+async def test_a_password_that_is_rejected_is_sent_once_for_each_publish(api: Api) -> None:
     broker = sybline.connect(api.address, username=ADMIN, password="wrong", patience_s=WAIT_S)
     for _ in range(2):
         with pytest.raises(sybline.LoginRefused):
@@ -229,7 +229,9 @@ async def test_tasks_that_publish_at_once_fill_a_small_queue(api: Api, broker: s
     assert total(api, "small") == 10
 
 
-async def test_a_limit_of_the_cluster_is_told_at_once(broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_limit_of_the_cluster_is_reported_at_once(
+    broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 1)
     with pytest.raises(sybline.BrokerError, match="number of queues has reached the limit of 1") as told:
         await asyncio.wait_for(broker.create_queue("one more"), WAIT_S / 2)

@@ -55,7 +55,7 @@ def test_the_leaders_configuration_counts_until_an_administrator_sets_a_value() 
     assert leases() == {7_000}, "that of the new leader"
 
 
-def test_a_member_names_its_values_that_are_not_in_force_and_the_command_that_changes_it() -> None:
+def test_a_member_names_its_overridden_values_and_the_command_that_applies_them() -> None:
     replicas = Replicas()
     leader, follower = Member(replicas, lease_s=60), Member(replicas, lease_s=7)
     assert follower.settings.differences(leads=False) == ()
@@ -70,7 +70,7 @@ def test_a_member_names_its_values_that_are_not_in_force_and_the_command_that_ch
     assert "`sybline settings reset queues.lease_s`" in text
 
 
-async def test_what_is_not_in_force_is_logged_at_the_start_and_when_a_change_lasts(
+async def test_overridden_values_are_logged_at_the_start_and_when_a_change_lasts(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     looks = [("a",), ("a",), (), ("b",), ("b",), (), ()]
@@ -124,7 +124,9 @@ def test_only_a_user_that_may_manage_the_cluster_sets_settings() -> None:
         ("queues.messages", "many", None),
     ],
 )
-def test_a_value_is_stored_in_one_way_or_refused_with_what_is_allowed(name: str, text: str, stored: str | None) -> None:
+def test_a_value_is_stored_in_one_way_or_rejected_with_what_is_allowed(
+    name: str, text: str, stored: str | None
+) -> None:
     assert name in COMMON_KEYS
     if stored is None:
         with pytest.raises(InvalidSetting, match=f"{documented_setting(name)}: .* is not allowed; allowed: "):

@@ -441,7 +441,7 @@ def told(path: Path | None, environment: Mapping[str, str]) -> tuple[str, ...]:
 
 @pytest.mark.slow
 @given(environment=st.dictionaries(st.sampled_from(VARIABLES), TEXTS, max_size=12))
-def test_whatever_the_variables_hold_the_answer_is_settings_or_lines(environment: dict[str, str]) -> None:
+def test_any_variables_give_settings_or_printable_errors(environment: dict[str, str]) -> None:
     assert all(line.isprintable() for line in told(None, environment))
 
 
@@ -453,9 +453,7 @@ def test_whatever_the_variables_hold_the_answer_is_settings_or_lines(environment
         st.binary(max_size=60),
     )
 )
-def test_whatever_the_file_holds_the_answer_is_settings_or_lines(
-    tmp_path_factory: pytest.TempPathFactory, document: bytes
-) -> None:
+def test_any_file_gives_settings_or_printable_errors(tmp_path_factory: pytest.TempPathFactory, document: bytes) -> None:
     path = tmp_path_factory.getbasetemp() / "any.yaml"
     path.write_bytes(document)
     assert all(line.isprintable() for line in told(path, ENOUGH))

@@ -55,7 +55,7 @@ async def test_only_pages_of_the_console_may_change_something(gateway: Gateway, 
     assert (await ask(app, path, LOGIN if path == "/api/login" else {}, **own))[0] != 403
 
 
-async def test_every_answer_has_the_policy_that_allows_only_own_scripts(gateway: Gateway) -> None:
+async def test_every_response_has_the_policy_that_allows_only_own_scripts(gateway: Gateway) -> None:
     app = Console(gateway, ManualClock(), is_secure=False).build_app()
     for method, path in (("GET", "/"), ("GET", "/assets/main.js"), ("GET", "/assets/none"), ("POST", "/api/logout")):
         policy = (await ask(app, path, {}, method=method)).headers["content-security-policy"]

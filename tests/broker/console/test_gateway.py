@@ -52,7 +52,7 @@ async def test_a_publish_to_a_full_queue_is_not_retried() -> None:
         await gateway.close()
 
 
-async def test_a_message_is_stored_once_also_if_the_first_answer_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_message_is_stored_once_even_if_the_first_response_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     ask = Connection.ask
     lost: list[Any] = []
 

@@ -34,7 +34,7 @@ def file(tmp_path: Path) -> Path:
         ("settings: {queues.lease_s: 9999}", "'9999' is not allowed; allowed: seconds from 0.1 to 3600"),
     ],
 )
-def test_what_no_cluster_could_have_is_refused_with_its_place(file: Path, content: str, text: str) -> None:
+def test_what_no_cluster_could_have_is_rejected_with_its_place(file: Path, content: str, text: str) -> None:
     file.write_text(content)
     with pytest.raises(InvalidDefinitions) as refused:
         load_definitions(file)

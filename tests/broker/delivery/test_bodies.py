@@ -132,7 +132,7 @@ def test_the_cache_is_bounded_in_bytes_and_forgets_the_least_used() -> None:
     assert entries.reads == [1, 2, 3, 2, 3, 1]
 
 
-def test_an_entry_above_the_bound_is_read_once_for_an_answer_and_not_kept() -> None:
+def test_an_entry_above_the_bound_is_read_once_per_response_and_not_cached() -> None:
     entries, bodies = Entries(), [bytes(5_000), b"x"]
     entries.add(1, bodies)
     reader = BodyReader(entries.payload, entries.read_ahead, StateMachine, cache_bytes_max=1_000)
@@ -140,7 +140,7 @@ def test_an_entry_above_the_bound_is_read_once_for_an_answer_and_not_kept() -> N
     assert (entries.reads, reader.cache_bytes) == ([1], 0)
 
 
-def test_a_message_that_was_settled_meanwhile_is_left_out() -> None:
+def test_a_message_that_was_acked_meanwhile_is_left_out() -> None:
     entries = Entries()
     entries.add(1, [b"a"])
     deliveries = [Delivery(9 * PER_ENTRY, 1, 1, 0, 1), *one_by_one(1, [b"a"], 0)]
@@ -155,7 +155,7 @@ def test_an_entry_of_another_kind_is_a_bug_and_no_missing_message() -> None:
         read(BodyReader(entries.payload, entries.read_ahead, StateMachine), [Delivery(PER_ENTRY, 1, 1, 0, 1)])
 
 
-def test_what_is_on_disk_is_read_ahead_piece_by_piece_and_comes_in_order() -> None:
+def test_entries_on_disk_are_read_ahead_in_batches_and_come_in_order() -> None:
     entries = Entries()
     entries.at_once = 2
     bodies = [b"a", b"b"]

@@ -185,7 +185,7 @@ async def test_before_state_version_3_every_command_has_its_own_entry_and_consum
 
 
 # --- leases ---
-async def test_a_lease_that_finds_nothing_is_not_repeated() -> None:
+async def test_a_lease_that_finds_nothing_is_not_retried() -> None:
     scene = Scene()
     worker = await scene.consume(1)
     logged_out = Caller("root", b"no session")

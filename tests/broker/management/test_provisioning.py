@@ -92,7 +92,7 @@ async def test_concurrent_changes_of_a_virtual_host_all_stay(site: Site) -> None
     assert (await site.ask("/queues/v/q", method="PUT")).status == 400
 
 
-async def test_a_repeated_user_writes_nothing_and_a_hash_logs_in(site: Site) -> None:
+async def test_putting_the_same_user_again_writes_nothing_and_a_hash_logs_in(site: Site) -> None:
     salted = base64.b64encode(b"salt" + hashlib.sha256(b"saltsecret").digest()).decode()
     await site.change("PUT", "/users/bob", {"password": "bob", "tags": "administrator,x"})
     index = site.api.log.machine.applied_index

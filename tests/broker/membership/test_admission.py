@@ -33,7 +33,7 @@ def view(
     return AdmissionContext(own, configuration, stays.version, known, is_authenticated)
 
 
-def test_a_member_whose_program_is_too_old_for_the_state_is_refused_and_told_why() -> None:
+def test_a_member_whose_program_is_too_old_for_the_state_is_rejected_with_the_reason() -> None:
     seen = replace(view(), state_version=3)
     assert judge(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=3)) is None
     refusal = judge(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=2))
@@ -54,7 +54,7 @@ def test_members_of_one_cluster_talk_whether_they_know_its_number_yet_or_not(uid
     assert kind(view(), Introduction(2, cluster_uid=uid, version=1)) is None
 
 
-def test_a_member_of_another_cluster_is_refused_under_any_number() -> None:
+def test_a_member_of_another_cluster_is_rejected_under_any_number() -> None:
     assert kind(view(), Introduction(2, cluster_uid=78, version=9)) is RejectionKind.ANOTHER_CLUSTER
 
 
@@ -84,7 +84,7 @@ def test_an_empty_disk_is_welcome_as_a_learner_only() -> None:
         assert kind(seen, Introduction(3, is_blank=True)) is RejectionKind.REMOVED
 
 
-def test_a_removed_member_is_told_unless_this_leader_still_feeds_it_or_it_may_know_more() -> None:
+def test_removed_member_is_rejected_unless_leaving_or_newer() -> None:
     shrunk = changed(FORMED, Remove(3))  # version 2
     gone = Introduction(3, cluster_uid=77, version=1)
     assert kind(view(shrunk), gone) is RejectionKind.REMOVED
@@ -92,7 +92,7 @@ def test_a_removed_member_is_told_unless_this_leader_still_feeds_it_or_it_may_kn
     assert kind(view(shrunk, leaving=frozenset({3})), gone) is None
 
 
-def test_a_change_that_may_be_cut_off_is_no_reason_to_refuse_a_member() -> None:
+def test_an_uncommitted_removal_is_no_reason_to_reject_a_member() -> None:
     shrunk = changed(FORMED, Remove(3))
     assert kind(view(shrunk, committed=FORMED), Introduction(3, cluster_uid=77, version=1)) is None
 

@@ -129,7 +129,7 @@ async def test_a_source_adds_its_command_before_the_other_one_is_stored(tmp_path
             await root.settle_all(member)  # version 1 would lease it again
 
 
-async def test_full_segments_are_left_behind_without_a_refusal(tmp_path: Path) -> None:
+async def test_full_segments_roll_over_without_rejecting_a_command(tmp_path: Path) -> None:
     async with running(
         Group(tmp_path, size=1)
     ) as group:  # of three members, two may go on without the third one's disk
@@ -195,7 +195,7 @@ async def test_without_a_majority_every_call_ends_in_time(tmp_path: Path) -> Non
         assert len(engine_of(leader).proposals) == len(engine_of(leader).reads) == 0
 
 
-async def test_more_than_may_wait_is_refused_at_once(tmp_path: Path) -> None:
+async def test_proposals_above_the_pending_limit_are_rejected_at_once(tmp_path: Path) -> None:
     async with running(Group(tmp_path), 1) as group:
         member = group.running[1]
         body = b"x" * (4 * limits.MIB)
@@ -211,7 +211,7 @@ async def test_more_than_may_wait_is_refused_at_once(tmp_path: Path) -> None:
         assert all(isinstance(found, NotApplied) for found in outcomes)
 
 
-async def test_a_refused_command_leaves_the_memory_with_its_caller(tmp_path: Path) -> None:
+async def test_a_rejected_command_leaves_the_memory_with_its_caller(tmp_path: Path) -> None:
     async with running(Group(tmp_path), 1) as group:
         member = group.running[1]
         message = Root().message(b"x" * (4 * limits.MIB))
@@ -229,7 +229,7 @@ async def test_a_refused_command_leaves_the_memory_with_its_caller(tmp_path: Pat
         assert all(isinstance(each.exception(), NotApplied) for each in waiting)
 
 
-async def test_a_stop_answers_all_waiting_callers(tmp_path: Path) -> None:
+async def test_a_stop_completes_all_waiting_calls(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader, handed_over = await propose_without_majority(group, deadline_s=60)
         read = asyncio.create_task(leader.barrier(deadline_s=60))
@@ -271,7 +271,7 @@ async def test_a_barrier_sees_what_was_acknowledged_anywhere_before(tmp_path: Pa
             assert messages(reader) == number + 1
 
 
-async def test_a_note_is_answered_by_the_leader_alone(tmp_path: Path) -> None:
+async def test_only_the_leader_replies_to_a_note(tmp_path: Path) -> None:
     group = Group(tmp_path, on_note=lambda number: lambda note: note + b" to %d" % number)
     async with running(group):
         leader = number_of(await group.leader())
@@ -293,7 +293,7 @@ async def test_only_applied_entries_are_read(tmp_path: Path) -> None:
 
 
 # --- leadership ---
-async def test_leadership_is_handed_over(tmp_path: Path) -> None:
+async def test_leadership_is_transferred(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -375,7 +375,7 @@ async def test_a_leader_whose_disk_hangs_lets_another_one_lead_and_publishes_go_
         await group.equal_states()
 
 
-async def test_a_leader_with_a_full_disk_does_not_hand_over_to_another_full_disk(
+async def test_a_leader_with_a_full_disk_does_not_transfer_leadership_to_another_full_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(Group(tmp_path)) as group:

@@ -96,7 +96,7 @@ async def test_an_idempotency_key_stores_a_message_once_and_a_rejection_does_not
 
 
 @pytest.mark.slow
-async def test_a_request_of_the_python_client_is_answered_by_headers(site: Site) -> None:
+async def test_a_request_of_the_python_client_gets_its_reply_through_headers(site: Site) -> None:
     await site.create_queue("orders")
 
     async def respond() -> None:

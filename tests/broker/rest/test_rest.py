@@ -20,7 +20,7 @@ SEED = 21  # of schemathesis
 
 
 # --- the original's routes ---
-async def test_a_program_of_the_original_publishes_fetches_and_settles(site: Site) -> None:
+async def test_a_program_of_the_original_publishes_fetches_acks_and_nacks(site: Site) -> None:
     queue = {"routingKey": "k", "name": "q", "size": 10, "retryLimit": 3, "hasDLQueue": True}
     assert (await site.ask("POST", "/queue/create", queue)).status == 201
     for body in ({"routingKey": "k", "data": "grüße"}, {"routingKey": "k", "data": "AP8=", "encoding": "base64"}):
@@ -33,7 +33,7 @@ async def test_a_program_of_the_original_publishes_fetches_and_settles(site: Sit
     assert (await site.ask("PUT", "/queue/ack", {"id": first["id"][:-1], "queue": "q"})).status == 400
 
 
-async def test_a_batch_is_published_and_settled_in_one_call_each(site: Site) -> None:
+async def test_a_batch_is_published_acked_and_nacked_in_one_call_each(site: Site) -> None:
     await site.ask("POST", "/queue/create", {"routingKey": "k", "name": "q", "size": 10, "retryLimit": 3})
     batch = [{"routingKey": "k", "data": data} for data in ("a", "b", "c")]
     published = await site.ask("POST", "/broker/submit/batch", {"messages": batch})
@@ -115,7 +115,7 @@ async def test_an_id_that_is_none_is_a_wrong_request_and_names_in_paths_are_deco
     assert (await site.ask("GET", "/info/routing/a%2Fb%25c")).data == {"queues": ["q"]}
 
 
-async def test_a_user_without_rights_sees_no_accounts_roles_and_routes(site: Site) -> None:
+async def test_a_user_without_permissions_sees_no_accounts_roles_and_routes(site: Site) -> None:
     await site.ask("POST", "/queue/create", {"routingKey": "k", "name": "q", "size": 10})
     await site.api.add_user("ann", "PRODUCER")
     await site.log_in("ann", "ann")
@@ -229,7 +229,7 @@ async def test_what_is_wrong_with_a_request_is_named(
     assert text in refused.data["message"]
 
 
-async def test_a_form_is_refused_by_its_type_and_json_is_taken_with_any(site: Site) -> None:
+async def test_a_form_is_rejected_by_its_type_and_json_is_taken_with_any(site: Site) -> None:
     form = {"Content-Type": "application/x-www-form-urlencoded"}  # as `curl -d` says of everything
     refused = await site.ask("POST", "/broker/submit", b"routingKey=k&data=x", **form)
     assert (refused.status, "must be JSON, not" in refused.data["message"]) == (415, True)
@@ -248,7 +248,7 @@ async def test_a_body_may_be_as_large_as_by_grpc(site: Site) -> None:
     assert sent.status == 202, sent.text
 
 
-async def test_rights_are_those_of_grpc(site: Site) -> None:
+async def test_permissions_are_those_of_grpc(site: Site) -> None:
     await site.api.add_user("ann", "PRODUCER")
     await site.log_in("ann", "ann")
     refused = await site.ask("POST", "/Accounts/ListUsers")
@@ -275,7 +275,7 @@ async def test_the_description_names_every_method_and_only_schemas_that_are_ther
 
 
 @pytest.mark.timeout(1_800)  # some 25 s, if the machine has nothing else to do
-async def test_schemathesis_finds_no_answer_that_the_description_lacks_and_no_request_that_breaks_a_member(
+async def test_schemathesis_finds_no_undocumented_response_and_no_request_that_breaks_a_member(
     site: Site,
 ) -> None:
     """`schemathesis.toml` says what it tries. The names are those of the examples in the description."""

@@ -59,7 +59,7 @@ def test_a_quoted_name_is_one_line_of_at_most_64_characters(name: str) -> None:
 
 @pytest.mark.slow
 @given(names)
-def test_facts_for_programs_keep_the_same_rules(name: str) -> None:
+def test_error_metadata_follows_the_same_rules(name: str) -> None:
     error = call_error("NOT_FOUND", "nothing", reason="R", facts={"name": name, "count": 3})
     assert_is_a_text(error.facts["name"])
     assert error.facts["count"] == "3"

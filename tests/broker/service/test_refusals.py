@@ -174,7 +174,7 @@ def test_every_reason_has_its_code_and_text(reason: Reason) -> None:
 
 @pytest.mark.parametrize("reason", list(Reason))
 @pytest.mark.parametrize("name", [*RESERVED_TEXTS, "a\nb" * 200, "ü" * 500])
-def test_no_refusal_says_what_a_name_wants_it_to_say(reason: Reason, name: str) -> None:
+def test_a_name_cannot_inject_text_into_an_error(reason: Reason, name: str) -> None:
     _, values, _, _ = EXPECTED[reason]
     told = tuple(name if isinstance(value, str) else value for value in values)
     if reason is Reason.QUEUE_EXISTS:
@@ -215,7 +215,7 @@ def test_a_difference_of_names_is_quoted_and_one_of_values_is_not() -> None:
     assert by_flag.text.endswith("has a dead-letter queue; you asked for none")
 
 
-def test_what_passes_by_itself_tells_when_to_retry() -> None:
+def test_a_transient_error_has_a_retry_delay() -> None:
     assert rejection_error(Rejected(Reason.QUEUE_FULL, "q", (1, 1, 1))).retry_after_s == 1.0
     assert rejection_error(Rejected(Reason.QUEUE_NOT_FOUND, "q")).retry_after_s is None
 
@@ -235,7 +235,7 @@ def test_a_denial_without_an_object_names_the_action_only() -> None:
     assert error.text == "does not have permission to perform action CreateQueue"
 
 
-def test_a_producer_that_is_forgotten_is_told_to_begin_anew() -> None:
+def test_the_error_for_a_forgotten_producer_says_to_restart_its_numbering() -> None:
     error = rejection_error(Rejected(Reason.FRAME_MISSING, values=(0, 7)))
     text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
     assert (error.code, error.text) == ("ABORTED", text)

@@ -240,12 +240,12 @@ def test_a_list_of_ids_is_checked_to_the_last() -> None:
     assert info.value.field == "ids[2]"
 
 
-def test_a_million_ids_are_refused_by_a_named_limit() -> None:
+def test_a_million_ids_are_rejected_by_a_named_limit() -> None:
     with pytest.raises(CallError, match="number of ids 1000000 exceeds the limit of 10000"):
         check_ids([ID] * 1_000_000)
 
 
-def test_an_empty_list_of_ids_and_an_empty_queue_are_refused() -> None:
+def test_an_empty_list_of_ids_and_an_empty_queue_are_rejected() -> None:
     with pytest.raises(CallError, match="id must not be empty"):
         check_ids([])
     with pytest.raises(CallError, match="queue name cannot be empty"):

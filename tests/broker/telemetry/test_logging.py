@@ -108,14 +108,16 @@ def test_an_error_brings_its_traceback_in_one_field(lines: Lines) -> None:
     [[("username", "sybline"), ("syb-token", "t0ken\udcff")], [("authorization", "Bearer t0ken\udcff")]],
     ids=["pair", "bearer"],
 )
-async def test_a_token_that_is_not_text_is_refused_without_a_line(lines: Lines, headers: list[tuple[str, str]]) -> None:
+async def test_a_token_that_is_not_text_is_rejected_without_a_line(
+    lines: Lines, headers: list[tuple[str, str]]
+) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/CreateQueue", b"", headers)
     assert "no valid auth token provided" in answer.headers["grpc-message"]
     assert lines.all() == []
 
 
-async def test_a_password_that_is_not_text_is_refused_without_a_line(lines: Lines) -> None:
+async def test_a_password_that_is_not_text_is_rejected_without_a_line(lines: Lines) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/Login", b"\x0a\x07sybline\x12\x02a\xff", [])
     assert "request is malformed" in answer.headers["grpc-message"]

@@ -371,7 +371,7 @@ def test_the_backlog_is_the_ready_and_unacked_messages_and_0_for_an_empty_queue(
     assert values['sybline_queue_backlog{queue="empty"}'] == 0
 
 
-def test_the_clock_skew_is_reported_for_each_peer_that_has_told_its_time(metrics: Metrics) -> None:
+def test_the_clock_skew_is_reported_for_each_peer_that_has_sent_its_time(metrics: Metrics) -> None:
     metrics.watch(Member(Machine()))
     skews = {name: value for name, value in page(metrics).items() if "clock_skew" in name}
     assert skews == {'sybline_peer_clock_skew_seconds{peer="2"}': -1.5}

@@ -24,7 +24,7 @@ ODD_IDS = ["orders.", ".a", "a..b", "..", "a" * 64]
 @given(IDS)
 @example("orders.")
 @example("a" * 64)
-def test_the_uri_of_a_cluster_names_no_host_that_go_refuses(cluster_id: str) -> None:
+def test_the_uri_of_a_cluster_names_no_host_that_go_rejects(cluster_id: str) -> None:
     """Go's crypto/x509 refuses empty labels; some releases also refuse labels of more than 63 characters."""
     host = urlsplit(peer_identity(cluster_id)).netloc
     assert not host or all(1 <= len(label) <= 63 for label in host.split("."))

@@ -42,7 +42,7 @@ def test_kinds_are_found_under_their_plural(kind: str, word: str) -> None:
     assert plural(kind) == word
 
 
-def test_an_object_that_is_not_there_is_none_and_a_refusal_is_an_error(stub: ApiStub, api: KubernetesApi) -> None:
+def test_a_missing_object_is_none_and_a_rejection_is_an_error(stub: ApiStub, api: KubernetesApi) -> None:
     assert api.get("v1", "ConfigMap", "here", "settings") is None
     stub.instead = lambda *_: (403, {"message": "you may not"})
     with pytest.raises(ApiError, match="you may not") as refused:
@@ -91,7 +91,7 @@ def test_no_server_listens(stub: ApiStub, answers: list[tuple[str, int]]) -> Non
     assert answers == [("list", 0)]
 
 
-def test_a_server_listens_and_never_answers(stub: ApiStub) -> None:
+def test_a_server_that_never_responds_causes_a_timeout(stub: ApiStub) -> None:
     with socket.create_server(("127.0.0.1", 0)) as mute:
         stub.url = f"http://127.0.0.1:{mute.getsockname()[1]}"
         silent = KubernetesApi(stub.new_client(), timeout_s=0.1)
@@ -99,7 +99,7 @@ def test_a_server_listens_and_never_answers(stub: ApiStub) -> None:
             silent.get("v1", "Pod", "here", "orders-0")
 
 
-def test_the_api_server_is_to_tell_of_a_webhook_that_hangs_before_we_give_up(
+def test_the_api_server_gets_a_shorter_timeout_so_that_it_reports_a_hanging_webhook(
     stub: ApiStub, api: KubernetesApi, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []
@@ -128,7 +128,7 @@ def test_the_same_trouble_is_reported_in_the_same_words(stub: ApiStub, api: Kube
     assert (told[0], told[2]) == (told[1], told[3])
 
 
-def test_an_answer_that_is_no_json_is_an_error(stub: ApiStub, api: KubernetesApi) -> None:
+def test_a_response_that_is_not_json_is_an_error(stub: ApiStub, api: KubernetesApi) -> None:
     stub.instead = lambda *_: (200, b"<html>a proxy says hello</html>")
     with pytest.raises(ApiError):
         api.get("v1", "Pod", "here", "orders-0")

@@ -16,7 +16,7 @@ from tests.operator.recovery_world import LostWorld, facts, lost, plan_for, requ
 
 
 # --- what the status says ---
-def test_while_nodes_are_off_the_advice_is_to_look_at_them_and_not_to_wait() -> None:
+def test_while_nodes_are_off_the_advice_is_to_check_them_and_not_to_wait() -> None:
     world = LostWorld.of(3)
     seen = world.observe()
     for unnoticed in (True, False):  # by Kubernetes, which counts a pod as ready for half a minute
@@ -33,7 +33,7 @@ def test_while_nodes_are_off_the_advice_is_to_look_at_them_and_not_to_wait() -> 
         assert not loss.is_offered
 
 
-def test_an_election_is_no_refusal_until_it_takes_too_long() -> None:
+def test_an_election_is_not_a_lost_quorum_until_it_takes_too_long() -> None:
     seen = replace(LostWorld.of(3).observe(), membership=None)
     for seconds, refusal in ((0.0, None), (limits.ELECTION_S, Refusal.NO_QUORUM)):
         waited = replace(seen.recovery, without_quorum_s=seconds)
@@ -42,7 +42,7 @@ def test_an_election_is_no_refusal_until_it_takes_too_long() -> None:
         assert make_plan(Goal(3, "a"), replace(seen, recovery=waited, was_open=False)).refusal is None
 
 
-def test_a_new_cluster_that_waited_long_for_an_image_has_its_time_to_be_founded() -> None:
+def test_a_new_cluster_that_waited_long_for_an_image_still_has_time_to_bootstrap() -> None:
     seen = replace(LostWorld.of(3).observe(), membership=None, was_open=False)
     seen = replace(seen, recovery=replace(seen.recovery, without_quorum_s=3_600.0))
     for running_s, refusal in ((10.0, None), (limits.START_S, Refusal.NO_QUORUM)):
@@ -50,7 +50,7 @@ def test_a_new_cluster_that_waited_long_for_an_image_has_its_time_to_be_founded(
         assert make_plan(Goal(3, "a"), replace(seen, pods=pods)).refusal is refusal
 
 
-def test_a_lost_quorum_is_reported_with_the_members_that_answer_and_those_that_are_missing() -> None:
+def test_a_lost_quorum_is_reported_with_the_members_that_respond_and_those_that_are_missing() -> None:
     told = facts(lost(1, 2))
     assert told["QuorumHealthy"] == (
         False,
@@ -72,7 +72,7 @@ def test_when_every_disk_is_new_the_status_says_how_to_begin_again() -> None:
     assert plan_for(world).step == PermitFounding()
 
 
-def test_disks_whose_pods_were_taken_away_for_a_backup_are_not_told_to_be_new() -> None:
+def test_disks_whose_pods_were_removed_for_a_backup_are_not_reported_as_empty() -> None:
     seen = lost(1, 2).observe()
     assert seen.workload is not None
     away = replace(seen, pods=(), statuses={}, workload=replace(seen.workload, replicas=0))
@@ -139,7 +139,7 @@ def test_nothing_is_reported_prematurely() -> None:
     assert recovery.show(world.observe()) is None
 
 
-def test_a_cluster_that_is_being_founded_has_lost_nothing() -> None:
+def test_a_cluster_that_is_bootstrapping_has_lost_nothing() -> None:
     world = LostWorld("a")
     world.without_quorum_s = 10_000.0
     for _ in range(3):
@@ -165,7 +165,7 @@ def test_members_that_start_again_are_waited_for_and_this_is_reported() -> None:
     assert loss.text.endswith("enough to elect a leader are starting: wait")
 
 
-def test_a_majority_that_answers_and_has_no_leader_yet_is_told_to_elect_one() -> None:
+def test_a_majority_that_responds_without_a_leader_gets_the_advice_to_wait_for_the_election() -> None:
     world = lost(2)
     world.leader = 0
     world.without_quorum_s = 10_000.0
@@ -176,7 +176,7 @@ def test_a_majority_that_answers_and_has_no_leader_yet_is_told_to_elect_one() ->
     assert loss.text.endswith("enough to elect a leader: wait")
 
 
-def test_without_any_disk_that_answers_nothing_is_offered() -> None:
+def test_nothing_is_offered_if_no_member_with_a_disk_responds() -> None:
     world = lost(1, 2)
     world.lose_node(0)
     loss = recovery.assess(world.observe())
@@ -184,7 +184,7 @@ def test_without_any_disk_that_answers_nothing_is_offered() -> None:
     assert (loss.text, loss.request) == ("no member that has a disk of this cluster responds", "")
 
 
-def test_members_that_serve_and_only_do_not_answer_the_operator_are_reported_as_that() -> None:
+def test_ready_members_that_do_not_respond_to_the_operator_are_reported_as_that() -> None:
     seen = LostWorld.of(3).observe()
     unreached = replace(seen, membership=None, statuses={})
     loss = recovery.assess(unreached)
@@ -242,7 +242,7 @@ def test_without_a_quorum_no_claim_is_deleted() -> None:
     assert plan_for(world, replicas=1, delete_claims=True).step is None
 
 
-def test_without_a_quorum_nothing_is_founded_even_when_the_status_was_wiped() -> None:
+def test_without_a_quorum_nothing_is_bootstrapped_even_when_the_status_was_wiped() -> None:
     world = lost(0, 1)
     assert plan_for(world).step is None
     world.bootstrapped_uid = 0
@@ -255,7 +255,7 @@ def test_without_a_quorum_nothing_is_founded_even_when_the_status_was_wiped() ->
 
 
 @pytest.mark.parametrize("wiped", [False, True])
-def test_a_resource_made_again_over_old_disks_finds_its_cluster_and_founds_no_other(wiped: bool) -> None:
+def test_a_resource_recreated_over_old_disks_finds_its_cluster_and_bootstraps_no_other(wiped: bool) -> None:
     """The status that named the cluster was deleted with the resource. The new one has fewer replicas than members."""
     world = LostWorld.of(3)
     world.lose_workload(with_pods=True)
@@ -269,7 +269,7 @@ def test_a_resource_made_again_over_old_disks_finds_its_cluster_and_founds_no_ot
     assert len(world.voters()) == 1
 
 
-def test_blank_disks_of_a_cluster_that_was_never_founded_are_no_hindrance() -> None:
+def test_blank_disks_of_a_cluster_that_was_never_bootstrapped_are_no_hindrance() -> None:
     """The resource was deleted before its pods could start, and then made again."""
     world = LostWorld("a")
     goal = Goal(3, "a")
@@ -283,7 +283,7 @@ def test_blank_disks_of_a_cluster_that_was_never_founded_are_no_hindrance() -> N
     assert (world.founded, len(world.voters())) == (1, 3)
 
 
-def test_a_disk_that_cannot_be_read_forbids_the_founding() -> None:
+def test_an_unreadable_disk_prevents_the_bootstrap() -> None:
     world = LostWorld.of(3)
     world.lose_workload(with_pods=True)
     world.bootstrapped_uid, world.recorded = 0, {}
@@ -306,7 +306,7 @@ def test_pods_of_members_that_were_removed_by_hand_come_back() -> None:
     assert (world.replicas, len(world.voters())) == (3, 3)
 
 
-def test_nothing_is_done_with_members_of_another_cluster_than_the_one_that_was_founded() -> None:
+def test_nothing_is_done_with_members_of_another_cluster_than_the_bootstrapped_one() -> None:
     world = LostWorld.of(3)
     world.bootstrapped_uid = 5
     world.lose_disk(1)
@@ -316,7 +316,7 @@ def test_nothing_is_done_with_members_of_another_cluster_than_the_one_that_was_f
     assert plan.refusal is Refusal.FOREIGN_CLUSTER
 
 
-def test_nothing_is_offered_while_a_member_that_may_have_more_refuses_the_operator() -> None:
+def test_nothing_is_offered_while_a_member_that_may_have_more_rejects_the_operator() -> None:
     seen = lost(1, 2).observe()
     loss = recovery.assess(replace(seen, shut=frozenset({"orders-1"})))
     assert loss is not None

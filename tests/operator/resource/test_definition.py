@@ -68,7 +68,7 @@ def test_no_item_of_a_list_has_a_default() -> None:
     assert [path for path, part in fields(SCHEMA) if "[]" in path and "default" in part] == []
 
 
-def test_what_the_operator_tells_is_in_the_definition() -> None:
+def test_every_status_field_is_in_the_definition() -> None:
     """The API server silently drops fields that are not in it."""
     status, _ = describe(Observed(NAMES, None), Plan(), Goal(3, "a"), generation=1)
     assert set(status) <= set(SCHEMA["properties"]["status"]["properties"])

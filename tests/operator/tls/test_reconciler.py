@@ -89,7 +89,7 @@ def test_a_new_ca_does_not_wait_for_a_pod_that_scaling_down_left_on_a_silent_nod
     assert rotate(kube, EVICTED, replicas=0) == ("Serving", True)
 
 
-def test_no_member_is_asked_in_plain_text_while_no_certificate_is_in_force(kube: Kube) -> None:
+def test_no_member_is_called_in_plain_text_while_no_certificate_is_applied(kube: Kube) -> None:
     api = KubernetesApi(kube.new_client())
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     now = datetime.fromisoformat(NOW)
@@ -114,7 +114,7 @@ def test_pods_get_plain_pem_in_place_of_what_an_earlier_operator_copied_from_a_u
     assert reconcile() == plain
 
 
-def test_a_certificate_is_verified_by_the_cas_in_force_until_its_new_intermediates_are_served() -> None:
+def test_a_certificate_is_verified_by_the_applied_cas_until_its_new_intermediates_are_served() -> None:
     """With only the new root, no member's certificate would be valid, and the change would wait for ever."""
     in_force = through(0, BELOW, trusting=(ROOT,))
     given = through(0, trusting=(BELOW,))

@@ -74,7 +74,7 @@ async def test_a_request_may_be_split_anywhere(api: Api, client: Client) -> None
     assert [body for _, body in await client.fetch("q")] == [b"split"]
 
 
-async def test_a_rejected_call_gets_its_status_and_is_then_told_to_stop_sending(api: Api) -> None:
+async def test_a_rejected_call_gets_its_status_and_then_a_stream_reset(api: Api) -> None:
     async with raw_client(api.server.port) as raw:
         raw.send(h2.headers(1, SUBMIT))
         await raw.until(lambda: 1 in raw.resets)
@@ -197,7 +197,7 @@ async def test_a_response_waits_for_the_window_of_its_stream(api: Api) -> None:
 
 
 # --- connections ---
-async def test_a_client_that_pings_too_often_is_told_so_and_disconnected(api: Api) -> None:
+async def test_a_client_that_pings_too_often_gets_a_goaway(api: Api) -> None:
     async with raw_client(api.server.port) as raw:
         for number in range(6):  # Pings are free while responses flow.
             raw.send(h2.call(2 * number + 1, CHECK))
@@ -210,7 +210,7 @@ async def test_a_client_that_pings_too_often_is_told_so_and_disconnected(api: Ap
         assert (raw.goaways[0].error_code, raw.goaways[0].additional_data) == (h2.ENHANCE_YOUR_CALM, b"too_many_pings")
 
 
-async def test_a_silent_client_is_pinged_and_kept_while_it_answers(
+async def test_a_silent_client_is_pinged_and_kept_while_it_responds(
     engine: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "GRPC_KEEPALIVE_S", 0.05)

@@ -138,7 +138,9 @@ async def test_the_ack_of_a_ping_waits_only_after_small_responses(api: Api, monk
     ("field", "http_status"),
     [((":method", "GET"), "405"), (("content-type", "text/plain"), "415"), (("grpc-timeout", "soon"), "200")],
 )
-async def test_a_request_that_is_not_grpc_is_told_why(api: Api, field: tuple[str, str], http_status: str) -> None:
+async def test_a_request_that_is_not_grpc_is_rejected_with_the_reason(
+    api: Api, field: tuple[str, str], http_status: str
+) -> None:
     async with serving(api, echo) as port, raw_client(port) as raw:
         raw.send(h2.call(1, PATH, more=[field]))
         assert (await raw.status(1), raw.fields[1][":status"]) == ("13", http_status)

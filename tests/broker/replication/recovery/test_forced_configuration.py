@@ -85,7 +85,7 @@ def disk() -> Disk:
 
 
 # --- what a directory says ---
-def test_a_survey_tells_term_log_cluster_and_configuration(disk: Disk) -> None:
+def test_a_survey_reports_term_log_cluster_and_configuration(disk: Disk) -> None:
     found = disk.member(2, term=4, entries=9)
     assert found == Survivor(
         directory(2),
@@ -132,7 +132,7 @@ def test_a_member_that_runs_is_not_surveyed(disk: Disk) -> None:
     disk.read_survivor(1)
 
 
-def test_a_directory_that_no_member_used_is_refused(disk: Disk) -> None:
+def test_a_directory_that_no_member_used_is_rejected(disk: Disk) -> None:
     disk.files.make_directory(directory(1))
     with pytest.raises(CorruptData, match="no member has used this directory"):
         disk.read_survivor(1)
@@ -140,7 +140,7 @@ def test_a_directory_that_no_member_used_is_refused(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("read", [read_survivor, inspect])
-def test_a_directory_with_which_a_member_would_not_start_is_refused(
+def test_a_directory_with_which_a_member_would_not_start_is_rejected(
     disk: Disk, read: Callable[[SimulatedDisk, Path], object]
 ) -> None:
     disk.journal(1).close()
@@ -211,7 +211,7 @@ def test_nothing_is_forced_while_a_majority_is_there(disk: Disk) -> None:
         check_choice(compare(survivors), survivors[0], consent_token(survivors[0]))
 
 
-def test_a_survivor_with_a_shorter_log_is_refused(disk: Disk) -> None:
+def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
     five = static_configuration(range(1, 6))
     less = disk.member(1, entries=5, configuration=five)
     more = disk.member(2, entries=6, configuration=five)

@@ -140,7 +140,7 @@ def test_a_role_that_denies_takes_away_what_others_allow(replicas: Replicas) -> 
     assert replicas.publish("q", by=caller)
 
 
-def test_a_batch_is_refused_whole_for_one_key(replicas: Replicas) -> None:
+def test_a_whole_batch_is_denied_for_one_key(replicas: Replicas) -> None:
     role(replicas, "some", allow(Action.SUBMIT_BATCHED_MESSAGES, "a", "b"))
     caller = replicas.user("ann", "some")
     for queue in ("a", "b", "c"):
@@ -159,7 +159,7 @@ def test_a_redrive_needs_the_permission_on_source_and_target(replicas: Replicas)
     assert replicas.apply(Redrive(caller, "q-dlq", 1)) == Moved(0)
 
 
-def test_a_command_that_comes_after_a_revocation_in_the_log_is_refused(replicas: Replicas) -> None:
+def test_a_command_that_comes_after_a_revocation_in_the_log_is_denied(replicas: Replicas) -> None:
     caller = replicas.user("ann", "PRODUCER")
     replicas.declare("q")
     at_the_door = replicas.machine.authorise(caller, Action.SUBMIT_BATCHED_MESSAGES, ("q",))
@@ -168,7 +168,7 @@ def test_a_command_that_comes_after_a_revocation_in_the_log_is_refused(replicas:
     assert reason_of(replicas.apply(batch(caller, ("q", b"x")))) is Reason.FORBIDDEN
 
 
-def test_a_caller_is_refused_under_another_name_and_with_another_session(replicas: Replicas) -> None:
+def test_a_caller_is_rejected_under_another_name_and_with_another_session(replicas: Replicas) -> None:
     ann, bob = replicas.user("ann", "ROOT"), replicas.user("bob", "ROOT")
     for caller in (Caller("ann", bob.consumer), Caller("nobody", ann.consumer)):
         assert reason_of(replicas.apply(DeleteQueue(caller, "q"))) is Reason.UNAUTHENTICATED
@@ -193,7 +193,7 @@ def test_without_permission_known_and_unknown_names_are_denied_alike(replicas: R
         assert replies == {denied(Action(action))}
 
 
-def test_a_role_that_the_edge_should_have_refused_is_a_bug_and_not_a_role(replicas: Replicas) -> None:
+def test_a_role_that_the_edge_should_have_rejected_is_a_bug_and_not_a_role(replicas: Replicas) -> None:
     broken = (
         (Permission("FlyAway", (ANY,), ()),),
         (Permission("CreateUser", ("q",), ()),),
@@ -235,7 +235,7 @@ def test_an_access_list_gives_no_permission(replicas: Replicas) -> None:
     assert replicas.apply(fetch) == denied(Action.GET_MESSAGES, "q")
 
 
-def test_one_closed_queue_of_a_fan_out_refuses_the_publish(replicas: Replicas) -> None:
+def test_one_closed_queue_of_a_fan_out_denies_the_publish(replicas: Replicas) -> None:
     replicas.declare("open", key="k")
     replicas.declare("closed", key="k")
     caller = replicas.user("ann", "PRODUCER")

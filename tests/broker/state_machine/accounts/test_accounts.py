@@ -94,7 +94,7 @@ def test_a_deleted_user_stays_deleted(replicas: Replicas) -> None:
 
 
 # --- users ---
-def test_a_taken_name_is_refused_and_keeps_its_password(replicas: Replicas) -> None:
+def test_a_taken_name_is_rejected_and_keeps_its_password(replicas: Replicas) -> None:
     replicas.user("ann", "CONSUMER")
     before = replicas.machine.credential("ann")
     reply = replicas.apply(CreateUser(replicas.root, "ann", OTHER_PASSWORD))
@@ -252,7 +252,7 @@ def test_a_role_change_counts_at_once_in_every_session(replicas: Replicas) -> No
 
 
 # --- roles ---
-def test_the_same_role_document_again_is_ok_and_another_is_refused(replicas: Replicas) -> None:
+def test_the_same_role_document_again_is_ok_and_another_is_rejected(replicas: Replicas) -> None:
     assert create_role(replicas, "r", "one") == Done()
     assert create_role(replicas, "r", "one") == AGAIN
     assert create_role(replicas, "r", "two") == Rejected(Reason.ROLE_EXISTS, "r")
@@ -296,7 +296,7 @@ def test_assignments_of_what_does_not_exist_name_it(replicas: Replicas) -> None:
 
 
 # --- repeats by the same session (G-4 b) ---
-def test_a_repeated_deletion_is_ok_for_the_session_that_did_it_and_only_for_a_while(replicas: Replicas) -> None:
+def test_a_retried_deletion_succeeds_for_the_same_session_and_only_for_a_while(replicas: Replicas) -> None:
     create_role(replicas, "r")
     replicas.user("ann", "CONSUMER")
     other = replicas.session("other")
@@ -318,7 +318,7 @@ def _fields(command: UnassignRole | DeleteUser | DeleteRole) -> tuple[object, ..
     return tuple(getattr(command, name) for name in command.__struct_fields__)
 
 
-def test_a_repeat_counts_only_while_what_it_reached_still_holds(replicas: Replicas) -> None:
+def test_a_retry_succeeds_only_while_its_effect_still_holds(replicas: Replicas) -> None:
     unassign = UnassignRole(replicas.root, "ann", "CONSUMER")
     for _ in range(2):
         assert replicas.apply(CreateUser(replicas.root, "ann", PASSWORD)) == Done()
@@ -330,7 +330,7 @@ def test_a_repeat_counts_only_while_what_it_reached_still_holds(replicas: Replic
         assert replicas.apply(DeleteUser(replicas.root, "ann")) == AGAIN
 
 
-def test_a_repeated_creation_of_a_user_is_ok_with_the_same_password_only(replicas: Replicas) -> None:
+def test_a_retried_creation_of_a_user_succeeds_only_with_the_same_password(replicas: Replicas) -> None:
     replicas.apply(CreateUser(replicas.root, "ann", PASSWORD))
     same = CreateUser(replicas.root, "ann", PASSWORD, epoch(replicas, "ann"))
     assert replicas.apply(same) == AGAIN
@@ -350,7 +350,7 @@ def _with_right_to_change(replicas: Replicas, username: str) -> Caller:
     return replicas.login(username, username)
 
 
-def test_a_repeated_password_change_is_ok_for_the_session_that_did_it(replicas: Replicas) -> None:
+def test_a_retried_password_change_succeeds_for_the_same_session(replicas: Replicas) -> None:
     ann = replicas.user("ann", "ADMIN")
     guess = change_password(replicas, ann, already_current=True)
     assert guess == Rejected(Reason.INVALID_LOGIN), "it has not changed it"

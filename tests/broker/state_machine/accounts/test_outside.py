@@ -133,7 +133,7 @@ def test_leases_need_a_place_among_the_sessions(replicas: Replicas, monkeypatch:
     assert replicas.machine.ready_messages("q") == 1
 
 
-def test_a_logout_that_could_not_be_remembered_is_refused(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_logout_that_could_not_be_remembered_is_rejected(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ENDED_SESSIONS_MAX", 1)
     first, second = began(replicas), began(replicas)
     assert replicas.apply(CloseSession(first)) == Done()

@@ -54,7 +54,7 @@ def test_a_token_ends_to_the_millisecond_even_without_a_call(replicas: Replicas)
 
 
 @pytest.mark.parametrize("username", ["root", "unknown"])
-def test_a_login_with_an_outdated_or_unknown_credential_is_refused(replicas: Replicas, username: str) -> None:
+def test_a_login_with_an_outdated_or_unknown_credential_is_rejected(replicas: Replicas, username: str) -> None:
     command = OpenSession(username, 77, token_named("t"), consumer_named("t"), TOKEN_MS)
     assert replicas.apply(command) == Rejected(Reason.INVALID_LOGIN)
     assert replicas.holder_of("t") is None
@@ -284,7 +284,7 @@ def test_a_session_whose_longest_token_was_pushed_out_ends_with_the_others(
 
 
 # --- limits (S-8) ---
-def test_in_version_1_a_login_over_the_limits_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_in_version_1_a_login_over_the_limits_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     replicas = Replicas(version=1)
     monkeypatch.setattr(limits, "SESSIONS_MAX", 4)
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 3)
@@ -322,7 +322,7 @@ def test_the_session_that_was_idle_for_longest_and_leases_nothing_makes_room(
     assert replicas.holder_of("root") is None
 
 
-def test_a_login_is_refused_if_all_sessions_of_the_user_lease_messages(
+def test_a_login_is_rejected_if_all_sessions_of_the_user_lease_messages(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 2)

@@ -23,7 +23,7 @@ def publish(replicas: Replicas, sequence: int, *, answered_below: int = 1, origi
     return replicas.apply(command, origin=origin, sequence=sequence, answered_below=answered_below)
 
 
-def test_a_repeated_publish_is_stored_once_and_has_its_first_answer(replicas: Replicas) -> None:
+def test_a_duplicate_publish_is_stored_once_and_gets_the_first_reply(replicas: Replicas) -> None:
     first = publish(replicas, 1)
     second = publish(replicas, 2)
     assert isinstance(first, Enqueued)
@@ -33,7 +33,7 @@ def test_a_repeated_publish_is_stored_once_and_has_its_first_answer(replicas: Re
     assert replicas.machine.reply_to(ORIGIN, 1) == first
 
 
-def test_a_repeated_fetch_leases_nothing_more(replicas: Replicas) -> None:
+def test_a_duplicate_fetch_leases_nothing_more(replicas: Replicas) -> None:
     replicas.publish("q", 5)
     fetch = LeaseMessages(replicas.root, "q", 2, limits.MESSAGE_BYTES_MAX, 1_000)
     first = replicas.apply(fetch, origin=ORIGIN, sequence=1, answered_below=1)
@@ -42,7 +42,7 @@ def test_a_repeated_fetch_leases_nothing_more(replicas: Replicas) -> None:
     assert replicas.counts("q") == (5, 0, 0)
 
 
-def test_a_refusal_is_the_answer_also_when_it_would_be_none_now(replicas: Replicas) -> None:
+def test_a_duplicate_gets_the_first_rejection_even_if_it_would_succeed_now(replicas: Replicas) -> None:
     late = batch(replicas.root, ("later", b"x"))
     first = replicas.apply(late, origin=ORIGIN, sequence=1, answered_below=1)
     assert reason_of(first) is Reason.KEY_NOT_FOUND
@@ -64,7 +64,9 @@ def test_below_what_a_process_waits_for_nothing_is_applied_any_more(replicas: Re
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_answers_are_bounded_and_the_oldest_go_first(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stored_replies_are_bounded_and_the_oldest_go_first(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "REPLY_WEIGHT_MAX", 3)
     answers = [publish(replicas, sequence) for sequence in range(1, 6)]
     assert publish(replicas, 2) == Rejected(Reason.REPLY_FORGOTTEN)

@@ -68,7 +68,7 @@ def test_a_message_by_name_enters_only_that_queue_whatever_the_routing_keys_say(
     assert (replicas.stats("a").ready, replicas.stats("b").ready) == (0, 2)
 
 
-def test_a_batch_tells_equal_keys_of_different_exchanges_apart(replicas: Replicas) -> None:
+def test_a_batch_distinguishes_equal_keys_of_different_exchanges(replicas: Replicas) -> None:
     replicas.declare("a", key="b")
     replicas.declare("b", key="other")
     frames = (frame(replicas.root, ("b", b"x"), exchanges=(each,)) for each in ("", BY_QUEUE_NAME, BY_QUEUE_NAME))

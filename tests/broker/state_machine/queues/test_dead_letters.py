@@ -71,7 +71,7 @@ def test_a_queue_without_a_limit_that_is_older_than_version_2_keeps_its_messages
     assert replicas.declare("q", retry_limit=0) == Done(changed=False)
 
 
-def test_what_leaves_without_an_ack_is_told_once_with_queue_and_reason(replicas: Replicas) -> None:
+def test_messages_removed_without_an_ack_are_reported_once_with_queue_and_reason(replicas: Replicas) -> None:
     replicas.declare("limited", retry_limit=1)
     replicas.declare("q", retry_limit=1, dead_letter=True)
     bury(replicas, "limited", 2)
@@ -130,7 +130,7 @@ def test_messages_that_came_back_together_come_in_ever_smaller_groups(replicas: 
     assert replicas.fetch(replicas.root, "q-dlq") == sent[:1]
 
 
-def test_the_last_unsettled_message_of_an_answer_is_the_one_that_failed(replicas: Replicas) -> None:
+def test_the_last_unacked_message_of_a_fetch_is_the_one_that_failed(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q", 3)
     replicas.fetch(replicas.root, "q")
@@ -231,7 +231,7 @@ def test_room_that_somebody_took_before_the_tick_is_no_room_on_any_member(monkey
     assert replicas.counts("q") == (0, 0, 1)
 
 
-def test_many_messages_of_one_piece_are_moved_by_several_commands(
+def test_many_messages_of_one_range_are_moved_by_several_commands(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
@@ -344,7 +344,7 @@ def test_dead_letters_of_a_deleted_queue_are_not_those_of_a_new_one_without_dead
 
 
 # --- purge (Q-7) ---
-def test_a_purge_leaves_leased_messages_with_their_holder_unless_told_otherwise(replicas: Replicas) -> None:
+def test_a_purge_keeps_leased_messages_by_default(replicas: Replicas) -> None:
     replicas.declare("q")
     sent = replicas.publish("q", 5)
     replicas.fetch(replicas.root, "q", 2)

@@ -91,14 +91,14 @@ def test_the_alternate_gets_only_what_matches_no_own_binding(replicas: Replicas)
     assert route(replicas, "x", "other") == ""
 
 
-def test_a_repeated_declaration_succeeds_unless_it_differs(replicas: Replicas) -> None:
+def test_a_redeclaration_succeeds_unless_it_differs(replicas: Replicas) -> None:
     declare(replicas, "x", "topic", "rest")
     assert declare(replicas, "x", "topic", "rest") == declare(replicas, "x", "topic") == Done(changed=False)
     assert declare(replicas, "x", "direct") == Rejected(Reason.EXCHANGE_EXISTS, "x", ("kind", "topic", "direct"))
     assert declare(replicas, "x", "topic", "y") == Rejected(Reason.EXCHANGE_EXISTS, "x", ("alternate", "rest", "y"))
 
 
-def test_binding_and_unbinding_can_be_repeated_but_need_both_ends(replicas: Replicas) -> None:
+def test_binding_and_unbinding_are_idempotent_but_need_both_ends(replicas: Replicas) -> None:
     root = replicas.root
     declare(replicas, "x", "topic")
     assert [bind(replicas, "x", "#", queue) for queue in "aab"] == [Done(), Done(changed=False), Done()]

@@ -57,7 +57,7 @@ def test_messages_that_never_reached_the_session_are_ready_again_at_once_and_hav
 
 # --- how long they last (L-2 to L-5) ---
 @pytest.mark.parametrize("version", [1, 2])
-def test_a_repeated_fetch_brings_the_same_first_and_is_no_further_lease(version: int) -> None:
+def test_a_retried_fetch_returns_the_same_messages_first_and_counts_no_new_delivery(version: int) -> None:
     replicas = Replicas(version=version)
     replicas.declare("q")
     repeated = version > 1  # in version 1, each fetch counts as one
@@ -186,7 +186,7 @@ def test_a_lone_session_gets_what_it_nacked_at_once(replicas: Replicas) -> None:
 
 
 # --- an answer that is repeated (G-4) ---
-def test_an_ack_after_a_nack_is_no_repeat_of_it(replicas: Replicas) -> None:
+def test_an_ack_after_a_nack_is_not_a_duplicate(replicas: Replicas) -> None:
     """An OK would say that the message is gone, and it is delivered again."""
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
@@ -197,7 +197,7 @@ def test_an_ack_after_a_nack_is_no_repeat_of_it(replicas: Replicas) -> None:
     assert replicas.fetch(replicas.root, "q") == [sent]
 
 
-def test_a_nack_after_an_ack_is_no_repeat_of_it(replicas: Replicas) -> None:
+def test_a_nack_after_an_ack_is_not_a_duplicate(replicas: Replicas) -> None:
     """An OK would say that the message comes back, and it is gone."""
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
@@ -207,7 +207,7 @@ def test_a_nack_after_an_ack_is_no_repeat_of_it(replicas: Replicas) -> None:
     assert replicas.settle(replicas.root, "q", [sent]) == AckResult(1)
 
 
-def test_a_message_that_is_leased_again_is_answered_anew(replicas: Replicas) -> None:
+def test_a_message_that_is_leased_again_can_be_nacked_again(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     for attempt in range(3):
         assert deliveries(replicas) == (Delivery(sent[0], 1, 4, attempt, attempt + 1),)
@@ -215,7 +215,7 @@ def test_a_message_that_is_leased_again_is_answered_anew(replicas: Replicas) -> 
         assert replicas.give_back(replicas.root, "q", sent) == AckResult(1)
 
 
-def test_what_was_answered_in_a_queue_says_nothing_about_a_new_one_of_its_name(replicas: Replicas) -> None:
+def test_an_ack_in_a_deleted_queue_is_not_remembered_for_a_new_one_of_its_name(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.settle(replicas.root, "q", sent)
@@ -225,7 +225,7 @@ def test_what_was_answered_in_a_queue_says_nothing_about_a_new_one_of_its_name(r
 
 
 # --- many at once (B-3, B-4) ---
-def test_of_a_batch_everything_that_may_be_settled_is_whatever_else_it_names(replicas: Replicas) -> None:
+def test_a_batch_ack_acks_every_valid_id_whatever_else_it_names(replicas: Replicas) -> None:
     other = replicas.session("other")
     sent = replicas.publish("q", 10)
     assert replicas.fetch(replicas.root, "q", 6) == sent[:6]

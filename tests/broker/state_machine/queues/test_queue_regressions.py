@@ -36,7 +36,7 @@ def test_a_queue_has_room_again_after_batch_acks_of_its_whole_size(replicas: Rep
     assert replicas.publish("q", 4)
 
 
-def test_a_batch_ack_with_unknown_and_expired_ids_settles_the_valid_ones(replicas: Replicas) -> None:
+def test_a_batch_ack_with_unknown_and_expired_ids_acks_the_valid_ones(replicas: Replicas) -> None:
     other = replicas.session("other")
     replicas.declare("q")
     lost = replicas.publish("q")
@@ -95,7 +95,7 @@ def test_a_batch_nack_at_the_limit_moves_only_what_it_names(replicas: Replicas, 
         assert replicas.fetch(replicas.root, "q-dlq") == [sent[3]]
 
 
-def test_a_batch_nack_by_a_session_that_holds_nothing_is_refused(replicas: Replicas) -> None:
+def test_a_batch_nack_by_a_session_that_holds_nothing_is_rejected(replicas: Replicas) -> None:
     other = replicas.session("other")
     replicas.declare("q", retry_limit=1)
     sent = replicas.publish("q", 2)
@@ -107,7 +107,7 @@ def test_a_batch_nack_by_a_session_that_holds_nothing_is_refused(replicas: Repli
     assert replicas.counts("q") == (1, 1, 0)
 
 
-def test_a_publish_to_a_full_queue_is_refused(replicas: Replicas) -> None:
+def test_a_publish_to_a_full_queue_is_rejected(replicas: Replicas) -> None:
     replicas.declare("q", size=2)
     replicas.publish("q", 2)
     reply = replicas.apply(batch(replicas.root, ("q", b"x")))
@@ -277,7 +277,7 @@ def test_a_fan_out_with_one_full_queue_stores_nothing(replicas: Replicas) -> Non
     assert replicas.counts("a") == replicas.counts("b") == (1, 0, 0)
 
 
-def test_a_repeated_create_is_ok(replicas: Replicas) -> None:
+def test_create_is_idempotent(replicas: Replicas) -> None:
     assert replicas.declare("q", dead_letter=True) == Done()
     sent = replicas.publish("q")
     assert replicas.declare("q", dead_letter=True) == Done(changed=False)
@@ -292,7 +292,7 @@ def test_a_repeated_create_is_ok(replicas: Replicas) -> None:
     assert replicas.machine.vhost(0).queues_of("k") is None
 
 
-def test_a_repeated_ack_is_ok_in_the_retry_window(replicas: Replicas) -> None:
+def test_a_duplicate_ack_succeeds_in_the_retry_window(replicas: Replicas) -> None:
     replicas.declare("q")
     sent = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q")
@@ -303,7 +303,7 @@ def test_a_repeated_ack_is_ok_in_the_retry_window(replicas: Replicas) -> None:
     assert failures_of(replicas.settle(replicas.root, "q", sent[:1]))
 
 
-def test_an_answer_leases_no_more_than_fits_and_the_rest_follows(replicas: Replicas) -> None:
+def test_a_fetch_leases_no_more_than_fits_in_a_response_and_the_rest_follows(replicas: Replicas) -> None:
     replicas.declare("q")
     sent = replicas.publish("q", 6, body=b"x" * 1_000_000)
     first = replicas.fetch(replicas.root, "q", 6)

@@ -266,7 +266,7 @@ def test_removed_files_that_come_back_after_a_power_loss_change_nothing() -> Non
         assert not back & set(disk.names(GENERATION))
 
 
-def test_where_many_queues_must_be_asked_one_turn_of_the_loop_looks_at_one_file(
+def test_with_many_queues_one_turn_of_the_loop_checks_one_file(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With 10,000 queues each file takes 20 ms, even if there are few messages."""
@@ -285,7 +285,7 @@ def test_where_many_queues_must_be_asked_one_turn_of_the_loop_looks_at_one_file(
     assert len(set(looks)) == len(looks)
 
 
-def test_a_look_at_a_file_that_is_being_rewritten_costs_no_message(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checking_a_file_that_is_being_rewritten_loses_no_message(monkeypatch: pytest.MonkeyPatch) -> None:
     """The loop goes on asking during the rewrite. For a file that is mostly needed, it keeps only a number."""
     write, rewritten = Rewrite.run, 0
 
@@ -358,7 +358,7 @@ def test_dead_files_go_although_the_last_one_of_a_round_went_before_it_was_looke
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_files_that_an_open_image_holds_cause_no_checkpoint_after_the_other() -> None:
+def test_files_that_an_open_snapshot_holds_cause_no_checkpoint_loop() -> None:
     """While a follower has no room for its image, the leader keeps the image's files."""
     broker = broker_on()
     positions = publish_all_then_lease(broker, 60)

@@ -197,5 +197,5 @@ def test_what_is_packed_is_unpacked(data: bytes, times: int) -> None:
 
 @settings(deadline=None)
 @given(st.binary(max_size=200))
-def test_what_was_not_packed_is_refused(data: bytes) -> None:
+def test_what_was_not_packed_is_rejected(data: bytes) -> None:
     assert unpack(data) is None or unpack(data) == b""
