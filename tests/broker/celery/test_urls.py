@@ -21,7 +21,7 @@ LOGIN = "sybline://shop:hunter2%2F@"
         ("a", "a", 2221, ("a:2221",)),
         ("a:1", "a", 1, ("a:1",)),
         ("[::1]:1", "::1", 1, ("[::1]:1",)),
-        ("a:1,[::1],b", "a:1,[::1]:2221,b:2221", None, ("a:1", "[::1]:2221", "b:2221")),
+        ("[::1]:1,[::2],b", "[::1]:1,[::2]:2221,b:2221", None, ("[::1]:1", "[::2]:2221", "b:2221")),
     ],
 )
 def test_the_password_is_only_in_its_field(hosts: str, hostname: str, port: int, addresses: tuple[str, ...]) -> None:
