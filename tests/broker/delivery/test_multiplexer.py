@@ -30,7 +30,7 @@ from sybline.state_machine.headers import shared_headers
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.multiplexers import Scene
 from tests.support.replicas import batch, frame
-from tests.support.waiting import wait_for
+from tests.support.waiting import HANG_S, wait_for
 
 
 async def until(condition, what: str) -> None:
@@ -287,7 +287,8 @@ async def test_messages_are_requeued_although_the_close_of_their_consumer_failed
 
 
 # --- fair shares ---
-async def test_consumers_on_members_without_publishers_get_their_share() -> None:
+async def test_consumers_on_members_without_publishers_get_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scheduler, "YIELD_S", HANG_S)  # A pause of this process must not look like a slow member.
     scene = Scene(members=3)
     workers = [await scene.consume(10, member=member, acks=True) for member in (0, 1, 1, 2)]
     for number in range(1, 401):
