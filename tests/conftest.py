@@ -55,6 +55,7 @@ def pytest_collection() -> Iterator[None]:
 
 @pytest.fixture(scope="module", autouse=True)
 def nothing_is_left_to_the_collector() -> Iterator[None]:
-    """Collect after each module, so that a leak fails the module that leaks."""
+    """Collect after each module, so that a leak fails the module that leaks. Later collections skip what is left."""
     yield
     gc.collect()
+    gc.freeze()

@@ -39,6 +39,13 @@ class Entities:
         return any(name[:length] + ANY in self.names for length in self._lengths)
 
 
+_COMMON: Final = {names: Entities(names) for names in ((), (ANY,))}  # Most rules have these, so roles share them.
+
+
+def _entities(names: tuple[str, ...]) -> Entities:
+    return _COMMON.get(names) or Entities(names)
+
+
 class Role:
     """A named set of permissions and how many users have it."""
 
@@ -52,7 +59,7 @@ class Role:
         self.expressions: tuple[str, ...] = ()  # See `ReplaceRole`.
         self.user_count = 0  # Its assignments in all virtual hosts.
         # Each rule is (action, allowed, denied).
-        self.rules = tuple((each.action, Entities(each.allow), Entities(each.deny)) for each in permissions)
+        self.rules = tuple((each.action, _entities(each.allow), _entities(each.deny)) for each in permissions)
 
     def denies(self, action: Action) -> bool:
         """Return whether the role denies the action, to some entity or altogether."""
