@@ -18,23 +18,28 @@ COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
 
-# $(call install,requirements): into .venv, and the project itself. Packages without a wheel are built with the hashed tools.
-define install
+define create_venv
 @$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
   || { echo "Sybline needs Python 3.11 or newer; $$($(PYTHON) --version) is too old. Set PYTHON=…"; exit 1; }
-@echo "installing the locked requirements into .venv; this takes a minute or two"
-@$(PYTHON) -m venv .venv
-@$(BIN)/python -m pip install -q --disable-pip-version-check --require-hashes -r requirements/build.txt
-@$(BIN)/python -m pip install -q --disable-pip-version-check --require-hashes --no-build-isolation -r $(1)
-@$(BIN)/python -m pip install -q --disable-pip-version-check --no-deps --no-build-isolation -e .
+@$(PYTHON) -m venv $(1)
+endef
+
+# $(call install,installer,requirements): into .venv, and the project itself. Packages without a wheel are built with the hashed tools.
+define install
+$(call create_venv,.venv)
+@echo "installing the locked requirements into .venv; this takes up to a minute"
+@$(1) --require-hashes -r requirements/build.txt
+@$(1) --require-hashes --no-build-isolation -r $(2)
+@$(1) --no-deps --no-build-isolation -e .
 endef
 
 $(RUNS):
-	$(call install,requirements/broker.txt)
+	$(call install,$(BIN)/python -m pip install -q --disable-pip-version-check,requirements/broker.txt)
 	@rm -f .venv/.runs-* && touch $@
 
-$(STAMP):
-	$(call install,requirements/dev.txt)
+# pip takes minutes for this many packages.
+$(STAMP): | .venv-tools/.synced
+	$(call install,.venv-tools/bin/uv pip install -q --link-mode copy --python $(BIN)/python,requirements/dev.txt)
 	@rm -f .venv/.synced-* .venv/.runs-* && touch $@ $(RUNS)
 
 sync: $(STAMP)  ## install everything into .venv, from the hashed lock
@@ -101,7 +106,7 @@ proto-check: proto
 	@git diff --exit-code -- $(PROTO_MADE) || { echo "What is made from proto/ was not up to date. It is now: commit $(PROTO_MADE)."; exit 1; }
 
 .venv-tools/.synced: requirements/lock.txt
-	@$(PYTHON) -m venv .venv-tools
+	$(call create_venv,.venv-tools)
 	@.venv-tools/bin/python -m pip install -q --disable-pip-version-check --require-hashes -r requirements/lock.txt
 	@touch $@
 
@@ -221,10 +226,16 @@ e2e-down: sync  ## end what e2e with KEEP=1 left running
 
 e2e-here:  # with SYBLINE_E2E_… set
 	$(BIN)/python -m tests.e2e.readme
-	$(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist loadfile tests/e2e \
-	  -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" --durations=5
-	$(BIN)/python -m tests.e2e $(if $(SEED),--seed $(SEED)) $(if $(LONG),--long) --report build/e2e/report.md
+	@$(MAKE) --no-print-directory -j2 e2e-api-here e2e-scenarios-here
 	$(if $(LONG),$(BIN)/python -m tests.e2e.gitops)
+
+# These two mostly wait for Kubernetes, in namespaces of their own.
+e2e-api-here:
+	@set -o pipefail; $(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist loadfile tests/e2e --durations=5 \
+	  -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" 2>&1 | sed -u 's/^/api | /'
+
+e2e-scenarios-here:
+	$(BIN)/python -m tests.e2e $(if $(SEED),--seed $(SEED)) $(if $(LONG),--long) --report build/e2e/report.md
 
 e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
