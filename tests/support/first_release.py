@@ -37,7 +37,8 @@ def expected() -> dict[str, Any]:
 def unpack_member(place: Path) -> Path:
     """Return a fresh copy of the member's data directory."""
     with tarfile.open(MEMBER) as archive:
-        archive.extractall(place, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has it from 3.11.4 on.
+        archive.extractall(place)
     return place / "member-1"
 
 

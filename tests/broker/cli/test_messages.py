@@ -163,21 +163,15 @@ async def test_fewer_messages_than_asked_for_is_a_failure_after_the_time(
 
 
 async def test_a_consume_timeout_reports_its_cause(
-    api: Api,
-    run: Run,
-    end_time: Callable[[], None],
-    capfd: pytest.CaptureFixture[str],
-    monkeypatch: pytest.MonkeyPatch,
+    api: Api, run: Run, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(member_client, "CALL_S", 0.5)
     await run("publish", "--create", "orders", "on a disk that hangs")
     api.log.disk_answers.clear()
-    consuming = asyncio.create_task(run("consume", "orders", "--count", "1"))
-    await wait_for(lambda: api.metrics.started["/MQ.MQEndpoints/GetMessages"] > 1, what="it is asked for again")
-    end_time()
-    assert await consuming == 1
+    assert await run("consume", "orders", "--count", "1", timeout_s="6") == 1
     api.log.disk_answers.set()
-    assert "sybline: 0 of 1 messages came within 60 s; " in (told := capfd.readouterr().err)
+    assert api.metrics.started["/MQ.MQEndpoints/GetMessages"] > 1
+    assert "sybline: 0 of 1 messages came within 6 s; " in (told := capfd.readouterr().err)
     assert "DEADLINE_EXCEEDED" in told
 
 
