@@ -139,7 +139,7 @@ async def _consume(consumer: "_Consumer", arguments: argparse.Namespace) -> None
         try:
             fetched = await consumer.fetch(None if wanted is None else wanted - consumer.printed)
         except CallFailed as error:
-            if wanted is None or consumer.left_s > PAUSE_S:
+            if wanted is None or not error.is_transient:  # A transient error was retried until the deadline.
                 raise
             raise CommandFailed(f"{_too_few(consumer.printed, arguments)}; {error}") from error
         if fetched:
