@@ -53,6 +53,16 @@ OUTAGE_S = 600.0
 # Of a call. On a machine that also starts pods, a sound cluster may need some seconds for one.
 CALL_S = 10.0
 QUIET_S = 10.0
+# On two cores, a higher rate starves the control plane, which every scenario waits for.
+LOAD = LoadSettings(
+    publishers=4,
+    consumers=3,
+    publish_every_s=0.1,
+    fetch_every_s=0.2,
+    lease_s=LEASE_S,
+    log_in_s=OUTAGE_S,
+    call_timeout_s=CALL_S,
+)
 
 
 def all_scenarios() -> list[Scenario]:
@@ -79,8 +89,7 @@ def choose(scenarios: list[Scenario], only: list[str], *, long: bool) -> list[Sc
 
 async def live(life: Life, scenarios: list[Scenario], table: Table, *, seed: int, trail: AuditTrail | None) -> Report:
     """Play the scenarios under one load, and let the checker examine the whole history."""
-    settings = LoadSettings(lease_s=LEASE_S, publishers=4, consumers=3, log_in_s=OUTAGE_S, call_timeout_s=CALL_S)
-    load = Load(life.addresses(), settings, seed=seed, trust=life.trust())
+    load = Load(life.addresses(), LOAD, seed=seed, trust=life.trust())
     try:
         await load.start()
         meter = Meter(life, load, trail)
