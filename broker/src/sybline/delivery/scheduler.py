@@ -29,7 +29,7 @@ from sybline.state_machine.commands import (
     EnqueueFrame,
     LeaseMessages,
 )
-from sybline.state_machine.labels import exchanges_of, marks_of
+from sybline.state_machine.labels import exchanges_of
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.names import QueueKey, name_of
 from sybline.state_machine.queues.subscribers import PROCESS_BYTES
@@ -48,10 +48,12 @@ def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
     keys = command.routing_keys
     if not isinstance(command, EnqueueFrame) or not (command.exchanges or command.marks):
         return [((keys[run.key_number], ""), run.count) for run in command.runs]
+    if not command.marks:
+        return [((keys[run.key_number], command.exchanges[run.key_number]), run.count) for run in command.runs]
     exchanges = exchanges_of(command)
     return [
         ((keys[run.key_number], exchanges[run.key_number]), 0 if marks.delay_ms or marks.deliver_at_ms else run.count)
-        for run, marks in zip(command.runs, marks_of(command), strict=False)
+        for run, marks in zip(command.runs, command.marks, strict=False)
     ]
 
 

@@ -10,7 +10,7 @@ from typing import Final
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.role_names import ROLE_PREFIX
-from sybline.state_machine.accounts.outside import is_external
+from sybline.state_machine.accounts.outside import EXTERNAL_BYTES
 from sybline.state_machine.accounts.roles import DENY, PATTERNS_SINCE, ROOT, Grants
 from sybline.state_machine.actions import ANY, KEY_ACTIONS, MONITORING, NAMED_ACTIONS, Action
 from sybline.state_machine.commands import Caller
@@ -38,7 +38,7 @@ def authenticate(state: State, caller: Caller) -> Rejected | None:
     user, number = split_principal(caller.principal)
     if number and (number not in state.vhosts or state.vhosts[number].is_deleted):
         return _VHOST_NOT_FOUND
-    if state.version >= 2 and is_external(caller.consumer):
+    if len(caller.consumer) == EXTERNAL_BYTES and state.version >= 2:  # `is_external`, without a call per message.
         is_known = state.accounts.user(user) is not None
         return None if is_known and not state.outside.has_ended(caller) else _UNAUTHENTICATED
     session = state.sessions.get(caller.consumer)

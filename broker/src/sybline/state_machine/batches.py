@@ -212,7 +212,8 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
 
 def _header_rows(publishes: Sequence[Enqueue]) -> Iterator[tuple[int, bytes]]:
     for each in publishes:
-        if messages := sum(run.count for run in each.runs):
+        runs = each.runs
+        if messages := runs[0].count if len(runs) == 1 else sum([run.count for run in runs]):
             headers = each.headers if isinstance(each, EnqueueFrame) else NO_HEADERS
             if len(headers.sets) == 1:
                 yield messages, headers.sets[0]

@@ -25,6 +25,7 @@ SINCE_VERSION: Final = 2  # Before this state version, all sessions are in the l
 RANDOM_BYTES: Final = 9
 _PASSWORD_CONSUMERS_MAX: Final = 256  # The most that can be revoked singly between two cutoffs.
 _BEGIN_BYTES: Final = 6
+EXTERNAL_BYTES: Final = RANDOM_BYTES + _BEGIN_BYTES  # Of the consumer id of such a session.
 _ROWS_PER_PAGE: Final = 256
 _cuts_decoder = msgpack.Decoder(list[tuple[str, tuple[int, bytes]]])
 _ended_decoder = msgpack.Decoder(list[tuple[bytes, int]])
@@ -39,7 +40,7 @@ def external_consumer(random: bytes, began_ms: int) -> bytes:
 
 def is_external(consumer: bytes) -> bool:
     """Return whether the session of this consumer is kept outside the log."""
-    return len(consumer) == RANDOM_BYTES + _BEGIN_BYTES
+    return len(consumer) == EXTERNAL_BYTES
 
 
 def _encode_cuts(rows: dict[str, tuple[int, bytes]]) -> bytes:

@@ -6,7 +6,7 @@ nothing through timing.
 
 from array import array
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import ClassVar, Final, TypeVar
@@ -82,11 +82,14 @@ class Sessions:
         "_dues",
         "_rows",
         "connection_counts",
+        "get",
     )
 
     def __init__(self) -> None:
         self._rows: Table[bytes, Session] = Table(_SESSIONS_PER_PAGE, _encode)
         self._by_consumer: dict[bytes, Session] = {}  # Every command looks its caller up, which is slower in a Table.
+        # Returns the session of a consumer, live or within its resume window. A method would cost every message.
+        self.get: Callable[[bytes], Session | None] = self._by_consumer.get
         self._by_token: dict[bytes, Session] = {}
         self._by_user: dict[str, dict[bytes, Session]] = {}
         self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
@@ -100,10 +103,6 @@ class Sessions:
 
     def __iter__(self) -> Iterator[Session]:
         return iter(self._rows.values())
-
-    def get(self, consumer: bytes) -> Session | None:
-        """Return the session of a consumer, live or within its resume window."""
-        return self._by_consumer.get(consumer)
 
     def has_ended(self, consumer: bytes) -> bool:
         """Return whether the session has ended and ticks are still requeuing its leases."""
