@@ -231,7 +231,7 @@ e2e-here:  # with SYBLINE_E2E_… set
 
 # These two mostly wait for Kubernetes, in namespaces of their own.
 e2e-api-here:
-	@set -o pipefail; $(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist loadfile tests/e2e --durations=5 \
+	@set -o pipefail; $(BIN)/pytest -n $$(($(WORKERS) + 2)) --dist load --maxschedchunk 1 tests/e2e --durations=5 \
 	  -m "kubernetes$(if $(SYBLINE_E2E_NETWORK_POLICIES),, and not network_policies)" 2>&1 | sed -u 's/^/api | /'
 
 e2e-scenarios-here:

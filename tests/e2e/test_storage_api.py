@@ -312,11 +312,13 @@ def test_a_quota_of_one_statefulset_has_room_for_the_one_that_is_made_again(site
     site.settle("2Gi")
 
 
-def test_an_operator_that_ends_at_any_write_goes_on_from_there(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("point", ["before-write", "after-write"])
+def test_an_operator_that_ends_at_any_write_goes_on_from_there(
+    site: Site, monkeypatch: pytest.MonkeyPatch, point: str
+) -> None:
     pods = site.pod_uids()
     in_force = template_hash(site.workload())
-    crashes = [(point, at) for point in ("before-write", "after-write") for at in range(1, 9)]
-    for gibibytes, (point, at) in enumerate(crashes, start=2):
+    for gibibytes, at in enumerate(range(1, 9), start=2):
         site.apply(f"{gibibytes}Gi")
         with monkeypatch.context() as patched:
             patched.setattr("sybline_operator.cluster.kubernetes_api.reach", Crashing(point, at))
