@@ -82,9 +82,7 @@ def test_outside_development_there_is_no_start_without_an_admin_password(
 
 @pytest.mark.parametrize("port", ["SERVER_PORT", "PROM_PORT", "RAFT_PORT"])
 def test_a_port_in_use_stops_the_start(environment: dict[str, str], tmp_path: Path, port: str) -> None:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", int(environment[port])))
-        taken.listen()
+    with socket.create_server(("127.0.0.1", int(environment[port]))):
         code, text = run_until_exit(environment, "serve", directory=tmp_path)
     assert code != 0
     assert environment[port] in text

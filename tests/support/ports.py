@@ -18,7 +18,10 @@ _next = random.randrange(LAST - FIRST)  # place of the next port in the range of
 
 
 def free_port(block: int = 1) -> int:
-    """Return the first of `block` loopback ports that are free now. A port comes again only after all others."""
+    """Return the first of `block` loopback ports that are free now. A port comes again only after all others.
+
+    It may be in TIME_WAIT, so bind it with SO_REUSEADDR, as `socket.create_server` does.
+    """
     global _next
     first, last = _own_range()
     for _ in range(last - first):

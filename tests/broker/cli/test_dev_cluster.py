@@ -204,11 +204,8 @@ def test_settings_of_the_shell_reach_members_unless_they_are_decided_here(option
 def test_a_port_in_use_is_named_with_its_option(options: DevOptions, option: str) -> None:
     options = replace(options, amqp_port=options.grpc_port + 5, management_port=options.grpc_port + 25)
     port = getattr(options, f"{option}_port") + 1
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", port))
-        taken.listen()
-        with pytest.raises(DevError) as error:
-            plan(options)
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(DevError) as error:
+        plan(options)
     assert str(error.value) == f"port {port} (--{option}-port of member 2) is in use"
     assert not options.directory.exists()
 
