@@ -38,6 +38,7 @@ _STORAGE_KEYS: Final = frozenset({"queue-mode", "queue-version", "queue-master-l
 INERT_KEYS: Final = _STREAM_KEYS | _MIRROR_KEYS | _QUORUM_KEYS | _STORAGE_KEYS
 _KEYS: Final = (*QUEUE_KEYS, CONSUMER_TIMEOUT, ALTERNATE)
 _OPERATOR_KEYS: Final = (*LIMIT_KEYS, "overflow")
+_INERT_OPERATOR_KEYS: Final = _MIRROR_KEYS | _QUORUM_KEYS | {"queue-version"}
 # As in RabbitMQ, a policy with one of these keys does not match such a queue at all, so one of a lower priority may.
 _FOREIGN_KEYS: Final = {
     EXCHANGE: frozenset[str](),
@@ -61,9 +62,9 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
         raise ValueError("the definition must be a JSON object") from error
     if not isinstance(definition, dict) or not definition:
         raise ValueError("the definition must be a JSON object with at least one key")
-    known = _OPERATOR_KEYS if is_operator else _KEYS
+    known, inert = (_OPERATOR_KEYS, _INERT_OPERATOR_KEYS) if is_operator else (_KEYS, INERT_KEYS)
     for key, value in definition.items():
-        if key not in known and key not in INERT_KEYS:
+        if key not in known and key not in inert:
             whose = "an operator policy" if is_operator else "a policy"
             raise ValueError(f"the key {key!r} is not supported; {whose} has {', '.join(known)}")
         if value is None or isinstance(value, dict | float):
