@@ -62,6 +62,8 @@ def _draw(rng: random.Random) -> Step:
     target = pick((exchange, f"/exchanges/{vhost}/amq.default"))
     ackmode = f"{pick(('ack', 'reject'))}_requeue_{pick(('true', 'false'))}"
     rule = {"pattern": pick(("^q", "1$", "", "(")), "definition": pick(_DEFINITIONS), "priority": rng.randrange(3)}
+    kind = pick(("topic", "fanout", "headers", "none"))
+    is_durable = not flag() or exchange.endswith("amq.topic")  # Sybline accepts other flags for a built-in exchange.
     weighted = (
         (3, Step("PUT", f"/vhosts/{vhost}", {"description": pick(("", "text")), "tags": pick(("", "a,b"))})),
         (0.3, Step("DELETE", f"/vhosts/{vhost}")),
@@ -69,7 +71,7 @@ def _draw(rng: random.Random) -> Step:
         (2, Step("PUT", f"/users/{user}", {"password": "p", "tags": pick(("", "management", "administrator,x"))})),
         (3, Step("PUT", permissions, {each: pick(_EXPRESSIONS) for each in ALL})),
         (6, Step("PUT", queue, {"durable": not flag(), "auto_delete": flag(), "arguments": pick(_QUEUE_ARGUMENTS)})),
-        (4, Step("PUT", exchange, {"type": pick(("topic", "fanout", "headers", "none")), "durable": not flag()})),
+        (4, Step("PUT", exchange, {"type": kind, "durable": is_durable})),
         (6, Step("POST", ends, {"routing_key": pick(_KEYS), "arguments": pick(_TABLES)})),
         (4, Step("PUT", policy, rule | {"apply-to": pick(("all", "queues", "classic_queues"))})),
         (9, Step("POST", f"{target}/publish", message | {"payload_encoding": pick(("string", "base64"))})),

@@ -137,10 +137,12 @@ class _Migration:
             load.publish_backlog(_BACKLOG)
 
     def _move_to_sybline(self) -> None:
-        report = self._type(session(PAGE, 'sybline definitions import "$RABBITMQ" --dry-run'))
+        dry_run = session(PAGE, 'sybline definitions import "$RABBITMQ" --dry-run')
+        # RabbitMQ updates the figures of its management API every 5 s.
+        self._wait("the dry run reports a backlog", lambda: "Messages are not imported" in self._type(dry_run))
+        report = self._type(dry_run)
         print(report[report.index("Carries over") :], flush=True)
         assert "  vhosts: 3\n  queues: 4\n  exchanges: 4\n  bindings: 4\n  policies: 3\n  users: 2\n" in report
-        assert "Messages are not imported" in report
         assert "orders" not in self._type("sybline queues list"), "a dry run changes nothing"
         self._type(session(PAGE, 'sybline definitions import "$RABBITMQ" --output'))
         orders = asyncio.run(self._fetch_effective_options("/", "orders"))

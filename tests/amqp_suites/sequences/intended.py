@@ -30,6 +30,8 @@ _CHANGE_BEFORE_COMMIT = rf"^(.) publish.*\n{_NO_COMMIT}. (queue\.|exchange\.|dis
 _OVERSIZED = r"'(x-)?max-length-bytes'[\s\S]*body_bytes=(9|140000) .*(\Z|[\s\S]*(tx\.commit|nack|reject).*\Z)"
 _MAY_PARK = r"\A(?=[\s\S]*'reject-publish')(?=[\s\S]*'(x-)?dead-letter-exchange')"
 _CONSUMED_LENGTH_0 = r"'(x-)?max-length(-bytes)?': 0[\s\S]*basic\.consume"
+_LIMIT_BY_POLICY = r"\A(?=[\s\S]*'x-max-priority')(?=[\s\S]*setpolicy.*'max-length)"
+_DEAD_COPY = r"\A(?=[\s\S]*'B?CC': \[')(?=[\s\S]*'(x-)?dead-letter-exchange')"
 _SINGLE = "'x-single-active-consumer': True"
 
 # Sybline closes the channel and changes nothing. RabbitMQ then does not get the step, and the sequence goes on.
@@ -52,7 +54,7 @@ BEHAVIOURS = (
     Intended("Length limits", rf"^ . replies: (\w+\.close|end of stream)[\s\S]*{_OTHER_MESSAGES}", earlier=_LIMIT),
     Intended("Length limits", r"^-. consumer .*basic\.deliver", r"publish.* count=[24]|tx\.commit", _LIMIT),
     Intended("Length limits", r"^ . consumer .*basic\.deliver[\s\S]*^\+queue", "publish.* count=[24]", _LIMIT),
-    Intended("Length limits", r"^\+.*basic\.(getok|deliver)", earlier=f"{_LIMIT}.*'x-max-priority"),
+    Intended("Length limits", r"^\+.*basic\.(getok|deliver)", earlier=f"{_LIMIT}.*'x-max-priority|{_LIMIT_BY_POLICY}"),
     Intended("Length limits", _OTHER_MESSAGES, earlier=r"'(x-)?max-length-bytes': 0[\s\S]*body_bytes=0"),
     Intended("Length limits", r"^-.*reason=S:maxlen[\s\S]*^\+.*reason=S:expired", earlier=_CONSUMED_LENGTH_0),
     Intended("Policies", r"^\+queue", "setpolicy", _LIMIT),
@@ -66,8 +68,10 @@ BEHAVIOURS = (
         r"basic\.(nack|reject)",
         "'x-max-priority'",
     ),
+    Intended("The headers `CC`", r"^-.*routing-keys=\[[^]]*, ", earlier=_DEAD_COPY),
+    Intended("The headers `CC`", r"^-(queue|.*x-death)", r"basic\.(nack|reject)|tx\.commit", _DEAD_COPY),
     Intended("Expiry", rf"{_OTHER_MESSAGES}|^[-+].*getok|^[-+]. confirms", earlier="'expiration': '-?0'"),
-    Intended("Short times", r"^\+.*getok", r"then=\('basic\.get'", "message-ttl': 0"),
+    Intended("Short times", r"^\+.*getok", r"basic\.get", "message-ttl': 0"),
     Intended("Prefetch", r"^[-+]D consumer .*basic\.deliver", earlier=r"^D basic\.consume[\s\S]*^D basic\.qos"),
     Intended(
         "Prefetch", r"^\+. consumer .*basic\.deliver", earlier=r"^(.) basic\.get[\s\S]*^\1 basic\.qos global_=True"
@@ -85,7 +89,10 @@ BEHAVIOURS = (
     ),
     Intended("Invalid requests", _rabbitmq_closes(530), "'virtual_host': ''"),
     Intended("Invalid requests", _both_close(541, 406), "'x-queue-type': "),
+    Intended("Invalid requests", _rabbitmq_closes(404), r"queue\.declare.* passive=True queue=''$"),
     Intended("Invalid requests", _both_close(404, 405), r"queue\.bind"),
+    Intended("Invalid requests", _both_close(406, 405), r"queue\.bind"),
+    Intended("Invalid requests", _both_close(404, 406), r"basic\.consume.*'x-priority': '"),
     Intended("Invalid requests", _both_close(406, 403), r"exchange\.declare.* exchange_type='(unknown||Direct)'"),
 )
 

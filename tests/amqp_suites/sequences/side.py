@@ -200,6 +200,13 @@ class Side:
                 streams.pop(f"{channel} confirms", None)
             elif f"{channel} confirms" in streams:
                 streams[f"{channel} confirms"].sort()
+        for channel, frames_of_channel in self._received.items():
+            # RabbitMQ closes the channels of a connection one by one, so one may get what another has requeued.
+            if any(each.name == "connection.close" for each in frames_of_channel):
+                for each in filter(_is_delivery, frames_of_channel):
+                    if each.fields["redelivered"]:
+                        streams.pop(f"{channel} {self._stream_of(each)}", None)
+                        streams.pop(f"{channel} delivery tags", None)
         streams |= {f"queue {name!r}": [self._describe(reply)] for name, reply in self._counts.items()}
         if self._lingering is not None:
             streams["socket after close-ok"] = ["closed by the broker" if _has_ended(self._lingering) else "open"]
