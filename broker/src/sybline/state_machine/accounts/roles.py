@@ -39,7 +39,8 @@ class Entities:
         return any(name[:length] + ANY in self.names for length in self._lengths)
 
 
-_COMMON: Final = {names: Entities(names) for names in ((), (ANY,))}  # Most rules have these, so roles share them.
+# Most rules have these, so roles share them.
+_COMMON: Final[dict[tuple[str, ...], Entities]] = {names: Entities(names) for names in ((), (ANY,))}
 
 
 def _entities(names: tuple[str, ...]) -> Entities:
