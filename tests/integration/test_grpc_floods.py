@@ -80,18 +80,22 @@ async def test_the_log_the_status_and_the_metrics_name_the_engine(member: Member
 
 
 async def flood(raw: RawClient, again: Callable[[int], bytes], *, stream: int = 1) -> None:
-    """Send without reading until the member disconnects the client."""
+    """Send without reading until the member disconnects the client, or raise TimeoutError.
+
+    A member discards input for a second before it closes the socket, and a fast machine sends all bytes in that time.
+    So the flood ends as a trickle, which is harmless and only shows when the socket is closed.
+    """
     raw.writer.transport.pause_reading()
     sent = 0
     with contextlib.suppress(ConnectionError):
         async with asyncio.timeout(HANG_S):
-            while sent < FLOOD_BYTES_MAX:
-                batch = b"".join(map(again, range(stream, stream + 400, 2)))
-                sent, stream = sent + len(batch), stream + 400
+            while True:
+                count, pause_s = (200, 0.001) if sent < FLOOD_BYTES_MAX else (1, 0.5)
+                batch = b"".join(map(again, range(stream, stream + 2 * count, 2)))
+                sent, stream = sent + len(batch), stream + 2 * count
                 raw.send(batch)
                 await raw.writer.drain()
-                await asyncio.sleep(0.001)
-    assert sent < FLOOD_BYTES_MAX
+                await asyncio.sleep(pause_s)
 
 
 @pytest.mark.parametrize("name", FLOODS)

@@ -30,6 +30,9 @@ async def test_a_log_whose_syncs_do_nothing_loses_messages_and_the_checker_finds
     with Cluster(tmp_path) as cluster:
         power = Power(cluster, random.Random(SEED))
         await cluster.start_and_wait()
+        # The first checkpoint follows the state version. If it were ahead of the log, the member would not start.
+        members = cluster.members.values()
+        await wait_for(lambda: all("checkpoint_written" in each.log_text() for each in members), what="checkpoints")
         load = Load(cluster.addresses, settings, seed=SEED)
         async with running_load(load):
             for shim in power.shims.values():
