@@ -47,8 +47,8 @@ class _Batch:
 
     def __init__(self, client: Client, waiting: deque[Published]) -> None:
         """Take as many messages as one batch can hold."""
-        self.messages: list[Published] = []
-        self.key_numbers: list[int] = []  # Of each message.
+        self.messages: list[Published]
+        self.key_numbers: list[int]  # Of each message.
         if len(waiting) == 1:
             self._take_only(client, waiting.pop())
         else:
@@ -57,9 +57,7 @@ class _Batch:
     def _take_only(self, client: Client, message: Published) -> None:
         """Take the message of a client that waits for each confirm. It needs no estimate of its cost."""
         key, exchange = message.target.destination
-        self.messages.append(message)
-        self.key_numbers.append(0)
-        self.bytes = held_bytes(message)
+        self.messages, self.key_numbers, self.bytes = [message], [0], held_bytes(message)
         rows, body = (EnqueueRun(0, 1, len(message.body)),), memoryview(message.body)
         headers, marks = (message.headers,), () if message.marks is NO_DELIVERY_OPTIONS else (message.marks,)
         self.command = build_batch(
@@ -67,7 +65,7 @@ class _Batch:
         )
 
     def _take_many(self, client: Client, waiting: deque[Published]) -> None:
-        self.bytes = 0
+        self.messages, self.key_numbers, self.bytes = [], [], 0
         rows: list[EnqueueRun] = []
         has_marks = any(each.marks is not NO_DELIVERY_OPTIONS for each in islice(waiting, _BATCH_MESSAGES_MAX))
         vhost = client.vhost()
@@ -171,7 +169,9 @@ class AmqpPublisher:
 
     # --- outcomes ---
     def _finish(self, batch: _Batch, outcome: Outcome) -> None:
-        if type(outcome) is Enqueued:
+        if type(outcome) is Enqueued and len(batch.messages) == 1:
+            batch.messages[0].origin.confirm(batch.messages[0].tag)
+        elif type(outcome) is Enqueued:
             for origin, tag in {each.origin: each.tag for each in batch.messages}.items():
                 origin.confirm(tag)
         elif type(outcome) is PartlyEnqueued:

@@ -80,7 +80,8 @@ class Multiplexer:
 
     def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a publish that `MemberPublisher` has admitted."""
-        if self._waits_for_version(command, on_outcome, deadline_s):
+        machine = self._machine()
+        if machine.version < versions.KNOWN and self._waits_for_version(command, on_outcome, deadline_s):
             return
         weight = 1 + len(command.runs)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
@@ -89,19 +90,22 @@ class Multiplexer:
         if isinstance(command, EnqueueFrame):
             if type(command) is EnqueuePart:
                 size += BATCH_BYTES_MAX  # It gets an entry of its own.
-            size += len(command.sizes) + sum(map(len, command.headers.sets))
-            if command.exchanges or command.marks:
-                weight += _MARKS_WEIGHT * len(command.marks) + _EXCHANGE_WEIGHT * len(command.exchanges)
-                size += sum([_MARKS_BYTES + len(each.group) for each in command.marks])
-                size += sum(map(len, command.exchanges))
+            size += len(command.sizes)
+            # Loops instead of `sum`, because most publishes have at most one of each.
+            for marks in command.marks:
+                weight, size = weight + _MARKS_WEIGHT, size + _MARKS_BYTES + len(marks.group)
+            for exchange in command.exchanges:
+                weight, size = weight + _EXCHANGE_WEIGHT, size + len(exchange)
+            for stored in (sets := command.headers.sets):
+                size += len(stored)
             if command.exchanges:
                 on_outcome = partial(self.traffic.count, command, on_outcome)
-            if command.headers.sets and self._machine().may_route_by_headers(vhost, command.headers.sets):
+            if sets and machine.may_route_by_headers(vhost, sets):
                 runs = self._add_headers(command, runs)
         for destination, messages in runs:
             route = self._routes.get((vhost, destination))
             if route is None:
-                routes = self._machine().vhost(vhost)
+                routes = machine.vhost(vhost)
                 if any(destination[1:]):
                     if steps > limits.FRAME_ROUTE_STEPS_MAX:
                         break  # Apply rejects the other keys without routing them (R-7).

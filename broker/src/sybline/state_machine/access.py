@@ -29,22 +29,24 @@ _VHOST_NOT_FOUND: Final = Rejected(Reason.VHOST_NOT_FOUND)
 
 
 def authenticate(state: State, caller: Caller) -> Rejected | None:
-    """Return a rejection unless the caller's session has a valid token, and its virtual host exists.
+    """Return a rejection unless the caller's session has a valid token, and its virtual host exists."""
+    user, number = split_principal(caller.principal)
+    if number and (number not in state.vhosts or state.vhosts[number].is_deleted):
+        return _VHOST_NOT_FOUND
+    return None if has_session(state, caller, user) else _UNAUTHENTICATED
+
+
+def has_session(state: State, caller: Caller, user: str) -> bool:
+    """Return whether the session of a caller, whose user this is, has a valid token.
 
     For an external session, the member checked the token before proposing, so only a revocation since then matters. A
     valid token implies that its user exists (U-3). Its consumer id is never empty, so it cannot match a message without
     a holder (N-7).
     """
-    user, number = split_principal(caller.principal)
-    if number and (number not in state.vhosts or state.vhosts[number].is_deleted):
-        return _VHOST_NOT_FOUND
     if len(caller.consumer) == EXTERNAL_BYTES and state.version >= 2:  # `is_external`, without a call per message.
-        is_known = state.accounts.user(user) is not None
-        return None if is_known and not state.outside.has_ended(caller) else _UNAUTHENTICATED
+        return state.accounts.user(user) is not None and not state.outside.has_ended(caller)
     session = state.sessions.get(caller.consumer)
-    if session is None or session.user != user or session.live_until_ms <= state.now_ms:
-        return _UNAUTHENTICATED
-    return None
+    return session is not None and session.user == user and session.live_until_ms > state.now_ms
 
 
 def may_connect(state: State, name: str, vhost: int) -> bool:

@@ -5,12 +5,13 @@ A batch has the same effect as its commands applied one after the other, and eac
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
-from typing import TypeAlias
+from operator import attrgetter
+from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.state_machine.access import authenticate
+from sybline.state_machine.access import authenticate, has_session
 from sybline.state_machine.commands import (
     AnyCommand,
     ConsumerBatch,
@@ -20,8 +21,8 @@ from sybline.state_machine.commands import (
     EnqueuePart,
     EnqueueRun,
 )
-from sybline.state_machine.header_values import has_copies
-from sybline.state_machine.headers import NO_HEADERS, HeaderRows, join_headers
+from sybline.state_machine.header_values import COPIES_MARK
+from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, HeaderRows, join_headers, shared_headers
 from sybline.state_machine.labels import exchanges_of, marks_of
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues.parts import count_messages
@@ -31,6 +32,9 @@ from sybline.state_machine.replies import AnyReply, Enqueued, Replies
 from sybline.state_machine.state import State
 
 Execute: TypeAlias = Callable[[State, Meta, AnyCommand], AnyReply]  # Decides one command and carries it out.
+_COPIES: Final = COPIES_MARK[0]
+_exchanges = attrgetter("exchanges")
+_marks = attrgetter("marks")
 
 
 def decide_consumer_batch(state: State, meta: Meta, batch: ConsumerBatch, *, execute: Execute) -> Decision:
@@ -81,10 +85,10 @@ def _plain_count(command: Enqueue) -> int:
     ):
         return 0
     if type(command) is EnqueueFrame:
-        if command.sizes or command.marks or command.exchanges[1:]:
+        if command.sizes or command.marks or len(command.exchanges) > 1:
             return 0
         for stored in command.headers.sets:
-            if has_copies(stored):
+            if stored and stored[0] == _COPIES:  # `has_copies`, without a call per message.
                 return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
@@ -104,19 +108,22 @@ class _Appender:
         self._index = index
         self.stored = Enqueued(index)
         # Publishes change neither permissions nor bindings, so a batch checks each user and destination once.
-        self._routes: dict[tuple[object, ...], Sequence[Queue]] = {}
+        self._routes: dict[tuple[object, ...], tuple[str, Sequence[Queue]]] = {}
         self._queues: Sequence[Queue] = ()  # Those of the open run.
         self._position = self._count = self._size_bytes = self._room = 0
 
     def add(self, command: Enqueue, number: int) -> bool:
         """Store a plain publish whose first message has this number, or return False and change nothing."""
         state, caller, run = self._state, command.caller, command.runs[0]
-        if authenticate(state, caller) is not None:
+        exchanges = command.exchanges if type(command) is EnqueueFrame else None
+        key = (caller.principal, command.routing_keys, exchanges, command.batch)
+        if (route := self._routes.get(key)) is None:
+            if authenticate(state, caller) is not None:
+                return False
+            route = self._routes[key] = caller.user, _find_plain_queues(state, command)
+        user, queues = route
+        if not has_session(state, caller, user):
             return False
-        route = (caller.principal, command.destination(0), command.batch, type(command))
-        queues = self._routes.get(route)
-        if queues is None:
-            queues = self._routes[route] = _find_plain_queues(state, command)
         if queues is not self._queues or run.size_bytes != self._size_bytes:
             self._begin_run(queues, run.size_bytes, number)
         if run.count > self._room:
@@ -181,13 +188,13 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
         return command if isinstance(command, Enqueue) else None
     publishes = command.commands
     frames = [each for each in publishes if isinstance(each, EnqueueFrame)]
-    has_exchanges = any(each.exchanges for each in frames)
+    has_exchanges = any(map(_exchanges, frames))
     keys: list[str] = []
     runs: list[EnqueueRun] = []
     numbers: dict[tuple[object, ...], int] = {}  # Where the keys of a publish begin. Most publishes have the same.
     exchanges: list[str] = []
     for each in publishes:
-        destinations = (each.routing_keys, exchanges_of(each)) if has_exchanges else each.routing_keys
+        destinations = (each.routing_keys, each.exchanges if isinstance(each, EnqueueFrame) else ())
         base = numbers.get(destinations)
         if base is None:
             base = numbers[destinations] = len(keys)
@@ -196,18 +203,26 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
         runs += (
             [EnqueueRun(base + run.key_number, run.count, run.size_bytes) for run in each.runs] if base else each.runs
         )
-    has_headers = any(each.headers.sets for each in frames)
-    has_marks = any(each.marks for each in frames)
+    has_marks = any(map(_marks, frames))
     return EnqueueFrame(
         publishes[0].caller,
         tuple(keys),
         tuple(runs),
         memoryview(b"".join([each.bodies for each in publishes])),
-        headers=join_headers(_header_rows(publishes)) if has_headers else NO_HEADERS,
+        headers=_join_headers(publishes, frames),
         sizes=b"".join([each.sizes for each in frames]),
         exchanges=tuple(exchanges),
         marks=tuple(chain.from_iterable(map(marks_of, publishes))) if has_marks else (),
     )
+
+
+def _join_headers(publishes: Sequence[Enqueue], frames: Sequence[EnqueueFrame]) -> HeaderColumns:
+    distinct = {each.headers.sets for each in frames}
+    if not any(distinct):
+        return NO_HEADERS
+    if len(distinct) == 1 and len(frames) == len(publishes) and len(sets := frames[0].headers.sets) == 1:
+        return shared_headers(sets[0])
+    return join_headers(_header_rows(publishes))
 
 
 def _header_rows(publishes: Sequence[Enqueue]) -> Iterator[tuple[int, bytes]]:

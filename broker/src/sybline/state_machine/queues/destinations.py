@@ -24,7 +24,10 @@ class Destinations(NamedTuple):
 
 def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
     """Return False if no route of messages with these header sets depends on them. This is cheap."""
-    return bool(sets) and (vhost.exchanges.header_readers > 0 or any(map(has_copies, sets)))
+    for stored in sets:  # noqa: SIM110 - `any` takes twice as long for the usual single set
+        if vhost.exchanges.header_readers or has_copies(stored):
+            return True
+    return False
 
 
 def find_destinations(vhost: Vhost, command: Enqueue) -> Destinations:
