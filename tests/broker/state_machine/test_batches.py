@@ -10,10 +10,12 @@ from sybline.state_machine import batches
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import (
     Ack,
+    AddBinding,
     Caller,
     CloseSession,
     ConsumerBatch,
     ConsumerCommand,
+    DeclareExchange,
     EndSessions,
     Enqueue,
     EnqueueBatch,
@@ -134,6 +136,25 @@ def test_the_messages_of_a_batch_are_read_with_their_own_keys_sizes_and_headers(
     runs = [(messages.routing_keys[run.key_number], run.size_bytes) for run in plain_runs(messages)]
     assert (runs, bytes(messages.bodies)) == ([("a", 1), ("b", 2), ("b", 3), ("a", 4)], b"1223334444")
     assert list(HeaderRows(messages.headers).of(0, 4)) == [(1, b""), (1, b"x"), (1, b"y"), (1, b"")]
+
+
+@pytest.mark.parametrize(
+    ("second", "rows"), [(b"x", [(2, b"x")]), (b"y", [(1, b"x"), (1, b"y")]), (None, [(1, b"x"), (1, b"")])]
+)
+def test_a_publish_in_a_batch_does_not_get_the_headers_of_another(replicas, second, rows):
+    first = frame(replicas.root, ("a", b"1"), headers=join_headers([(1, b"x")]))
+    other = replace(first, headers=join_headers([(1, second)])) if second else batch(replicas.root, ("a", b"2"))
+    assert list(HeaderRows(messages_of(EnqueueBatch((first, other))).headers).of(0, 2)) == rows
+
+
+def test_publishes_of_a_batch_with_one_routing_key_follow_their_own_exchanges(replicas):
+    root = replicas.root
+    for name in ("a", "b"):
+        replicas.declare(name)
+        assert replicas.apply(DeclareExchange(root, name, "fanout", "")) == Done()
+        assert replicas.apply(AddBinding(root, name, "", name, False)) == Done()
+    replicas.apply(EnqueueBatch(tuple(frame(root, ("key", b"1"), exchanges=(name,)) for name in "abb")))
+    assert (replicas.stats("a").ready, replicas.stats("b").ready) == (1, 2)
 
 
 def test_commands_in_a_batch_have_no_field_of_a_later_version_than_the_batch() -> None:
