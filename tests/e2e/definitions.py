@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from tests.e2e.kube import Failed, run
+from tests.e2e.kube import Failed, run, wait_for
 
 DOWNLOAD_S: Final = 180.0
 
@@ -17,7 +17,9 @@ def define(definition: str, name: str) -> None:
         Failed: it is refused, or not served in time.
     """
     run(["kubectl", "apply", "--server-side", "--force-conflicts", "-f", "-"], text=definition)
-    run(["kubectl", "wait", "--for=condition=Established", f"crd/{name}", "--timeout=30s"])
+    # `kubectl wait` fails at once while a new definition has no conditions yet, so it is retried.
+    wait = ["kubectl", "wait", "--for=condition=Established", f"crd/{name}", "--timeout=10s"]
+    wait_for(f"{name} is established", lambda: bool(run(wait)), deadline_s=60)
 
 
 def is_defined(name: str) -> bool:
