@@ -81,7 +81,7 @@ class Multiplexer:
     def publish(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S) -> None:
         """Replicate a publish that `MemberPublisher` has admitted."""
         machine = self._machine()
-        if machine.version < versions.KNOWN and self._waits_for_version(command, on_outcome, deadline_s):
+        if self._waits_for_version(machine.version, command, on_outcome, deadline_s):
             return
         weight = 1 + len(command.runs)
         size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.routing_keys)
@@ -133,7 +133,7 @@ class Multiplexer:
         self, command: ConsumerCommand, on_outcome: OnOutcome, deadline_s: float = _DEADLINE_S, *, weight: int = 0
     ) -> None:
         """Replicate a consumer's command. `weight` is the number of ranges that it affects without naming them."""
-        if self._waits_for_version(command, on_outcome, deadline_s):
+        if self._waits_for_version(self._machine().version, command, on_outcome, deadline_s):
             return
         if type(command) is LeaseMessages:
             weight += command.amount
@@ -160,9 +160,8 @@ class Multiplexer:
         self.submit(command, partial(resolve, reply), deadline_s)
         return unwrap(await reply)
 
-    def _waits_for_version(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float) -> bool:
+    def _waits_for_version(self, version: int, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float) -> bool:
         """Pass a command that the cluster does not support yet to the log, which waits briefly or rejects it."""
-        version = self._machine().version
         if version >= versions.KNOWN or versions.needed_by(command) <= version:
             return False
         self.begin(command, on_outcome, deadline_s)

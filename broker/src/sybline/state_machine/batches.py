@@ -32,7 +32,7 @@ from sybline.state_machine.replies import AnyReply, Enqueued, Replies
 from sybline.state_machine.state import State
 
 Execute: TypeAlias = Callable[[State, Meta, AnyCommand], AnyReply]  # Decides one command and carries it out.
-_COPIES: Final = COPIES_MARK[0]
+_COPIES_BYTE: Final = COPIES_MARK[0]
 _exchanges = attrgetter("exchanges")
 _marks = attrgetter("marks")
 
@@ -88,7 +88,7 @@ def _plain_count(command: Enqueue) -> int:
         if command.sizes or command.marks or len(command.exchanges) > 1:
             return 0
         for stored in command.headers.sets:
-            if stored and stored[0] == _COPIES:  # `has_copies`, without a call per message.
+            if stored and stored[0] == _COPIES_BYTE:  # `has_copies`, without a call per message.
                 return 0
     run = command.runs[0]
     is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
@@ -209,14 +209,15 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
         tuple(keys),
         tuple(runs),
         memoryview(b"".join([each.bodies for each in publishes])),
-        headers=_join_headers(publishes, frames),
+        headers=_headers_of(publishes, frames),
         sizes=b"".join([each.sizes for each in frames]),
         exchanges=tuple(exchanges),
         marks=tuple(chain.from_iterable(map(marks_of, publishes))) if has_marks else (),
     )
 
 
-def _join_headers(publishes: Sequence[Enqueue], frames: Sequence[EnqueueFrame]) -> HeaderColumns:
+def _headers_of(publishes: Sequence[Enqueue], frames: Sequence[EnqueueFrame]) -> HeaderColumns:
+    """Return the headers of a batch. `frames` are those of its publishes that can have any."""
     distinct = {each.headers.sets for each in frames}
     if not any(distinct):
         return NO_HEADERS

@@ -24,7 +24,7 @@ class Destinations(NamedTuple):
 
 def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
     """Return False if no route of messages with these header sets depends on them. This is cheap."""
-    for stored in sets:  # noqa: SIM110 - `any` takes twice as long for the usual single set
+    for stored in sets:  # noqa: SIM110 - every publish would pay for a generator
         if vhost.exchanges.header_readers or has_copies(stored):
             return True
     return False
