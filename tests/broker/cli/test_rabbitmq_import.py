@@ -63,6 +63,17 @@ async def test_the_output_names_the_only_virtual_host_with_queues_as_in_release_
     assert json.loads((await typed(f"definitions import {file} --dry-run --output json"))[1])["vhost"] == "shop"
 
 
+@pytest.mark.parametrize(
+    ("flag", "changes"),
+    [("", ["create queue q"]), ("--all-vhosts", ["create vhost shop", "vhost shop: create queue q"])],
+)
+async def test_the_only_virtual_host_with_queues_keeps_its_name_only_on_request(typed, tmp_path, flag, changes):
+    export = {"vhosts": [{"name": "/"}, {"name": "shop"}], "queues": [{"name": "q", "vhost": "shop"}]}
+    (file := tmp_path / "rabbit.json").write_text(json.dumps(export))
+    assert json.loads((await typed(f"definitions import {file} {flag} --output json"))[1])["changes"] == changes
+    assert (await typed(f"definitions diff {file}"))[0] == 0
+
+
 async def test_a_mistaken_command_says_what_to_do(typed: Typed, tmp_path: Path) -> None:
     (own := tmp_path / "own.json").write_text('{"queues": {"a": {}}}')
     for line, advice in (

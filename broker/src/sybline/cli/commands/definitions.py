@@ -48,7 +48,7 @@ def add_to(commands: Any) -> None:
             help="delete the virtual hosts and queues (with their messages), exchanges, bindings, policies, roles and "
             "users that the file does not name, and reset such settings; a section that it leaves out is not touched",
         )
-        parser.set_defaults(prepare=_read, vhost=None, export=None)
+        parser.set_defaults(prepare=_read, vhost=None, all_vhosts=False, export=None)
         if name == "apply":
             add_confirmation(parser, "Apply the file with these deletions?")
         else:
@@ -84,8 +84,19 @@ def _add_import(actions: Any) -> None:
 
 
 def _add_vhost(parser: Any) -> None:
-    text = "take only this virtual host of RabbitMQ; if the cluster lacks it, into the default one (default: all)"
-    parser.add_argument("--vhost", metavar="NAME", help=text)
+    text = "take only this virtual host of RabbitMQ; if the cluster lacks it, into the default one"
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--vhost", metavar="NAME", help=text)
+    text = "take all under their own names; this is the default, except for a file in which only one has queues"
+    choice.add_argument("--all-vhosts", action="store_true", help=text)
+
+
+def _parse_export(where: str, raw: bytes, arguments: Any) -> Any:
+    from sybline.definitions.rabbitmq.export import read_export, read_export_as_released
+
+    if arguments.vhost is not None or arguments.all_vhosts:
+        return read_export(where, raw, arguments.vhost)
+    return read_export_as_released(where, raw)
 
 
 def _read(arguments: Any) -> None:
@@ -93,7 +104,6 @@ def _read(arguments: Any) -> None:
     from sybline.definitions.file import RabbitExportError, parse_text, read_password_file
     from sybline.definitions.model import InvalidDefinitions
     from sybline.definitions.planning import check_not_empty
-    from sybline.definitions.rabbitmq.export import read_export
 
     path: Path = arguments.file
     try:
@@ -103,10 +113,11 @@ def _read(arguments: Any) -> None:
         except RabbitExportError:
             if arguments.action != "diff" or arguments.delete:
                 raise
-            arguments.export = read_export(where, raw, arguments.vhost)
+            arguments.export = _parse_export(where, raw, arguments)
             return
-        if arguments.vhost is not None:
-            raise UsageError(f"--vhost is for RabbitMQ exports, and {where} is a Sybline file")
+        if arguments.vhost is not None or arguments.all_vhosts:
+            flag = "--all-vhosts" if arguments.all_vhosts else "--vhost"
+            raise UsageError(f"{flag} is for RabbitMQ exports, and {where} is a Sybline file")
         check_not_empty(where, arguments.wanted)
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
@@ -119,10 +130,9 @@ def _read_export(arguments: Any) -> None:
     """Read the export and the passwords before connecting to the cluster."""
     from sybline.definitions.model import InvalidDefinitions
     from sybline.definitions.rabbitmq.accounts import Logins, read_passwords
-    from sybline.definitions.rabbitmq.export import read_export
 
     try:
-        arguments.export = read_export(*_read_source(arguments), arguments.vhost)
+        arguments.export = _parse_export(*_read_source(arguments), arguments)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}
         arguments.logins = Logins(passwords, with_guest=arguments.guest)
     except InvalidDefinitions as error:
@@ -144,6 +154,7 @@ def _read_source(arguments: Any) -> tuple[str, bytes]:
     password = decode_password(str(file), read_password_file(file)) if file else os.environ.get(_PASSWORD_VARIABLE, "")
     api = ManagementApi(source, password=password, ca=arguments.rabbitmq_ca, timeout_s=arguments.timeout)
     raw = api.fetch_export()
+    arguments.all_vhosts = True  # No release has read from a URL with another default.
     arguments.traffic = api.fetch_traffic()
     return api.where, raw
 

@@ -94,7 +94,7 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
 
 def _omit_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
     """Yield what a virtual host loses if its contents go into the default one."""
-    remedy = "create it first, or leave out --vhost" if has_vhosts else "upgrade all members, and import again"
+    remedy = "create it first, or use --all-vhosts" if has_vhosts else "upgrade all members, and import again"
     if vhost.name not in ("", "/"):
         reason = f"it goes into the default virtual host; set amqp.virtual_host to its name, or {remedy}"
         yield Omission(f"virtual host {vhost.name}", reason, is_partial=True)

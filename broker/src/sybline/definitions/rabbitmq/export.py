@@ -159,7 +159,11 @@ class RabbitExport:
     vhosts: list[RabbitVhost]
     users: list[RabbitUser]
     omissions: list[Omission]  # the rest of the file
-    is_selected: bool  # by --vhost
+    is_selected: bool  # One virtual host was asked for.
+
+    def find_used(self) -> list[RabbitVhost]:
+        """Return the virtual hosts that have queues, or all if none has."""
+        return [each for each in self.vhosts if each.queues] or self.vhosts
 
     def choose_one(self) -> "RabbitExport":
         """Return the export with only `/`, or else with the only virtual host that has queues.
@@ -167,7 +171,7 @@ class RabbitExport:
         Raises:
             InvalidDefinitions: it has neither.
         """
-        candidates = [each for each in self.vhosts if each.queues] or self.vhosts
+        candidates = self.find_used()
         chosen = candidates if len(candidates) == 1 else [each for each in candidates if each.name == _DEFAULT_VHOST]
         reason = "members of an earlier release have one virtual host; upgrade them, and import again"
         if not chosen:
@@ -199,6 +203,13 @@ def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
     except DocumentError as error:
         raise InvalidDefinitions(f"{error.describe(where)}; expected a RabbitMQ definitions export in JSON") from error
     return reader.read(vhost)
+
+
+def read_export_as_released(where: str, raw: bytes) -> RabbitExport:
+    """Like `read_export`, but select the only used virtual host unless it is `/`, as scripts of 0.3.0 expect."""
+    export = read_export(where, raw, None)
+    used = [each.name for each in export.find_used()]
+    return read_export(where, raw, used[0]) if len(used) == 1 and used[0] not in ("", _DEFAULT_VHOST) else export
 
 
 def _normalise(entry: Any) -> Any:
@@ -256,7 +267,9 @@ class _Reader:
             names = ", ".join(sorted(vhosts))
             raise InvalidDefinitions(f"{self._where}: has no virtual host {wanted}; choose one with --vhost: {names}")
         for name in sorted(vhosts.keys() - {wanted}) if wanted is not None else ():
-            self._omissions.append(_omit_vhost(name, "--vhost names another one"))
+            self._omissions.append(
+                _omit_vhost(name, f"only {wanted} is selected; use --all-vhosts instead of --vhost or the default")
+            )
         self._omissions += _omit_global_parameters(self._list("global_parameters", _Parameter))
         for key in (key for key in self._root if key not in self._read_keys):
             self._omissions.append(Omission(f"section {key}", "it is unknown; check its spelling"))
