@@ -45,6 +45,7 @@ FRAME_BYTES = 1_500  # of the client: many frames are under way without many byt
 PATIENCE_S = (HANG_S, 1.0)  # of programs that never hear of an unknown outcome, and of those that do
 AWAITING, SENDING = 8, 2  # publishers that await each OK, and publishers that send without waiting
 GROUP = 60  # messages of a publisher that does not wait
+GROUP_PREFIX = "g"  # of the tags of these messages
 CONSUMERS = 4
 PREFETCH = 10
 CLOSE_SHARE = 0.003  # of messages, after which their consumer closes with others in hand
@@ -218,7 +219,8 @@ async def running_streams(load: Load) -> AsyncIterator[StreamLoad]:
             broker = hasty if number < AWAITING / 2 else patient
             streams.begin(streams.publish_each(broker, f"s{load.seed}-{number}", queues[number % len(queues)]))
         for number in range(SENDING):
-            streams.begin(streams.publish_groups(patient, f"g{load.seed}-{number}", queues[number % len(queues)]))
+            name = f"{GROUP_PREFIX}{load.seed}-{number}"
+            streams.begin(streams.publish_groups(patient, name, queues[number % len(queues)]))
         load.history.fetches.append(Fetch(queues[-1], "streams", time.monotonic(), math.inf, UNKNOWN))
         for number in range(CONSUMERS):
             streams.begin(streams.consume(patient, f"sc{number}", queues[-1]))

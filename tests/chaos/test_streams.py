@@ -1,6 +1,6 @@
 """The load on streams and the checker together: a duplicate counts if the client could have prevented it."""
 
-import itertools
+from collections import Counter
 
 import pytest
 
@@ -8,7 +8,7 @@ from sybline.client.publisher import Publisher
 from sybline.errors import OutcomeUnknown
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame
 from sybline.state_machine.replies import AnyReply
-from tests.chaos.streams import running_streams
+from tests.chaos.streams import GROUP_PREFIX, running_streams
 from tests.support.api_server import LEASE_S, Api, serving_api
 from tests.support.checker import Report, check
 from tests.support.load import Load, LoadSettings, running_load
@@ -17,28 +17,39 @@ from tests.support.waiting import wait_for
 SETTINGS = LoadSettings(
     queues=("one",), publishers=1, consumers=1, publish_every_s=0.005, fetch_every_s=0.01, call_timeout_s=60.0
 )
-LOST_EVERY = 15  # frames: stored, but their client does not hear of it
+LOST_EVERY = 15  # Every 15th frame of each kind of publisher is stored, but its confirm is lost.
 
 
-def lose_confirms(api: Api) -> None:
-    """Let a stream end now and then, as when its member dies after the frame has reached the others."""
-    propose, frames = api.log.propose, itertools.count(1)
+def lose_confirms(api: Api) -> Counter[str]:
+    """End a stream now and then, as when its member dies after the frame has reached the others.
+
+    Returns:
+        The live count of stored frames, by the first letter of their tags, which names the kind of publisher.
+    """
+    propose, frames = api.log.propose, Counter()
 
     async def propose_and_forget(command: AnyCommand, *, deadline_s: float) -> AnyReply:
         reply = await propose(command, deadline_s=deadline_s)
-        if isinstance(command, EnqueueFrame) and next(frames) % LOST_EVERY == 0:
-            raise OutcomeUnknown("the leader is gone")
+        if isinstance(command, EnqueueFrame):
+            kind = chr(command.bodies[0])
+            frames[kind] += 1
+            if frames[kind] % LOST_EVERY == 0:
+                raise OutcomeUnknown("the leader is gone")
         return reply
 
     api.log.propose = propose_and_forget
+    return frames
 
 
 async def run_load() -> Report:
     async with serving_api() as api:
-        lose_confirms(api)
+        frames = lose_confirms(api)
         load = Load([api.address], SETTINGS)
         async with running_load(load), running_streams(load) as streams:
             await wait_for(lambda: load.confirmed >= 500, what="500 confirms")
+            # A busy machine can put 500 messages into 10 frames. The other kind of publisher may time out and publish
+            # again, which excuses a duplicate.
+            await wait_for(lambda: frames[GROUP_PREFIX] >= LOST_EVERY, what="a lost confirm of a group")
             await load.stop_publishing()
             await load.stop()
             await streams.stop()
