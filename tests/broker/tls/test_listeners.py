@@ -399,21 +399,22 @@ async def test_a_session_is_not_resumed_past_the_material_it_was_verified_with(
         context = client_context(tmp_path, site.ca, pair=site.ca.issue(), version=version)
         context.set_alpn_protocols(["h2"])
         ports = (site.api.server.port, site.http.port)
-        sessions = [await asyncio.to_thread(_connect, port, context) for port in ports]
+        sessions = [(await asyncio.to_thread(_connect, port, context))[0] for port in ports]
         site.volume.update(site.ca.issue(), site.ca)
         await wait_for(lambda: bool(site.tls.stores[0].replaced), what="taken", deadline_s=DEADLINE_S)
         for port, session in zip(ports, sessions, strict=True):
-            with pytest.raises(AssertionError, match="another session"):
-                await asyncio.to_thread(_connect, port, context, session)
+            _, is_resumed = await asyncio.to_thread(_connect, port, context, session)
+            assert not is_resumed
 
 
-def _connect(port: int, context: ssl.SSLContext, resumed: ssl.SSLSession | None = None) -> ssl.SSLSession | None:
-    """Connect and return the session; with `resumed`, insist on that one."""
+def _connect(port: int, context: ssl.SSLContext, resumed: ssl.SSLSession | None = None) -> tuple[Any, bool]:
+    """Connect, and return the session and whether it is the one in `resumed`."""
     with (
         socket.create_connection((LOCALHOST, port), timeout=60) as raw,
         context.wrap_socket(raw, server_hostname=LOCALHOST, session=resumed) as secured,
     ):
-        secured.sendall(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n")
+        # An HTTP/2 server speaks first, and may close without a word if it receives HTTP/1.1.
+        if secured.selected_alpn_protocol() != "h2":
+            secured.sendall(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n")
         assert secured.recv(100)  # with it come the tickets of TLS 1.3
-        assert resumed is None or secured.session_reused, "another session"
-        return secured.session
+        return secured.session, bool(secured.session_reused)
