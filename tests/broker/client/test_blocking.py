@@ -15,6 +15,8 @@ from tests.support.python_client import WAIT_S
 
 LINES_MAX = 1_000  # of a call; one has less than 200
 TRACED = ("blocking.py", "blocking_consumer.py", "loop_thread.py")
+# If Ctrl-C stops a publisher's `close` before the confirm, the client logs this, and the broker's `close` raises it.
+UNCONFIRMED = "the publisher was closed, whether the message is stored is unknown"
 
 
 def fail(_: object) -> None:
@@ -67,15 +69,22 @@ def test_ctrl_c_at_any_line_leaves_no_coroutine_and_no_thread_that_waits(
     call: Callable[[sybline.BlockingBroker], object], caplog: pytest.LogCaptureFixture
 ) -> None:
     for at in range(1, LINES_MAX):
-        with sybline.testing.broker().blocking() as broker:
-            broker.create_queue("q")
-            broker.publish("q", b"x")
-            interrupted = is_interrupted(lambda: call(broker), at)
+        interrupted = False
+        try:
+            with sybline.testing.broker().blocking() as broker:
+                broker.create_queue("q")
+                broker.publish("q", b"x")
+                interrupted = is_interrupted(lambda: call(broker), at)
+        except sybline.Closed as error:
+            if not (interrupted and str(error).endswith(UNCONFIRMED)):
+                raise
         gc.collect()  # pytest turns a warning of a coroutine into an error
         # Ctrl-C while `run` waits for its threads closes the consumer under them, and the client logs their lost acks.
         # The text depends on whether the ack comes before or after the end of the stream.
         lost_acks = ("is delivered again", "unconfirmed acks; expect redeliveries")
-        assert not [message for message in caplog.messages if not message.endswith(lost_acks)]
+        expected = (*lost_acks, UNCONFIRMED) if interrupted else lost_acks
+        assert not [message for message in caplog.messages if not message.endswith(expected)]
+        caplog.clear()
         if not interrupted:
             return
     pytest.fail("the call did not end")
