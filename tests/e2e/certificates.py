@@ -5,20 +5,25 @@ and this module signs in its place.
 """
 
 import base64
+import fcntl
 import json
+import os
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from pathlib import Path
+from typing import IO, Final
 
 import yaml
 
 from tests.e2e.definitions import define, foreign_definition, is_defined
-from tests.e2e.kube import Json, Kube, run
+from tests.e2e.kube import Json, Kube, run, wait_for
 from tests.support.certificates import Authority, Pair
 
 MODULE: Final = "github.com/cert-manager/cert-manager@v1.18.2"
 ORDERS: Final = "certificates.cert-manager.io"
 ISSUER: Final = "house"  # no issuer has this name, and `sign` needs none
+RESERVED_S: Final = 480.0  # Below the timeout of a test.
 
 
 # --- a Secret of the user ---
@@ -44,23 +49,40 @@ def secret(name: str, authority: Authority, pair: Pair, annotations: dict[str, s
 
 # --- cert-manager ---
 @contextmanager
+def cert_manager_reserved() -> Iterator[None]:
+    """Keep tests that run in parallel from creating or deleting cert-manager's definition, which is cluster-wide."""
+    with (Path(tempfile.gettempdir()) / f"sybline-e2e-cert-manager-{os.getuid()}.lock").open("w") as lock:
+        wait_for("other tests are done with cert-manager", lambda: _try_lock(lock), deadline_s=RESERVED_S)
+        yield
+
+
+def _try_lock(file: IO[str]) -> bool:
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+@contextmanager
 def cert_manager_defined() -> Iterator[None]:
     """Define cert-manager's Certificates for a while. If they are defined already, nothing changes.
 
     Raises:
         Failed: the definition is rejected.
     """
-    if is_defined(ORDERS):
-        yield
-        return
-    text = foreign_definition(MODULE, "deploy/crds/crd-certificates.yaml", ORDERS, "Certificate")
-    definition = yaml.safe_load(text)
-    definition["metadata"] = {"name": ORDERS}  # the labels are a chart's template
-    define(json.dumps(definition), ORDERS)
-    try:
-        yield
-    finally:
-        run(["kubectl", "delete", "crd", ORDERS, "--timeout=60s"])
+    with cert_manager_reserved():
+        if is_defined(ORDERS):
+            yield
+            return
+        text = foreign_definition(MODULE, "deploy/crds/crd-certificates.yaml", ORDERS, "Certificate")
+        definition = yaml.safe_load(text)
+        definition["metadata"] = {"name": ORDERS}  # the labels are a chart's template
+        define(json.dumps(definition), ORDERS)
+        try:
+            yield
+        finally:
+            run(["kubectl", "delete", "crd", ORDERS, "--timeout=60s"])
 
 
 def sign(kube: Kube, cluster: str, authority: Authority) -> Pair:

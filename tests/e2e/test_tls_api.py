@@ -20,7 +20,7 @@ from sybline_operator.reconcile import Context, reconcile
 from sybline_operator.tls.material import Material, read_material
 from sybline_operator.tls.sources import put
 from tests.e2e.api_server import cluster
-from tests.e2e.certificates import ISSUER, ORDERS, cert_manager_defined, issue, secret, sign
+from tests.e2e.certificates import ISSUER, ORDERS, cert_manager_defined, cert_manager_reserved, issue, secret, sign
 from tests.e2e.definitions import is_defined
 from tests.e2e.kube import Json, Kube, run, wait_for
 from tests.support.certificates import Authority, Pair
@@ -305,17 +305,19 @@ def test_without_cert_manager_the_condition_says_so_and_the_cluster_goes_on(worl
     world.settle()
     before = world.in_force()
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
-    for _ in range(3):
-        status = world.look()
-    # If cert-manager's definition exists, there is an order that no issuer answers.
-    assert world.ready(status)["reason"] == ("CertificateMissing" if is_defined(ORDERS) else "CertificateRefused")
+    with cert_manager_reserved():
+        for _ in range(3):
+            status = world.look()
+        # If the cluster has cert-manager after all, there is an order that no issuer answers.
+        assert world.ready(status)["reason"] == ("CertificateMissing" if is_defined(ORDERS) else "CertificateRefused")
     assert world.in_force() == before
 
 
 def test_a_new_cluster_without_cert_manager_gets_no_pods_that_cannot_start(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
-    for _ in range(3):
-        status = world.look()
+    with cert_manager_reserved():
+        for _ in range(3):
+            status = world.look()
     assert world.ready(status)["status"] == "False"
     names = world.names
     assert world.api.get("apps/v1", "StatefulSet", names.namespace, names.stateful_set) is None
