@@ -413,7 +413,7 @@ def _connect(port: int, context: ssl.SSLContext, resumed: ssl.SSLSession | None 
         socket.create_connection((LOCALHOST, port), timeout=60) as raw,
         context.wrap_socket(raw, server_hostname=LOCALHOST, session=resumed) as secured,
     ):
-        # An HTTP/2 server speaks first, and may close without a word if it receives HTTP/1.1.
+        # An HTTP/2 server sends SETTINGS unasked, but may close before that if it receives HTTP/1.1.
         if secured.selected_alpn_protocol() != "h2":
             secured.sendall(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n")
         assert secured.recv(100)  # with it come the tickets of TLS 1.3
