@@ -1,6 +1,7 @@
 """One tenant tries to exhaust each shared resource, while another connects, declares, publishes and consumes."""
 
 import asyncio
+import base64
 import contextlib
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -15,9 +16,11 @@ from sybline.state_machine.batches import count_published, messages_of
 from sybline.util.memory_budget import MemoryBudget
 from sybline.v1 import mq_pb2, streams_pb2
 from tests.broker.management.management_site import serving_management
+from tests.broker.rest.rest_site import HOST, serving_rest_of
 from tests.support import raw_http2 as h2
 from tests.support.amqp import Amqp, Channel, Method, body_frames, header_frame, serving_amqp
 from tests.support.client import Client
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.tenants import add_tenant, add_vhost, call, confirming, drain, publish
 from tests.support.waiting import HANG_S, wait_for
 
@@ -172,6 +175,79 @@ async def test_reply_queues_do_not_depend_on_the_queues_of_others(amqp: Amqp, mo
     await quiet.call("basic.consume", queue=limits.DIRECT_REPLY_TO, no_ack=True)
     with pytest.raises(Refused, match="has reached the limit of 2"):
         check(await leaky.ask("basic.consume", queue=limits.DIRECT_REPLY_TO, no_ack=True))
+
+
+# --- ports ---
+async def test_calls_in_flight_count_toward_the_share(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CALLS_AT_ONCE_MAX", MOST)
+    async with tenant(amqp, "leaky", max_share=50) as leaky, tenant(amqp, "quiet") as quiet:
+        for _ in range(MOST):
+            await leaky.add_policy("finished")
+        for number in range(MOST // 2):
+            await leaky.add_stream(str(number))
+        with pytest.raises(grpc.aio.AioRpcError, match=r"concurrent calls .*max_share.* limit of 10"):
+            await leaky.add_policy("excess")
+        await quiet.add_policy("1")
+        await work(quiet)
+
+
+async def test_grpc_connections_beyond_the_share_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CLIENT_CONNECTIONS_MAX", MOST)
+    async with (
+        serving_amqp() as amqp,
+        tenant(amqp, "leaky", max_share=25) as leaky,
+        contextlib.AsyncExitStack() as leaked,
+    ):
+        connections = amqp.api.server.engine._connections
+        await wait_for(lambda: len(connections) == 2, what="the tenant's own two connections")
+
+        async def leak() -> None:
+            channel = grpc.aio.insecure_channel(amqp.api.address, [("grpc.use_local_subchannel_pool", 1)])
+            await leaked.enter_async_context(channel)
+            metadata = (*leaky.client.metadata, ("syb-vhost", "leaky"))
+            await channel.unary_unary("/sybline.v1.Queues/ListQueues")(b"", metadata=metadata, timeout=HANG_S)
+
+        for _ in range(5):
+            await leak()
+        for _ in range(MOST):
+            with pytest.raises(grpc.aio.AioRpcError, match=r"gRPC connections .*max_share.* limit of 5"):
+                await leak()
+            await wait_for(lambda: len(connections) == 2 + 5, what="the rejected connection closes")
+        async with tenant(amqp, "quiet") as quiet:
+            await quiet.add_policy("1")
+        await leaked.aclose()
+        await wait_for(lambda: len(connections) == 2, what="the leaked connections close")
+        await leak()
+
+
+@pytest.mark.parametrize(
+    ("serving", "path"), [(serving_rest_of, "/api/v1/info/queues/q"), (serving_management, "/api/queues/{}")]
+)
+async def test_http_connections_beyond_the_share_are_closed(amqp: Amqp, serving: Any, path: str) -> None:
+    async with (
+        tenant(amqp, "leaky", max_share=25),
+        tenant(amqp, "quiet"),
+        serving(amqp.api, capacity=MOST) as site,
+        contextlib.AsyncExitStack() as leaked,
+    ):
+
+        async def leak(vhost: str, login: str = "") -> bytes:
+            """Return the status line of a success, or else all that arrives until the member closes."""
+            reader, writer = await asyncio.open_connection(HOST, site.port)
+            leaked.callback(writer.close)
+            basic = base64.b64encode((login or f"{vhost}:{vhost}").encode()).decode()
+            headers = f"host: {HOST}\r\nsyb-vhost: {vhost}\r\nauthorization: Basic {basic}\r\n"
+            writer.write(f"GET {path.format(vhost)} HTTP/1.1\r\n{headers}\r\n".encode())
+            async with asyncio.timeout(HANG_S):
+                line = await reader.readline()
+                return line if b" 200 " in line else await reader.read()
+
+        for _ in range(5):
+            assert b"200 OK" in await leak("leaky")
+        for _ in range(MOST):
+            assert b"HTTP connections of the virtual host (max_share) has reached the limit of 5" in await leak("leaky")
+        assert b"200 OK" in await leak("quiet")
+        assert b"200 OK" in await leak("leaky", f"{ADMIN}:{ADMIN_PASSWORD}")
 
 
 # --- headers ---

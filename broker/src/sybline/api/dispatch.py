@@ -109,6 +109,7 @@ class Dispatcher:
     async def _serve_stream(self, serve: Callable[[Call], Awaitable[None]], call: Call) -> bytes:
         check_metadata(call.metadata)
         call.caller = await self._gate.find_caller(call)
+        self._gate.shares.admit(call)
         try:
             await serve(call)
         except grpc.aio.InternalError as error:  # A failed write is reported before gRPC cancels the call.
@@ -164,6 +165,7 @@ class Dispatcher:
             request = await unauthenticated.read_request(call.context, deadline_s=call.remaining_s())
             return await method.serve(call, _parse(method, request))
         call.caller = await self._gate.find_caller(call)
+        self._gate.shares.admit(call)
         raw, memory = try_read(call.context), None
         if raw is None or len(raw) > LARGE_BYTES:  # Otherwise it needs neither a timer nor a reservation.
             raw, memory = await self._read(call, raw, is_publish=method.is_publish)

@@ -1,5 +1,7 @@
 """An in-process client of a member's API, with the same validation, permissions and errors as any other."""
 
+from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
 
 from sybline import limits
@@ -30,7 +32,9 @@ class InProcessClient:
         service, _, name = method.rpartition(".")
         found = find_method(service or "Admin", name)
         metadata = (("authorization", f"Bearer {self.token}"), *vhost_metadata(vhost))
-        response = await self._dispatch(found.path, _OwnCall(metadata, request.SerializeToString(), self._source))
+        context = _OwnCall(metadata, request.SerializeToString(), self._source)
+        with context.when_done:
+            response = await self._dispatch(found.path, context)
         if isinstance(response, CallError):
             failure = Failure(response.code, response.reason, has_retry_delay=response.retry_after_s is not None)
             raise SyblineError(response.text) if failure.is_transient else response
@@ -43,6 +47,7 @@ class _OwnCall:
     def __init__(self, metadata: tuple[tuple[str, str], ...], request: bytes, source: str) -> None:
         self._metadata = metadata
         self._request = request
+        self.when_done = ExitStack()
         self._source = source
 
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
@@ -53,6 +58,9 @@ class _OwnCall:
 
     def peer(self) -> str:
         return f"{self._source}:0"
+
+    def add_done_callback(self, callback: Callable[[object], None]) -> None:
+        self.when_done.callback(callback, self)
 
     async def read(self) -> bytes:
         return self._request

@@ -30,6 +30,7 @@ from sybline import limits
 from sybline.tls.streams import attach
 from sybline.util.acceptor import CLIENT_BACKLOG, Acceptor, listen
 from sybline.util.fail_stop import Die, end_process, supervise
+from sybline.util.port_slots import PortSlot, PortUsage
 from sybline.util.tasks import note_outcome
 from sybline.util.turn_budget import Lane
 
@@ -39,6 +40,7 @@ _FULL_LOG_INTERVAL_S: Final = 60.0
 # Keys in a request's state.
 _HAS_CERTIFICATE: Final = "client_certificate"
 _TAKE_SLOT: Final = "take_slot"
+_PORT_SLOT: Final = "port_slot"
 
 
 def has_certificate(request: Request) -> bool:
@@ -51,6 +53,11 @@ def take_slot(request: Request) -> bool:
     return bool(getattr(request.state, _TAKE_SLOT)())
 
 
+def find_port_slot(request: Request) -> PortSlot | None:
+    """Return what counts the connection of a request toward a virtual host."""
+    return getattr(request.state, _PORT_SLOT, None)
+
+
 class _Connection(H11Protocol):
     """An accepted connection, including one that is still in its TLS handshake."""
 
@@ -59,6 +66,7 @@ class _Connection(H11Protocol):
     def __init__(self, config: uvicorn.Config, state: ServerState, slots: "_Slots") -> None:
         super().__init__(config, state, {_TAKE_SLOT: partial(_take_slot, slots, weakref.ref(self))})
         self._slots = slots
+        self.port_slot = self.app_state[_PORT_SLOT] = PortSlot(slots.usage, self._close_after_response)
         self._idle_timer: asyncio.TimerHandle | None = None  # The keep-alive timer at the last check.
         self._stalled_in: tuple[object, ...] = ()  # The request, which is None before the first one.
 
@@ -77,6 +85,9 @@ class _Connection(H11Protocol):
         if self.cycle is not None and not self.cycle.response_complete:
             self.cycle.disconnected = True  # Its handler must not respond too.
         super().send_400_response(msg)
+
+    def _close_after_response(self) -> None:
+        self.cycle.default_headers = [*self.cycle.default_headers, (b"connection", b"close")]
 
     def abort(self) -> None:
         """Close the connection at once."""
@@ -115,6 +126,7 @@ class _Slots:
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
+        self.usage = PortUsage("HTTP connections", capacity)
         self._now_s = asyncio.get_running_loop().time
         self._taken: set[_Connection] = set()
         self._overflow: dict[_Connection, float] = {}  # With the arrival time, oldest first.
@@ -158,6 +170,7 @@ class _Slots:
 
     def release(self, connection: _Connection) -> None:
         """Stop tracking a connection. This is idempotent."""
+        connection.port_slot.release()
         self._taken.discard(connection)
         self._idle.pop(connection, None)
         self._overflow.pop(connection, None)

@@ -13,7 +13,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from sybline.errors import SyblineError
 from sybline.http.admission import RequestsInFlight, send_in_chunks
 from sybline.http.authorization import Authorization, AuthorizationError, read_authorization
-from sybline.http.server import has_certificate
+from sybline.http.server import find_port_slot, has_certificate
 from sybline.management import (
     bindings,
     channels,
@@ -255,6 +255,7 @@ class _Endpoint:
                 asked = await asked.enter(asked.path["vhost"])
                 if not (asked.sees_contents() or (self._handler in _MONITORED and asked.sees_cluster())):
                     raise no_permissions(asked.user, asked.vhost)
+            services.gate.shares.admit(asked.call)
             return await self._handler(asked)
         except SyblineError as error:
             raise describe(error, call.remaining_s()) from error
@@ -287,6 +288,7 @@ class _RequestContext(HttpContext):
         super().__init__(authorization.password)
         self._metadata = authorization.metadata
         self._client = request.client
+        self.port_slot = find_port_slot(request)
         self._after_response: ExitStack = request.state.after_response
 
     def add_done_callback(self, callback: Callable[[object], None]) -> None:

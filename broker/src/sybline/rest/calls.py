@@ -15,6 +15,7 @@ from starlette.requests import ClientDisconnect, Request
 from sybline import limits
 from sybline.http.admission import announced_bytes
 from sybline.http.authorization import Authorization, read_authorization
+from sybline.http.server import find_port_slot
 from sybline.rest.operations import API_HEADERS
 from sybline.service.call import HttpContext
 from sybline.service.errors import BYTES_MAX, CallError, call_error
@@ -89,6 +90,7 @@ class HttpCall(HttpContext):
         super().__init__(shown.password, announced_bytes(request))
         self.sent: Mapping[str, str] = {}  # The initial metadata, which carries the token of a login.
         self.request = request
+        self.port_slot = find_port_slot(request)
         self._asked = asked
         self._needs_session = needs_session
         passed_on = ((key, request.headers[key]) for key in API_HEADERS if key in request.headers)

@@ -16,6 +16,7 @@ from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, vhost_not_found
 from sybline.service.errors import call_error, no_session
 from sybline.service.password_callers import PasswordCallers
+from sybline.service.port_shares import PortShares
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
 from sybline.state_machine.machine import StateMachine
@@ -47,6 +48,7 @@ class Gate:
         self.consumers = Consumers(self.multiplexer, parts.log, parts.machine, parts.clock)
         self._stored = parts.stored_sessions
         self.passwords = PasswordCallers(parts)
+        self.shares = PortShares(parts.machine)
         self._cluster_id = parts.cluster_id
         self._has_audit_log = parts.has_audit_log
 

@@ -138,3 +138,14 @@ def test_a_logout_that_could_not_be_remembered_is_rejected(replicas: Replicas, m
     first, second = began(replicas), began(replicas)
     assert replicas.apply(CloseSession(first)) == Done()
     assert reason_of(replicas.apply(CloseSession(second))) is Reason.LIMIT
+
+
+def test_the_logouts_of_one_user_leave_a_reserve_for_others(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "ENDED_SESSIONS_MAX", 8)
+    replicas.user("ann")
+    for user, allowed in (("root", 8), ("ann", 2)):
+        for _ in range(allowed):
+            assert replicas.apply(CloseSession(began(replicas, user))) == Done()
+        assert reason_of(replicas.apply(CloseSession(began(replicas, user)))) is Reason.LIMIT

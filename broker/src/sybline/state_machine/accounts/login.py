@@ -24,6 +24,7 @@ from sybline.state_machine.queues.leases import leasing, subscriptions
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, SessionOpened
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts import shares
 
 _SESSIONS_BEFORE_V3: Final = 10_000  # SESSIONS_PER_USER_MAX in state versions 1 and 2.
 VHOST_CONNECTIONS: Final = "connections of the virtual host"  # The name of a limit.
@@ -135,12 +136,12 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
         return rejected
     consumer = command.caller.consumer
     session = state.sessions.get(consumer)
-    if is_external(consumer) and state.outside.is_full:
+    if is_external(consumer) and not _can_remember_end(state, command.caller.user):
         return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
 
     def change() -> AnyReply:
         if is_external(consumer):
-            _remember_end(state, consumer, command.tokens_ms)
+            _remember_end(state, command.caller.user, consumer, command.tokens_ms)
         if session is not None:
             end(state, (session,), counted=command.is_broken)
         return Done()
@@ -148,10 +149,19 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
     return change
 
 
-def _remember_end(state: State, consumer: bytes, tokens_ms: int = 0) -> None:
+def _can_remember_end(state: State, user: str) -> bool:
+    """Sessions belong to no virtual host, so this reserve is for the users that log out rarely (V-8)."""
+    own, total = state.outside.count_ended(user)
+    if state.version < versions.SHARES:
+        return total < limits.ENDED_SESSIONS_MAX
+    return shares.fits(limits.ENDED_SESSIONS_MAX, own=own + 1, total=total + 1)
+
+
+def _remember_end(state: State, user: str, consumer: bytes, tokens_ms: int = 0) -> None:
     """Record that an external session has ended, for as long as the store may hold one of its tokens."""
     longest_ms = round(limits.TOKEN_DURATION_S_MAX * 1000)
-    state.outside.end(consumer, state.now_ms + (tokens_ms or longest_ms) + limits.RESUME_WINDOW_MS)
+    until_ms = state.now_ms + (tokens_ms or longest_ms) + limits.RESUME_WINDOW_MS
+    state.outside.end(consumer, until_ms, user if state.version >= versions.SHARES else None)
 
 
 def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decision:
@@ -170,12 +180,12 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
         if each.tokens and (each.consumer == command.consumer if command.consumer else each.consumer != caller.consumer)
     )
     singles = [each.consumer for each in ended if command.consumer and is_external(each.consumer)]
-    if singles and state.outside.is_full:
+    if singles and not _can_remember_end(state, command.username):
         return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
 
     def change() -> AnyReply:
         for consumer in singles:
-            _remember_end(state, consumer)
+            _remember_end(state, command.username, consumer)
         if not command.consumer:
             state.outside.cut(command.username, state.now_ms, spared=caller.consumer)
         end(state, ended)

@@ -12,8 +12,9 @@ later one (ADR-0011).
 """
 
 import hashlib
+from collections import Counter
 from heapq import heapify, heappop, heappush
-from typing import Final
+from typing import Final, TypeAlias
 
 from msgspec import msgpack
 
@@ -27,7 +28,8 @@ _BEGIN_BYTES: Final = 6
 EXTERNAL_BYTES: Final = RANDOM_BYTES + _BEGIN_BYTES  # Of the consumer id of such a session.
 _ROWS_PER_PAGE: Final = 256
 _cuts_decoder = msgpack.Decoder(list[tuple[str, tuple[int, bytes]]])
-_ended_decoder = msgpack.Decoder(list[tuple[bytes, int]])
+_Ended: TypeAlias = int | tuple[int, str]  # The expiry of a row, and since `versions.SHARES` also its user.
+_ended_decoder = msgpack.Decoder(list[tuple[bytes, _Ended]])
 _pages_decoder = msgpack.Decoder(tuple[int, bytes, bytes])
 
 
@@ -46,21 +48,25 @@ def _encode_cuts(rows: dict[str, tuple[int, bytes]]) -> bytes:
     return msgpack.encode(list(rows.items()))
 
 
-def _encode_ended(rows: dict[bytes, int]) -> bytes:
+def _encode_ended(rows: dict[bytes, _Ended]) -> bytes:
     return msgpack.encode(list(rows.items()))
+
+
+def _expiry(row: _Ended) -> int:
+    return row if isinstance(row, int) else row[0]
 
 
 class Revocations:
     """The revocations of external sessions."""
 
-    __slots__ = ("_cuts", "_dues", "_ended", "_newest_cut_ms")
+    __slots__ = ("_counts", "_cuts", "_dues", "_ended", "_newest_cut_ms")
 
     def __init__(self) -> None:
         self._newest_cut_ms = 0
         # Maps a user to the cutoff time and the spared consumer.
         self._cuts: Table[str, tuple[int, bytes]] = Table(_ROWS_PER_PAGE, _encode_cuts)
-        # Maps a consumer to the expiry of its row.
-        self._ended: Table[bytes, int] = Table(_ROWS_PER_PAGE, _encode_ended)
+        self._ended: Table[bytes, _Ended] = Table(_ROWS_PER_PAGE, _encode_ended)  # By consumer.
+        self._counts = Counter[str]()  # The rows of each user.
         self._dues: list[tuple[int, bytes]] = []  # heap of the same rows
 
     # --- queries ---
@@ -89,10 +95,9 @@ class Revocations:
         cut_ms, spared = self._cuts.get(caller.user) or (0, b"")
         return int.from_bytes(caller.consumer[:_BEGIN_BYTES]) <= cut_ms and caller.consumer != spared
 
-    @property
-    def is_full(self) -> bool:
-        """Return whether the table of single revocations is full."""
-        return len(self._ended) >= limits.ENDED_SESSIONS_MAX
+    def count_ended(self, user: str) -> tuple[int, int]:
+        """Return the number of single revocations of a user, and of all users."""
+        return self._counts[user], len(self._ended)
 
     # --- mutations ---
     def cut(self, user: str, now_ms: int, *, spared: bytes = b"") -> None:
@@ -105,10 +110,12 @@ class Revocations:
         if user in self._cuts:
             self._cuts.remove(user)
 
-    def end(self, consumer: bytes, until_ms: int) -> None:
-        """Revoke one session, and keep the record until `until_ms`."""
+    def end(self, consumer: bytes, until_ms: int, user: str | None) -> None:
+        """Revoke one session, and keep the record until `until_ms`. It counts toward a user, if one is given."""
         assert consumer not in self._ended
-        self._ended.put(consumer, until_ms)
+        self._ended.put(consumer, until_ms if user is None else (until_ms, user))
+        if user is not None:
+            self._counts[user] += 1
         heappush(self._dues, (until_ms, consumer))
 
     # --- time ---
@@ -120,7 +127,12 @@ class Revocations:
         """Drop up to `budget` revocations whose tokens have all expired, and return how many."""
         used = 0
         while used < budget and self._dues and self._dues[0][0] <= now_ms:
-            self._ended.remove(heappop(self._dues)[1])
+            _, consumer = heappop(self._dues)
+            if isinstance(row := self._ended.get(consumer), tuple):
+                self._counts[row[1]] -= 1
+                if not self._counts[row[1]]:
+                    del self._counts[row[1]]
+            self._ended.remove(consumer)
             used += 1
         return used
 
@@ -141,12 +153,17 @@ class Revocations:
             self._newest_cut_ms, cuts, ended = _pages_decoder.decode(pages)
             self._cuts.load(cuts, reader, _cuts_decoder.decode)
             self._ended.load(ended, reader, _ended_decoder.decode)
-            self._dues = [(until_ms, consumer) for consumer, until_ms in self._ended.items()]
+            self._dues = [(_expiry(row), consumer) for consumer, row in self._ended.items()]
             heapify(self._dues)
+            self._counts = self._count_rows()
+
+    def _count_rows(self) -> Counter[str]:
+        return Counter(row[1] for row in self._ended.values() if isinstance(row, tuple))
 
     def check_invariants(self) -> None:
         """Raise AssertionError when the tables contradict themselves."""
-        assert len(self._ended) <= limits.ENDED_SESSIONS_MAX
+        assert 100 * len(self._ended) <= (100 + limits.RESERVE_PERCENT) * limits.ENDED_SESSIONS_MAX
+        assert self._counts == self._count_rows()
         assert all(map(is_external, self._ended))
-        assert sorted(self._dues) == sorted((until_ms, consumer) for consumer, until_ms in self._ended.items())
+        assert sorted(self._dues) == sorted((_expiry(row), consumer) for consumer, row in self._ended.items())
         assert all(cut_ms <= self._newest_cut_ms for cut_ms, _ in self._cuts.values())

@@ -17,6 +17,7 @@ from sybline.api.engines.nghttp2.session import ErrorCode, Fields, Http2Session,
 from sybline.api.engines.nghttp2.shared import Shared
 from sybline.api.engines.nghttp2.stream import Stream
 from sybline.api.engines.nghttp2.wire import GrpcWire
+from sybline.util.port_slots import PortSlot
 
 log = structlog.get_logger(__name__)
 
@@ -45,6 +46,7 @@ class Connection:
         self.shared = shared
         self.wire = GrpcWire(self, tls, shared.lane)
         self.after_receive: list[Callable[[], None]] = []
+        self.port_slot = PortSlot(shared.usage, partial(self.go_away, _GOAWAY_S))
         self._on_lost = on_lost
         self._loop = shared.loop
         self._streams: dict[int, Stream] = {}
@@ -155,6 +157,7 @@ class Connection:
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()
+        self.port_slot.release()
         self.wire.close()
         if self._is_serving:
             self._is_serving = False

@@ -17,6 +17,7 @@ from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES, Http2Session
 from sybline.api.engines.nghttp2.shared import Shared
 from sybline.api.engines.nghttp2.wire import GrpcWire
+from sybline.util.port_slots import PortSlot
 
 PREFIX: Final = struct.Struct("!BI")  # Before each message: whether it is compressed, and its size.
 _PREFIX_BYTES: Final = PREFIX.size
@@ -31,6 +32,7 @@ class StreamOwner(Protocol):
     shared: Shared
     session: Http2Session
     wire: GrpcWire
+    port_slot: PortSlot
     after_receive: list[Callable[[], None]]  # These are called once the library has returned.
 
     def request_flush(self) -> None: ...

@@ -11,6 +11,7 @@ from sybline.api.engines.nghttp2.compression import Decompressor
 from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES
 from sybline.api.engines.nghttp2.timers import CoarseTimers
+from sybline.util.port_slots import PortUsage
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
 from sybline.util.turn_budget import Lane
 
@@ -35,6 +36,7 @@ class Shared:
         self.loop = asyncio.get_running_loop()
         self.warnings = RateLimitedWarnings()
         self.lane = Lane()
+        self.usage = PortUsage("gRPC connections", listener.connections_max)
         self.timers = CoarseTimers()
         self.decompressor = Decompressor(listener.request_bytes_max)
         self.calls: set[object] = set()  # A call counts until its stream is closed and its handler has ended.

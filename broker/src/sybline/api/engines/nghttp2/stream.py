@@ -23,6 +23,7 @@ from sybline.api.engines.nghttp2.headers import (
 from sybline.api.engines.nghttp2.requests import PREFIX, RequestReader
 from sybline.api.engines.nghttp2.session import ErrorCode, Fields, HeaderBlock
 from sybline.api.engines.nghttp2.shared import MethodRoute
+from sybline.util.port_slots import PortSlot
 from sybline.util.tasks import note_outcome
 
 log = structlog.get_logger(__name__)
@@ -114,6 +115,11 @@ class Stream(RequestReader):
 
     def peer(self) -> str:
         return self._owner.wire.peer
+
+    @property
+    def port_slot(self) -> PortSlot:
+        """Return what counts the connection toward a virtual host."""
+        return self._owner.port_slot
 
     def add_done_callback(self, callback: Callable[[Any], None]) -> None:
         """Call back when the handler has ended, and the response is sent or the client has gone."""

@@ -1,0 +1,48 @@
+"""Keeps a virtual host to its share of this member's calls, and of its gRPC and HTTP connections (V-8)."""
+
+from collections.abc import Callable
+
+from sybline import limits
+from sybline.delivery.vhost_counts import VhostCounts
+from sybline.service.call import Call
+from sybline.service.error_mapping import rejection_error
+from sybline.state_machine.actions import Action
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.vhosts import shares
+from sybline.util.port_slots import PortSlot
+
+
+class PortShares:
+    """Counts authenticated calls and their connections."""
+
+    def __init__(self, machine: Callable[[], StateMachine]) -> None:
+        self._machine = machine
+        self._calls = VhostCounts("concurrent calls", machine)
+
+    def admit(self, call: Call) -> None:
+        """Count a call and its connection toward the caller's virtual host.
+
+        Raises:
+            CallError: either exceeds its share. Such a connection is closed, or a leak would keep it open.
+        """
+        vhost = call.caller.vhost
+        slot: PortSlot | None = getattr(call.context, "port_slot", None)  # grpcio does not expose its connections.
+        max_share = self._machine().vhost(vhost).max_share
+        if slot is not None and slot.vhost != vhost:
+            usage = slot.usage
+            rejected = shares.check_share(usage.what, usage.capacity, max_share, usage.counts[vhost] + 1)
+            # On a small port a share rounds down to zero, so the first connection is always admitted.
+            if rejected is not None and usage.counts[vhost] and not self._is_exempt(call):
+                slot.evict()
+                raise rejection_error(rejected)
+            slot.assign(vhost)
+        if max_share is not None:
+            rejected = self._calls.check_share(vhost, limits.CALLS_AT_ONCE_MAX)
+            if rejected is not None and not self._is_exempt(call):
+                raise rejection_error(rejected)
+            self._calls.add(vhost, 1)
+            call.on_done(lambda: self._calls.add(vhost, -1))
+
+    def _is_exempt(self, call: Call) -> bool:
+        """Whoever may change the share must still get in, to find the leak or to raise the limit."""
+        return self._machine().authorise(call.caller, Action.MANAGE_CLUSTER, ()) is None
