@@ -168,7 +168,7 @@ class _Scene:
         assert self.log.machine.internal_errors == self.context.errors[ReplyCode.INTERNAL_ERROR] == 0
 
     def _list_held(self) -> dict[str, object]:
-        machine, gate, stages = self.log.machine, self.context.gate, self.api.parts.in_flight
+        machine, gate, stages = self.log.machine, self.context.gate, self.api.api_context.in_flight
         sessions = [each for each in machine.sessions() if each.consumer != self.api.admin.consumer]
         return {
             "connections": [*self.server._connections, *self.server._logging_in],
@@ -177,7 +177,7 @@ class _Scene:
             "consumers": [*gate.consumers._open, *gate.consumers._connected] or gate.multiplexer.scheduler.consumers,
             "memory": [*stages.receiving._held, *stages.replicating._held, *stages.sending._held],
             "sessions": list(sessions),
-            "queues": [each for each in machine.queue_stats() if each.leased or each.policy.exclusive],
+            "queues": [each for each in machine.queue_stats() if each.leased or each.options.exclusive],
         }
 
 

@@ -240,8 +240,8 @@ def measure_load(directory: Path, messages: int) -> tuple[float, float]:
     files = RealFiles()
     before = rss_bytes()
     begun_s = time.perf_counter()
-    facts = newest_checkpoint(files, directory, OWNER, files.names(directory))
-    store = CheckpointStore(files, directory, OWNER, facts, file_bytes=32 * MIB)
+    dead_letter_info = newest_checkpoint(files, directory, OWNER, files.names(directory))
+    store = CheckpointStore(files, directory, OWNER, dead_letter_info, file_bytes=32 * MIB)
     saved = store.load()
     assert saved is not None
     machine = StateMachine.load_checkpoint(saved.root, PageReader(saved.page, is_kept=True))

@@ -55,7 +55,7 @@ def delayed_frames(
     for start in range(0, messages, FRAME):
         dues_ms = [first_ms + number * STRIDE % messages for number in range(start, start + FRAME)]
         marks = tuple(DeliveryOptions(deliver_at_ms=due_ms) for due_ms in dues_ms)
-        yield EnqueueFrame(caller, ("key",), runs, bodies, True, marks=marks)
+        yield EnqueueFrame(caller, ("key",), runs, bodies, True, delivery_options=marks)
 
 
 class TimedFiller(Filler):

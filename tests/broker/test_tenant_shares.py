@@ -285,7 +285,7 @@ async def hang(amqp: Amqp, user: str, vhost: str) -> Channel:
 
 @pytest.mark.parametrize("max_share", [25, None])
 async def test_hung_workers_leave_others_memory_for_sending(amqp: Amqp, max_share: int | None) -> None:
-    sending = amqp.api.parts.in_flight.sending
+    sending = amqp.api.api_context.in_flight.sending
     for name in ("hung", "also-hung"):
         vhost = add_vhost(amqp.api, name, max_share=max_share)
         await publish(await confirming(amqp, "q", virtual_host=name), "q", *[LARGE] * 10)
@@ -318,14 +318,14 @@ async def test_stalled_uploads_leave_others_memory_for_receiving(amqp: Amqp, max
         channel = await amqp.channel(user, virtual_host="stalled")
         channel.send("basic.publish", routing_key="q")
         channel.client.write(header_frame(1, len(LARGE)) + body_frames(1, LARGE[:100_000]))
-    await wait_for(lambda: amqp.api.parts.in_flight.receiving._waiters, what="its memory is used up")
+    await wait_for(lambda: amqp.api.api_context.in_flight.receiving._waiters, what="its memory is used up")
     async with tenant(amqp, "quiet") as quiet:
         await work(quiet, LARGE)
 
 
 async def test_http_uploads_wait_for_memory_and_leave_others_theirs(amqp: Amqp) -> None:
     message = {"routing_key": "q", "payload": "x" * len(LARGE), "payload_encoding": "string", "properties": {}}
-    receiving = amqp.api.parts.in_flight.receiving
+    receiving = amqp.api.api_context.in_flight.receiving
     async with tenant(amqp, "busy", max_share=25), tenant(amqp, "quiet"), serving_management(amqp.api) as site:
 
         def upload(name: str) -> "asyncio.Task[object]":

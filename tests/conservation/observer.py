@@ -101,7 +101,9 @@ class Observer:
                 machine.body_position(stats.name, each.position) or 0,
                 each.state,
                 each.size_bytes,
-                tuple((one.queue, one.reason, one.count) for one in each.facts.history()) if each.facts else (),
+                tuple((one.queue, one.reason, one.count) for one in each.dead_letter_info.history())
+                if each.dead_letter_info
+                else (),
             )
             for each in machine.peek(stats.name, 0)
         )
@@ -116,7 +118,7 @@ class Observer:
 
 
 def _read_options(stats: QueueStats) -> Options:
-    policy = stats.policy
+    policy = stats.options
     is_routed = policy.dead_letter_exchange or policy.dead_letter_routing_key
     return Options(
         max_messages=stats.size,
@@ -127,7 +129,7 @@ def _read_options(stats: QueueStats) -> Options:
         message_ttl_ms=policy.message_ttl_ms or math.inf,
         max_priority=policy.max_priority,
         dead_letter_queue=stats.dead_letters,
-        source=stats.owner,
+        source=stats.source,
         dead_letter_exchange=policy.dead_letter_exchange if is_routed else None,
         dead_letter_routing_key=policy.dead_letter_routing_key,
         drop_unroutable_dead_letters=policy.drop_unroutable_dead_letters,
@@ -174,7 +176,7 @@ def _headers_of(command: commands.Enqueue, number: int) -> bytes:
 
 def _messages_of(command: commands.Enqueue) -> Iterator[tuple[int, int, commands.DeliveryOptions]]:
     sizes = iter(column_from(NUMBERS, getattr(command, "sizes", b"")))
-    marks = getattr(command, "marks", ()) or [commands.NO_DELIVERY_OPTIONS] * len(command.runs)
+    marks = getattr(command, "delivery_options", ()) or [commands.NO_DELIVERY_OPTIONS] * len(command.runs)
     for run, its_marks in zip(command.runs, marks, strict=True):
         for _ in range(run.count):
             yield run.key_number, next(sizes) if has_own_sizes(run.size_bytes) else run.size_bytes, its_marks

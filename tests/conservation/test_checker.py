@@ -49,7 +49,11 @@ class Script:
 
     def publish(self, key: str, count: int = 1, exchange: str = "", **marks: Any) -> None:
         runs, bodies = (EnqueueRun(0, count, 1),), memoryview(bytes(count))
-        self.do(EnqueueFrame(CALLER, (key,), runs, bodies, exchanges=(exchange,), marks=(DeliveryOptions(**marks),)))
+        self.do(
+            EnqueueFrame(
+                CALLER, (key,), runs, bodies, exchanges=(exchange,), delivery_options=(DeliveryOptions(**marks),)
+            )
+        )
 
     def reject_all(self, queue: str) -> None:
         leased = self.do(commands.LeaseMessages(CALLER, queue, 100, 10**6, LEASE_MS))

@@ -234,7 +234,7 @@ class _Scene:
         assert not self.api.ended_because
 
     def _list_held(self) -> dict[str, object]:
-        dispatcher, shared, stages = self.api.server._dispatcher, self.engine._shared, self.api.parts.in_flight
+        dispatcher, shared, stages = self.api.server._dispatcher, self.engine._shared, self.api.api_context.in_flight
         return {
             "connections": self.engine._connections,
             "calls": shared.calls or self.api.server.services.long_calls._endings,

@@ -47,7 +47,7 @@ def member_page() -> str:
     metrics.grpc_handled("/MQ.MQEndpoints/Login", "OK", 0.1)
     reasons = {"any": 1}
     counted = queue("q", vhost=1, counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
-    metrics.watch(Member(TwoVhosts(counted, queue("skipping", policy=QueuePolicy(overflow="skip")))))
+    metrics.watch(Member(TwoVhosts(counted, queue("skipping", options=QueuePolicy(overflow="skip")))))
     certificate = Mock(serial="1", not_after_s=1.0)
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])

@@ -134,7 +134,7 @@ class Features:
         runs = [EnqueueRun(number % 2, rng.choice((1, 1, 3)), rng.choice((0, 4, 9))) for number in range(3)]
         bodies = bytes(sum(run.count * run.size_bytes for run in runs))
         marks = tuple(_marks(wall_ms, rng) for _ in runs)
-        return EnqueueFrame(self._caller, keys, tuple(runs), bodies, exchanges=exchanges, marks=marks)
+        return EnqueueFrame(self._caller, keys, tuple(runs), bodies, exchanges=exchanges, delivery_options=marks)
 
 
 def _marks(wall_ms: int, rng: random.Random) -> DeliveryOptions:

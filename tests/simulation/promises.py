@@ -56,7 +56,7 @@ class _Message:
 @dataclass
 class _Queue:
     name: str
-    policy: QueuePolicy
+    options: QueuePolicy
     unacked: dict[int, _Message] = field(default_factory=dict)  # by position
 
 
@@ -84,7 +84,7 @@ class Promises:
                 self._start_ttls()
             case DeclareQueue(policy=QueuePolicy() as policy), Done(changed=True):
                 self._queues[command.name] = _Queue(command.name, policy)
-            case EnqueueFrame(), Enqueued() | PartlyEnqueued() if command.marks:
+            case EnqueueFrame(), Enqueued() | PartlyEnqueued() if command.delivery_options:
                 self._publish(command, reply, applied.first_position)
             case LeaseMessages(), Leased() if command.queue in self._queues:
                 for position in positions_of(reply.deliveries):
@@ -126,7 +126,7 @@ class Promises:
     def _publish(self, frame: EnqueueFrame, reply: Enqueued | PartlyEnqueued, position: int) -> None:
         rejections = reply.keys if isinstance(reply, PartlyEnqueued) else ()
         before = Counter[int]()  # The earlier messages of each key.
-        for run, marks in zip(frame.runs, frame.marks, strict=True):
+        for run, marks in zip(frame.runs, frame.delivery_options, strict=True):
             key = run.key_number
             for name in ROUTES[frame.exchanges[key], frame.routing_keys[key]]:
                 stored = [
@@ -144,7 +144,7 @@ class Promises:
         ready_ms = self._timer_ms + marks.delay_ms
         if marks.deliver_at_ms:
             ready_ms = max(ready_ms, marks.deliver_at_ms - (self._offsets_ms[0] if self._offsets_ms else 0))
-        ttls = [max(ttl_ms, limits.TTL_MS_MIN) for ttl_ms in (marks.ttl_ms, queue.policy.message_ttl_ms) if ttl_ms]
+        ttls = [max(ttl_ms, limits.TTL_MS_MIN) for ttl_ms in (marks.ttl_ms, queue.options.message_ttl_ms) if ttl_ms]
         message = _Message(position, marks, min(ttls, default=0), ready_ms, self._timer_ms, is_scheduled=True)
         if ttls:
             message.may_expire_ms = ready_ms + message.ttl_ms
@@ -168,7 +168,7 @@ class Promises:
             raise Violation("out of group order", f"{where}: {message}")
         for other in queue.unacked.values():
             is_held = other.lease_ends_ms > self._now_ms
-            if is_held and queue.policy.single_active_consumer and other.holder != checkout.caller.consumer:
+            if is_held and queue.options.single_active_consumer and other.holder != checkout.caller.consumer:
                 raise Violation("two active consumers", f"{where}, while another holds {other}")
             if other is not message and message.marks.group and other.marks.group == message.marks.group:
                 if is_held:
@@ -189,7 +189,7 @@ class Promises:
                 continue
             is_held = message.lease_ends_ms > self._now_ms
             if position in failed:
-                if is_held and not queue.policy.is_temporary:
+                if is_held and not queue.options.is_temporary:
                     raise Violation("lease lost", f"{position} of {queue.name} at {self._now_ms}: {message}")
                 continue
             message.lease_ends_ms = 0
@@ -198,7 +198,7 @@ class Promises:
             elif isinstance(command, Discard):
                 message.is_discarded = True
             elif is_held:  # Otherwise this may be a duplicate, which has no effect (G-4).
-                self._delay(queue.policy, message, command.delays_ms[0] if command.delays_ms else 0)
+                self._delay(queue.options, message, command.delays_ms[0] if command.delays_ms else 0)
 
     def _delay(self, policy: QueuePolicy, message: _Message, own_delay_ms: int) -> None:
         backoff_ms = min(policy.retry_delay_ms * policy.retry_factor**message.nacks, policy.retry_delay_max_ms)
@@ -212,9 +212,13 @@ class Promises:
         letters: dict[str, dict[int, str]] = {name: {} for name in self._queues}  # The reasons by queue and position.
         for letter in _contents(machine, GRAVES):
             position = machine.body_position(GRAVES, letter.position)
-            if letter.facts is None or position is None or position in letters[letter.facts.queue]:
+            if (
+                letter.dead_letter_info is None
+                or position is None
+                or position in letters[letter.dead_letter_info.queue]
+            ):
                 raise Violation("dead letter", f"{letter} has no origin or no body, or is a duplicate")
-            letters[letter.facts.queue][position] = letter.facts.reason
+            letters[letter.dead_letter_info.queue][position] = letter.dead_letter_info.reason
         for reason, count in Counter(reason for each in letters.values() for reason in each.values()).items():
             self._totals[f"dead letters ({reason})"] = count
         for name, queue in self._queues.items():
@@ -226,7 +230,7 @@ class Promises:
 
     def _check_message(self, queue: _Queue, message: _Message, found: Peeked | None, reason: str | None) -> None:
         what = f"{message} of {queue.name}: {found}, dead-lettered as {reason}"
-        if found is None and reason is None and queue.policy.routes_dead_letters:
+        if found is None and reason is None and queue.options.routes_dead_letters:
             raise Violation("message lost", what)
         if found is not None and found.state != "parked":
             if reason is not None or message.is_discarded or message.is_overtaken:
@@ -238,7 +242,7 @@ class Promises:
             "expired": message.may_expire_ms <= self._highest_timer_ms,
             "discarded": message.is_discarded,
             "delivery_limit": message.leases >= ATTEMPTS,
-            "overflow": queue.policy.overflow == "drop_oldest",
+            "overflow": queue.options.overflow == "drop_oldest",
         }
         if not is_justified[reason]:
             raise Violation("dead letter", what)

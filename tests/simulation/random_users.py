@@ -116,7 +116,9 @@ class RandomUsers:
         marked = tuple(DeliveryOptions(**each) for each in marks) if any(marks) else ()
         copies = scenario.draw_copies() if version >= versions.COPIES_TRAVEL_TOGETHER else {}
         headers = join_headers((run.count, header_set(copies) if run.key_number else b"") for run in runs)
-        return EnqueueFrame(self._caller, keys, tuple(runs), bodies, headers=headers, exchanges=exchanges, marks=marked)
+        return EnqueueFrame(
+            self._caller, keys, tuple(runs), bodies, headers=headers, exchanges=exchanges, delivery_options=marked
+        )
 
     # --- administrators ---
     def _administer(self, machine: StateMachine) -> AnyCommand | None:
@@ -160,16 +162,16 @@ class RandomUsers:
         assert stats is not None
         changes = self.scenario.draw_target() if self._rng.random() < 0.4 else self.scenario.draw_changes()
         old = QueueOptions.from_stored(stats, dead_letters=bool(stats.dead_letters))
-        options = replace(old.with_defaults(QueueOptions.from_policy(stats.policy)), **changes)
-        if stats.owner:
+        options = replace(old.with_defaults(QueueOptions.from_policy(stats.options)), **changes)
+        if stats.source:
             options = replace(options, max_attempts=0, expires_ms=0)
         try:
             check_combination(options, dead_letters=bool(stats.dead_letters))
-            if stats.owner:
+            if stats.source:
                 check_dead_letter_queue(options)
         except InvalidOption:
             return None  # The API would reject it.
-        expected = stats.size, stats.retry_limit, stats.max_bytes, stats.policy
+        expected = stats.size, stats.retry_limit, stats.max_bytes, stats.options
         policy = QueuePolicy(**options.policy())
         return commands.ConfigureQueue(self._caller, queue, policy=policy, expected=expected, **options.to_stored())
 

@@ -86,7 +86,9 @@ class Api:
         self.metrics = CountedCalls()
         self.hasher = PasswordHasher(cost_n=CHEAP_COST_N)
         self.polls = RecentPolls(self.clock)
-        self.facts = MemberHealthInfo("0.1.0", "", log_bytes=3 << 20, log_live_bytes=1 << 20, disk_free_bytes=5 << 30)
+        self.health_info = MemberHealthInfo(
+            "0.1.0", "", log_bytes=3 << 20, log_live_bytes=1 << 20, disk_free_bytes=5 << 30
+        )
         self.has_shared_address = False
         self.settings = check_tree(  # of this member
             {"development": True, "sessions": {"token_duration_s": TOKEN_S}, "queues": {"lease_s": LEASE_S}},
@@ -95,7 +97,7 @@ class Api:
         self.may_read = threading.Event()  # cleared by a test, for a slow disk with the settings
         self.may_read.set()
         self.stored = None if store is None else self._keep_sessions(store, cluster_id)
-        self.parts = ApiContext(
+        self.api_context = ApiContext(
             log=self.log,
             machine=lambda: self.log.machine,
             cluster_id=cluster_id,
@@ -105,7 +107,7 @@ class Api:
             clock=self.clock,
             metrics=self.metrics,
             settings=EffectiveSettings(lambda: self.log.machine, lambda: self.settings),
-            member_health_info=lambda: self.facts,
+            member_health_info=lambda: self.health_info,
             election_s=1.0,
             first_admin=self._read_first_admin,
             has_shared_address=lambda: self.has_shared_address,
@@ -116,7 +118,7 @@ class Api:
         self.admin = Caller(ADMIN, consumer_named("admin of the test"))
         self.ended_because: list[str] = []  # a member would have ended its process
         self.server = ApiServer(
-            self.parts,
+            self.api_context,
             host="127.0.0.1",
             port=port or free_port(),  # one that no other program gets after this one has closed it
             reflection=reflection,

@@ -239,7 +239,7 @@ class CommandLog:
         self._frames[caller.user, producer] = sequence
         frame = frame_of(published)
         if self._machine.version >= SetClock.since and rng.random() < 0.5:
-            frame = replace(frame, marks=tuple(random_marks(rng, self._now_ms) for _ in frame.runs))
+            frame = replace(frame, delivery_options=tuple(random_marks(rng, self._now_ms) for _ in frame.runs))
         return replace(
             frame,
             producer=producer,
@@ -358,7 +358,7 @@ class CommandLog:
             policy = random_policy(rng, TARGETS)
             has_dlq = not policy.routes_dead_letters and rng.random() < 0.7
             return DeclareQueue(caller, queue, rng.choice(KEYS), rng.choice((4, 50)), 2, has_dlq, 0, policy)
-        policy = changed_policy(rng, stats.policy, () if stats.dead_letters else TARGETS)
+        policy = changed_policy(rng, stats.options, () if stats.dead_letters else TARGETS)
         return rng.choice(
             (
                 ConfigureQueue(caller, queue, stats.size, stats.retry_limit, rng.choice((0, 40)), policy),

@@ -127,8 +127,8 @@ async def open_shop(*, samples: int) -> AsyncIterator[str]:
         api = amqp.api
         members = tuple(MemberInfo(n, f"shop-{n - 1}", f"shop-{n - 1}:2222", voter=True) for n in (1, 2, 3))
         api.log.configuration = structs.replace(api.log.configuration, members=members)
-        api.facts = replace(
-            api.facts,
+        api.health_info = replace(
+            api.health_info,
             version=version("sybline"),
             log_bytes=734_000_000,
             disk_free_bytes=41_000_000_000,
@@ -168,9 +168,9 @@ def _build_follower(api: Api, member: int) -> ApiServer:
     log = copy.copy(api.log)
     log.is_leader = False
     log.membership = lambda: structs.replace(api.log.membership(), member=member)
-    facts = replace(api.facts, certificates=_certificates(days=9 if member == 3 else 63))
-    parts = replace(api.parts, log=log, member_health_info=lambda: facts)
-    return ApiServer(parts, host="127.0.0.1", port=0, reflection=False)
+    health_info = replace(api.health_info, certificates=_certificates(days=9 if member == 3 else 63))
+    api_context = replace(api.api_context, log=log, member_health_info=lambda: health_info)
+    return ApiServer(api_context, host="127.0.0.1", port=0, reflection=False)
 
 
 def _certificates(*, days: int) -> tuple[CertificateInUse, ...]:

@@ -53,7 +53,7 @@ def publish(log, key, count=1, marks=None, *, exchange=""):
         numbers = range(first, min(count, first + limits.MARKED_ROWS_MAX))
         runs = tuple(c.EnqueueRun(0, 1, 1 + number % 2) for number in numbers)
         bodies, all_marks = bytes(sum(run.size_bytes for run in runs)), tuple(map(marks, numbers)) if marks else ()
-        log.apply(c.EnqueueFrame(log.root, (key,), runs, bodies, exchanges=(exchange,), marks=all_marks))
+        log.apply(c.EnqueueFrame(log.root, (key,), runs, bodies, exchanges=(exchange,), delivery_options=all_marks))
 
 
 def connect(log, name):

@@ -108,7 +108,7 @@ async def pass_time(member: Amqp, seconds: float) -> None:
 def leftovers(member: Amqp) -> dict[str, object]:
     """Return what the member still holds for AMQP clients."""
     context, machine = member.context, member.api.log.machine
-    consumers, in_flight = context.gate.consumers, context.parts.in_flight
+    consumers, in_flight = context.gate.consumers, context.api_context.in_flight
     process = context.gate.multiplexer.scheduler.process
     held = {
         "connections": member.server.count().connections,

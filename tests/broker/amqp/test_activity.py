@@ -30,10 +30,10 @@ class Cluster:
         api, log = amqp.api, copy.copy(amqp.api.log)
         log.propose, log.leaders_answer = api.log.propose, api.polls.on_note
         log.status = lambda: replace(api.log.status(), member=2, role="follower")
-        parts = replace(api.parts, log=log, polls=RecentPolls(api.clock))
+        api_context = replace(api.api_context, log=log, polls=RecentPolls(api.clock))
         self.api, self.log = api, log
         self.leader = api.server
-        self.follower = ApiServer(parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+        self.follower = ApiServer(api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
 
     async def call(self, method: str, request: Any, *, vhost: str = "", user: str = ADMIN) -> Any:
         """Call the follower."""
@@ -147,9 +147,9 @@ async def test_the_last_backup_outlasts_the_restart_of_each_member(cluster: Clus
     for backup in ("b", "a"):
         await cluster.call("RecordBackup", admin_pb2.RecordBackupRequest(id=backup))
     for member in (cluster.follower, cluster.leader):
-        member.services.parts.polls.activity.backup = activity_reports.Backup()
+        member.services.api_context.polls.activity.backup = activity_reports.Backup()
         await cluster.report(after_s=30)
-    cluster.follower.services.parts.polls.activity.backup = activity_reports.Backup()
+    cluster.follower.services.api_context.polls.activity.backup = activity_reports.Backup()
     await cluster.report(after_s=30)
     found = (await cluster.call("MemberStatus", admin_pb2.MemberStatusRequest())).last_backup
     assert (found.id, round(found.age_ms / 1000)) == ("a", 90)

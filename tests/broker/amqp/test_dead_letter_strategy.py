@@ -48,4 +48,4 @@ async def test_a_declaration_matches_an_administrators_queue_that_parks(amqp: Am
     await (await amqp.channel()).call("queue.declare", queue="q", arguments=TARGET)
     queue = amqp.api.log.machine.queue("q")
     assert queue is not None
-    assert queue.policy == policy
+    assert queue.options == policy

@@ -28,8 +28,8 @@ async def amqp(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Amqp]:
     async with serving_amqp(budget=MemoryBudget(spare_bytes=0)) as serving:
         await (await serving.channel()).call("queue.declare", queue="q")
         yield serving
-    assert serving.api.parts.in_flight.receiving._held == {}
-    assert serving.api.parts.in_flight.sending._held == {}
+    assert serving.api.api_context.in_flight.receiving._held == {}
+    assert serving.api.api_context.in_flight.sending._held == {}
 
 
 def member_side(amqp: Amqp, channel: Channel) -> AmqpConnection:

@@ -55,8 +55,8 @@ async def meet_lock(member: Amqp, lock: str, *, at: int = 2) -> Channel:
         log.apply(OWN_QUEUE)
     elif lock == "shared":
         for note in report_notes([ConsumerInfo("q", CONSUMER, ADMIN, "", at, True, 1)]):
-            member.context.parts.polls.on_note(note)
-        log.leaders_answer = member.context.parts.polls.on_note
+            member.context.api_context.polls.on_note(note)
+        log.leaders_answer = member.context.api_context.polls.on_note
     else:
         log.apply(Subscribe(LOGIN, "q", CONSUMER, "", is_sole=True))
     channel.send(LOCKS[lock][0], **LOCKS[lock][1])
@@ -165,7 +165,7 @@ async def test_a_redeclaration_writes_nothing_while_all_members_are_alive(member
 @pytest.mark.slow
 async def test_the_leader_counts_no_report_of_an_exclusive_consumer_or_of_a_stopping_member(member: Amqp) -> None:
     def count(queue: str) -> int:
-        return int.from_bytes(member.context.parts.polls.on_note(count_note(queue, 2)))
+        return int.from_bytes(member.context.api_context.polls.on_note(count_note(queue, 2)))
 
     await (await with_queue(member, queue="sole")).call("basic.consume", queue="sole", exclusive=True)
     await (await with_queue(member)).call("basic.consume", queue="q")

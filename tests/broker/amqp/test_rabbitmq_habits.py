@@ -155,7 +155,7 @@ async def test_a_queue_that_is_deleted_during_its_redeclaration_gets_only_the_de
     await channel.call("queue.declare", queue="q", arguments=arguments)
     queue = api.log.machine.queue("q")
     assert queue is not None
-    assert (queue.size, queue.policy.message_ttl_ms, queue.policy.expires_ms) == (100, 0, 60_000)
+    assert (queue.size, queue.options.message_ttl_ms, queue.options.expires_ms) == (100, 0, 60_000)
 
 
 async def test_an_unbind_removes_only_the_binding_with_its_arguments(member: Amqp) -> None:

@@ -92,7 +92,7 @@ async def test_a_transaction_that_is_too_large_closes_the_connection(member: Amq
     channel = await with_queue(member)
     await channel.call("tx.select")
     for _ in range(3):
-        channel.publish("q", bytes(member.context.parts.body_bytes_max))
+        channel.publish("q", bytes(member.context.api_context.body_bytes_max))
     assert (ending(await channel.ask("tx.commit")), counts(member)) == (("connection", 506), (0, 0))
 
 

@@ -41,7 +41,7 @@ async def at_follower(api: Api) -> AsyncIterator[Client]:
     log.propose, log.leaders_answer = api.log.propose, lambda note: api.polls.on_note(note)
     log.status = lambda: replace(api.log.status(), member=2, role="follower")
     server = ApiServer(
-        replace(api.parts, log=log, polls=RecentPolls(api.clock)),
+        replace(api.api_context, log=log, polls=RecentPolls(api.clock)),
         host="127.0.0.1",
         port=0,
         reflection=False,

@@ -98,7 +98,7 @@ async def test_large_calls_and_frames_wait_for_each_other_and_small_ones_pass(ap
         await client.publish("q", BODY)
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, BODY))
-        await wait_for(lambda: waiting(api.parts.in_flight.replicating), what="the frame waits")
+        await wait_for(lambda: waiting(api.api_context.in_flight.replicating), what="the frame waits")
         proposed = len(api.log.proposed)
         small = asyncio.create_task(client.publish("q", b"small"))
         await wait_for(lambda: len(api.log.proposed) > proposed, what="the small one is proposed")
@@ -126,7 +126,7 @@ async def test_rejected_publishes_keep_no_memory(client: Client) -> None:
 @pytest.mark.usefixtures("queue")
 async def test_a_client_that_never_sends_its_requests_blocks_no_other(api: Api, client: Client, other: Client) -> None:
     async with unfinished_calls(api.address, SUBMIT, 20, headers=client.metadata):
-        await wait_for(lambda: waiting(api.parts.in_flight.receiving) == 18, what="only two are being read")
+        await wait_for(lambda: waiting(api.api_context.in_flight.receiving) == 18, what="only two are being read")
         await other.publish("q", BODY)
     await client.publish("q", BODY)
 
@@ -136,7 +136,7 @@ async def test_a_client_that_never_sends_its_requests_blocks_no_other(api: Api, 
 async def test_clients_that_read_no_responses_hold_only_their_share(api: Api, client: Client, other: Client) -> None:
     for _ in range(6):
         await client.publish("q", BODY)
-    sending = api.parts.in_flight.sending
+    sending = api.api_context.in_flight.sending
     request = mq_pb2.RequestMessageData(queueName="q", amount=1).SerializeToString()
     async with unfinished_calls(api.address, FETCH, 3, request=request, headers=client.metadata):
         await wait_for(lambda: waiting(sending) == 2, what="only one response is built")

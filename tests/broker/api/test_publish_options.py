@@ -46,7 +46,9 @@ async def test_runs_end_where_options_change_and_empty_bodies_get_their_own(api:
     request = routed_frame(1, *bodies, ttls_ms=[0, 0, 0, 0, 0, 9_000, 9_000], groups=[""] * 6 + ["g"])
     assert not (await publish_frame(client, request)).refusals
     command = last_frame(api)
-    assert [(run.count, run.size_bytes, marks) for run, marks in zip(command.runs, command.marks, strict=True)] == [
+    assert [
+        (run.count, run.size_bytes, marks) for run, marks in zip(command.runs, command.delivery_options, strict=True)
+    ] == [
         (2, OWN_SIZES | 1, NO_DELIVERY_OPTIONS),
         (2, 0, NO_DELIVERY_OPTIONS),
         (1, 3, NO_DELIVERY_OPTIONS),
@@ -188,5 +190,7 @@ def test_leases_are_prepared_by_exchange_and_not_for_delayed_messages() -> None:
         DeliveryOptions(delay_ms=1),
         DeliveryOptions(deliver_at_ms=1),
     )
-    command = EnqueueFrame(Caller("u", b""), ("k", "k"), runs, memoryview(b""), exchanges=("", "e"), marks=marks)
+    command = EnqueueFrame(
+        Caller("u", b""), ("k", "k"), runs, memoryview(b""), exchanges=("", "e"), delivery_options=marks
+    )
     assert ready_runs(command) == [(("k", ""), 2), (("k", "e"), 3), (("k", "e"), 0), (("k", ""), 0)]

@@ -114,7 +114,7 @@ async def test_other_calls_go_on_while_a_large_batch_is_read(api: Api, monkeypat
 
     others = asyncio.create_task(go_on())
     call = cast("Call", None)  # nobody asks whose it is
-    publishing = PublishMethods(api.parts, Gate(api.parts))
+    publishing = PublishMethods(api.api_context, Gate(api.api_context))
     with pytest.raises(CallError, match="routingKey cannot be empty in message 8"):
         await publishing.submit_batch(call, mq_pb2.BatchMessages(messages=messages))
     others.cancel()

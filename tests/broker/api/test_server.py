@@ -54,7 +54,7 @@ async def reflected(channel: grpc.aio.Channel) -> list[str]:
 
 # --- listening ---
 async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
-    taken = ApiServer(api.parts, host="127.0.0.1", port=api.server.port, reflection=False, engine=ENGINE)
+    taken = ApiServer(api.api_context, host="127.0.0.1", port=api.server.port, reflection=False, engine=ENGINE)
     with pytest.raises(OSError, match=f"127.0.0.1:{api.server.port}"):
         await taken.start()
     await taken.drain(0.0)
@@ -64,7 +64,7 @@ async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
 
 @pytest.mark.parametrize("host", ["::1", "localhost", ""])
 async def test_it_listens_on_the_configured_host(api: Api, host: str) -> None:
-    server = ApiServer(api.parts, host=host, port=0, reflection=False, engine=ENGINE)
+    server = ApiServer(api.api_context, host=host, port=0, reflection=False, engine=ENGINE)
     await server.start()
     with socket.create_connection((host or "127.0.0.1", server.port), timeout=60):
         pass
@@ -218,7 +218,7 @@ async def test_a_drain_ends_with_its_grace_whatever_hangs(api: Api, client: Clie
 
 
 async def test_a_server_that_never_started_drains_at_once(api: Api) -> None:
-    await ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE).drain(10.0)
+    await ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE).drain(10.0)
 
 
 def _accepts(api: Api) -> bool:

@@ -243,7 +243,7 @@ async def test_a_renewed_hash_keeps_its_pepper(api: Api) -> None:
     today = PasswordHasher(pepper=b"pepper", earlier_peppers=[b"pepper\n"], cost_n=CHEAP_COST_N * 2)
     stored = await earlier.hash(ADMIN_PASSWORD, deadline_s=HANG_S)
     api.log.apply(RenewPasswordHash(ADMIN, _admin(api).epoch, stored))
-    Credentials(dataclasses.replace(api.parts, hasher=today)).rehash_in_background(_admin(api), ADMIN_PASSWORD)
+    Credentials(dataclasses.replace(api.api_context, hasher=today)).rehash_in_background(_admin(api), ADMIN_PASSWORD)
     await wait_for(lambda: _admin(api).password != stored, what="renewed")
     assert _admin(api).password.pepper_check == earlier.pepper_check
     assert await earlier.verify(ADMIN_PASSWORD, _admin(api).password, deadline_s=HANG_S)

@@ -33,7 +33,7 @@ def sent(error: CallError) -> dict[str, Any]:
 
 
 def test_every_error_says_its_reason_and_domain() -> None:
-    [(kind, info)] = sent(call_error("NOT_FOUND", "gone", reason="R", facts={"n": 1})).items()
+    [(kind, info)] = sent(call_error("NOT_FOUND", "gone", reason="R", metadata={"n": 1})).items()
     assert kind == "ErrorInfo"
     assert (info.reason, info.domain, dict(info.metadata)) == ("R", "sybline", {"n": "1"})
 
@@ -51,7 +51,7 @@ def test_an_error_carries_its_retry_delay() -> None:
 
 @pytest.mark.slow
 @given(st.text(max_size=500), st.dictionaries(st.sampled_from("abcdef"), st.text(max_size=200)))
-def test_details_are_never_above_four_kibibytes(name: str, facts: dict[str, str]) -> None:
+def test_details_are_never_above_four_kibibytes(name: str, metadata: dict[str, str]) -> None:
     error = call_error(
         "INVALID_ARGUMENT",
         "{}" * 20,
@@ -59,7 +59,7 @@ def test_details_are_never_above_four_kibibytes(name: str, facts: dict[str, str]
         reason="R",
         retry_after_s=60.0,
         field=f"messages[{1 << 20}].routingKey",
-        facts=facts,
+        metadata=metadata,
     )
     assert len(encode_details(error)) <= 4_096
 
@@ -96,7 +96,7 @@ def test_the_leader_text_stands_for_no_leader_and_nothing_else() -> None:
 
 def test_the_error_for_a_full_disk_names_the_member() -> None:
     error = describe(DiskFull(3), 1.0)
-    assert (error.text, error.facts) == ("disk is full on member 3, nothing was done", {"member": "3"})
+    assert (error.text, error.metadata) == ("disk is full on member 3, nothing was done", {"member": "3"})
 
 
 def test_an_overload_names_the_limit() -> None:

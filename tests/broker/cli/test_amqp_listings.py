@@ -89,9 +89,7 @@ async def test_a_queue_lists_each_amqp_consumer_once(channel: Channel, typed: Ty
     channel.publish("q", b"second")
     assert (await channel.call("basic.get", queue="q")).body == b"second"
     rows = [line.split()[:7] for line in (await typed("queues show q"))[1].splitlines() if line.startswith("ann ")]
-    assert sorted(rows) == [
-        ["ann", address_of(channel), "m1", "AMQP", kind, "1", "1"] for kind in ("polling", "stream")
-    ]
+    assert sorted(rows) == [["ann", address_of(channel), "m1", "AMQP", kind, "1", "1"] for kind in ("polling", "push")]
 
 
 async def test_the_flags_of_an_exchange_are_listed(channel: Channel, typed: Typed) -> None:

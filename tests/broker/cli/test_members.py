@@ -164,7 +164,9 @@ async def test_json_has_every_field(run: Run, capsys: pytest.CaptureFixture[str]
 
 
 async def test_status_shows_the_member_that_is_asked(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
-    api.facts = replace(api.facts, certificates=(CertificateInUse("clients", 3 * 86_400.0, ends_soon=True),))
+    api.health_info = replace(
+        api.health_info, certificates=(CertificateInUse("clients", 3 * 86_400.0, ends_soon=True),)
+    )
     assert await run("status") == 0
     shown = dict(line.split(maxsplit=1) for line in capsys.readouterr().out.splitlines())
     assert shown["member"] == "1 (m1), voter, leader"

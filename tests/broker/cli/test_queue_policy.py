@@ -39,7 +39,7 @@ async def broker(api: Api) -> AsyncIterator[sybline.Broker]:
 def policy_of(api: Api, name: str) -> QueuePolicy:
     queue = api.log.machine.queue(name)
     assert queue is not None, name
-    return queue.policy
+    return queue.options
 
 
 async def apply(typed: Typed, folder: Path, queues: dict[str, Any], flags: str = "") -> tuple[int, str]:

@@ -16,11 +16,11 @@ async def test_settings_are_shown_set_and_reset(api: Api, typed: Typed) -> None:
     assert await lease() == {**own, "value": "300", "source": "member"}
     assert (await typed("settings set queues.lease_s=60 queues.messages=5"))[0] == 0
     assert await lease() == {**own, "value": "60", "source": "administrator"}
-    assert api.parts.settings.lease_ms() == 60_000
+    assert api.api_context.settings.lease_ms() == 60_000
     status, shown = await typed("settings reset queues.lease_s")
     assert (status, "60" in shown) == (0, False)
-    assert api.parts.settings.lease_ms() == 300_000
-    assert api.parts.settings.queue_defaults().max_messages == 5, "reset resets what it names"
+    assert api.api_context.settings.lease_ms() == 300_000
+    assert api.api_context.settings.queue_defaults().max_messages == 5, "reset resets what it names"
 
 
 async def test_what_is_wrong_is_named_and_nothing_is_changed(api: Api, typed: Typed) -> None:
@@ -36,4 +36,4 @@ async def test_what_is_wrong_is_named_and_nothing_is_changed(api: Api, typed: Ty
             status, said = int(ended.code or 0), text
         assert status != 0
         assert text in said
-    assert api.parts.settings.queue_defaults().max_messages == 100_000
+    assert api.api_context.settings.queue_defaults().max_messages == 100_000

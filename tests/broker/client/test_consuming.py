@@ -324,7 +324,7 @@ async def test_an_ack_after_the_lease_has_expired_does_not_count_as_stored(api: 
 
 
 async def test_a_consumer_moves_on_when_its_member_stops_and_gets_no_message_twice(api: Api) -> None:
-    other = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")

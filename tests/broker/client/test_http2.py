@@ -49,7 +49,7 @@ async def test_messages_of_all_sizes_come_back_and_errors_have_their_reasons(api
 
 
 async def test_a_message_in_work_outlives_the_age_of_its_connection(api: Api) -> None:
-    aging = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE, connection_age_s=0.3)
+    aging = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE, connection_age_s=0.3)
     await aging.start()
     async with asyncio.timeout(2 * WAIT_S), connect(f"127.0.0.1:{aging.port}") as broker:
         await broker.create_queue("q")

@@ -187,7 +187,7 @@ async def test_callers_hear_of_it_when_the_task_that_sends_has_ended(api: Api, b
 
 async def test_a_publish_that_may_be_stored_is_not_retryable(api: Api) -> None:
     """Its session ends before the confirm, and then the login fails."""
-    other = ApiServer(api.parts, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:
         await broker.create_queue("q")

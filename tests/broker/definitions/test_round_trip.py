@@ -134,7 +134,7 @@ def describe(api: Api, *, orphans: set[str]) -> object:
     for name in machine.vhost(0).queue_names():
         stats = machine.queue(name)
         keys = () if name in orphans else sorted(stats.keys)
-        queues[name] = (keys, stats.size, stats.max_bytes, stats.retry_limit, stats.dead_letters, stats.owner)
+        queues[name] = (keys, stats.size, stats.max_bytes, stats.retry_limit, stats.dead_letters, stats.source)
     questions = [*product(QUEUE_ACTIONS, QUEUES), *product(KEY_ACTIONS, KEYS), *product(ADMIN_ACTIONS, [""])]
     allowed = {
         (name, action, entity)

@@ -85,7 +85,7 @@ def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.Dat
 def test_distinct_due_times_take_no_room_in_the_cache_and_distinct_groups_stay_apart() -> None:
     marks = tuple(DeliveryOptions(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
     runs, bodies = (EnqueueRun(0, 1, 8),) * 1_000, memoryview(bytes(8_000))
-    entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, marks=marks))
+    entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, delivery_options=marks))
     assert entry.cost_bytes < len(bodies) + 1_000
     assert list(entry.find(498, 4, 8)) == [(498, 2, 498 * 8, 8), (500, 2, 500 * 8, 8)]
     assert [entry.labels.of(number, 8).group for number in (499, 500)] == ["a", "b"]
@@ -171,7 +171,9 @@ def test_entries_on_disk_are_read_ahead_in_batches_and_come_in_order() -> None:
 
 def test_an_entry_whose_messages_left_in_a_scattered_order_stays_small_in_the_cache() -> None:
     runs, marks = (EnqueueRun(0, 1, 8),) * 1_000, tuple(DeliveryOptions(delay_ms=1 + n) for n in range(1_000))
-    payload = encode_request(1, 1, 0, EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bytes(8_000), marks=marks))
+    payload = encode_request(
+        1, 1, 0, EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bytes(8_000), delivery_options=marks)
+    )
     entry = EntryBodies(decode_command(thin(payload, [(n, 1) for n in range(1, 1_000, 4)])))
     assert entry.cost_bytes < 10_000
     assert [found[0] for found in entry.find(0, 8, 8)] == [1, 5]
@@ -187,7 +189,9 @@ def drain_delayed(stride: int) -> int:
         runs, marks = (EnqueueRun(0, 1, 1_000),) * 50, tuple(DeliveryOptions(delay_ms=1 + turn) for turn in turns)
         data = b"".join(bytes([turn]) * 1_000 for turn in turns)
         headers = join_headers((1, pb.Headers(texts={"turn": str(turn)}).SerializeToString()) for turn in turns)
-        index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, data, headers=headers, marks=marks)).index
+        index = replicas.apply(
+            EnqueueFrame(replicas.root, ("q",), runs, data, headers=headers, delivery_options=marks)
+        ).index
         entries.payloads[index] = replicas.log[-1]
     machine = replicas.machine
     reader = BodyReader(entries.payload, entries.read_ahead, lambda: machine, cache_bytes_max=80_000)

@@ -205,7 +205,7 @@ async def test_the_leader_leases_what_a_follower_publishes_unless_the_follower_d
     multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1), without_key), memoryview(b"123456")))
     multiplexer.proposed(Enqueue(scene.root, ("q",), (EnqueueRun(0, 5, 1),), memoryview(b"12345")))
     delayed = EnqueueFrame(
-        scene.root, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"6"), marks=(DeliveryOptions(delay_ms=1),)
+        scene.root, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"6"), delivery_options=(DeliveryOptions(delay_ms=1),)
     )
     multiplexer.proposed(delayed)
     multiplexer.proposed(LeaseMessages(scene.root, "q", 2, limits.MIB, 1_000))

@@ -56,7 +56,9 @@ async def test_a_message_is_acked_with_the_password_through_any_member_but_not_b
     [message] = (await site.ask("GET", "/queue/fetch?queue=orders", None, **basic())).data
     ack = {"queue": "orders", "id": message["id"]}
     assert (await site.ask("PUT", "/queue/ack", ack, **basic("ann", "ann"))).status == 409
-    site.api.server.services.gate.passwords = PasswordCallers(site.api.parts)  # as a member that has not seen the user
+    site.api.server.services.gate.passwords = PasswordCallers(
+        site.api.api_context
+    )  # as a member that has not seen the user
     site.api.log.advance(1)
     assert (await site.ask("PUT", "/queue/ack", ack, **basic())).status == 202
     assert await site.counts("orders") == (0, 0)

@@ -105,7 +105,7 @@ async def test_head_leases_nothing(site: Site) -> None:
 async def test_a_large_response_counts_as_in_flight_until_its_caller_has_read_it(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", "x" * 5_000_000)  # more than the sockets buffer
-    sending = site.api.parts.in_flight.sending
+    sending = site.api.api_context.in_flight.sending
     async with dialled(site.port) as (reader, writer):
         writer.write(site.long_poll("orders"))
         await reader.readuntil(b'"data":"')

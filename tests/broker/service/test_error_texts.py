@@ -60,9 +60,9 @@ def test_a_quoted_name_is_one_line_of_at_most_64_characters(name: str) -> None:
 @pytest.mark.slow
 @given(names)
 def test_error_metadata_follows_the_same_rules(name: str) -> None:
-    error = call_error("NOT_FOUND", "nothing", reason="R", facts={"name": name, "count": 3})
-    assert_is_a_text(error.facts["name"])
-    assert error.facts["count"] == "3"
+    error = call_error("NOT_FOUND", "nothing", reason="R", metadata={"name": name, "count": 3})
+    assert_is_a_text(error.metadata["name"])
+    assert error.metadata["count"] == "3"
 
 
 @pytest.mark.parametrize("reserved", RESERVED_TEXTS)

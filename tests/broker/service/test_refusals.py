@@ -205,7 +205,7 @@ def test_a_different_limit_has_its_documented_name_in_the_text_and_its_released_
     difference: tuple[str, int, int], text: str
 ) -> None:
     error = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", difference))
-    assert (error.text, error.facts) == (f"failed to create new queue: {text}", {"field": difference[0]})
+    assert (error.text, error.metadata) == (f"failed to create new queue: {text}", {"field": difference[0]})
 
 
 def test_a_difference_of_names_is_quoted_and_one_of_values_is_not() -> None:
@@ -226,7 +226,7 @@ def test_a_failed_batch_names_ten_ids_and_counts_all_by_cause() -> None:
     assert error.code == "FAILED_PRECONDITION"
     assert error.text.startswith(f"10000 of 10000 ids could not be settled: {UUID}, ")
     assert error.text.count(UUID) == 10
-    assert error.facts == {"MESSAGE_NOT_FOUND": "9000", "LEASE_LOST": "1000"}
+    assert error.metadata == {"MESSAGE_NOT_FOUND": "9000", "LEASE_LOST": "1000"}
     assert len(error.text.encode()) <= 1024
 
 

@@ -42,7 +42,7 @@ def test_headers_count_through_a_delay_and_until_the_ack(version: int) -> None:
     replicas.declare("q")
     for _ in range(2):
         delay = (c.DeliveryOptions(delay_ms=100),)
-        replicas.apply(frame(root, ("q", b"1"), headers=shared_headers(headers), marks=delay))
+        replicas.apply(frame(root, ("q", b"1"), headers=shared_headers(headers), delivery_options=delay))
     replicas.tick(100)
     for left in (2, 1):
         assert replicas.machine.vhost(0).usage().body_bytes == left * each_bytes

@@ -211,8 +211,8 @@ def test_records_of_moved_messages_lead_both_ways_also_out_of_their_pages(seed: 
     records, model = MoveRecords(Paged()), dict[int, tuple[int, DeadLetterInfo | None]]()
     free = rng.sample(range(10_000), 500)
     for key in range(20_000, 20_300):
-        facts = rng.choice([None, DeadLetterInfo("q", "r", rng.randrange(3), 0, 0)])
-        model[key] = (free.pop(), facts)
+        dead_letter_info = rng.choice([None, DeadLetterInfo("q", "r", rng.randrange(3), 0, 0)])
+        model[key] = (free.pop(), dead_letter_info)
         records.add(key, *model[key])
         if rng.random() < 0.6:
             gone = rng.choice(list(model))
@@ -227,10 +227,10 @@ def test_records_of_moved_messages_lead_both_ways_also_out_of_their_pages(seed: 
             records = rng.choice([records, loaded])
         assert list(records) == list(model)
         assert len(records) == len(model)
-        for known, (position, facts) in model.items():
+        for known, (position, dead_letter_info) in model.items():
             origin = records.get(known)
             assert origin is not None
-            assert (origin.position, origin.facts) == (position, facts)
+            assert (origin.position, origin.dead_letter_info) == (position, dead_letter_info)
             assert records.key_of(position) == known
     kept = list(model)[::2]
     records.keep_only((key, 1) for key in kept)

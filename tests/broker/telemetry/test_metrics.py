@@ -48,7 +48,7 @@ def queue(name: str, **values: object) -> QueueStats:
         "retry_limit": 3,
         "max_bytes": 0,
         "dead_letters": "",
-        "owner": "",
+        "source": "",
         "keys": ("k",),
         "ready": 0,
         "leased": 0,

@@ -35,15 +35,15 @@ def test_scheduled_messages_fill_a_queue_but_are_no_backlog() -> None:
 
 def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> None:
     policy = QueuePolicy(limits_exclude_unacked=True)
-    page = scrape(queue("q", ready=3, leased=20, bytes=230, excluded_bytes=200, max_bytes=100, policy=policy))
+    page = scrape(queue("q", ready=3, leased=20, bytes=230, excluded_bytes=200, max_bytes=100, options=policy))
     assert page['sybline_queue_fill_ratio{queue="q",limit="messages"}'] == 0.3
     assert page['sybline_queue_fill_ratio{queue="q",limit="bytes"}'] == 0.3
 
 
 def test_temporary_queues_share_the_series_of_the_others_without_hiding_one_that_rejects() -> None:
     page = scrape(
-        queue("reply", number=1, ready=10, policy=QueuePolicy(exclusive=True, overflow="skip")),
-        queue("idle", number=2, scheduled=2, policy=QueuePolicy(expires_ms=1_000)),
+        queue("reply", number=1, ready=10, options=QueuePolicy(exclusive=True, overflow="skip")),
+        queue("idle", number=2, scheduled=2, options=QueuePolicy(expires_ms=1_000)),
     )
     assert [name for name in page if 'queue="_other"' not in name] == []
     assert page['sybline_queue_messages{queue="_other",state="scheduled"}'] == 2
@@ -55,15 +55,15 @@ def test_a_queue_that_becomes_temporary_brings_only_its_new_counts() -> None:
     table = QueueTable()
     scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
     page = scrape(
-        queue("q", counters=QueueCounters(published=5_007), policy=QueuePolicy(expires_ms=1_000)), table=table
+        queue("q", counters=QueueCounters(published=5_007), options=QueuePolicy(expires_ms=1_000)), table=table
     )
     assert page['sybline_messages_published_total{queue="_other"}'] == 7
 
 
 def test_the_reasons_that_options_imply_begin_at_zero() -> None:
     page = scrape(
-        queue("a", policy=QueuePolicy(message_ttl_ms=50, overflow="skip")),
-        queue("b", policy=QueuePolicy(overflow="drop_oldest"), dead_letters="b-dlq"),
+        queue("a", options=QueuePolicy(message_ttl_ms=50, overflow="skip")),
+        queue("b", options=QueuePolicy(overflow="drop_oldest"), dead_letters="b-dlq"),
     )
     names = [name for name in page if "_other" not in name]
     assert {name for name in names if any(reason in name for reason in ('"expired"', '"skipped"', '="overflow"'))} == {

@@ -171,11 +171,11 @@ async def test_a_queue_gets_its_policy_and_a_change_by_hand_is_undone(world: Wor
     path = world.queue("orders", **options, deadLetters=True, deadLetterQueue={"messageTtl": "7d"})
     await world.settle()
     policy = QueuePolicy(message_ttl_ms=90_000, overflow="skip", max_priority=3, retry_jitter_percent=0)
-    assert world.machine.queue(QUEUE).policy == policy
-    assert world.machine.queue(f"{QUEUE}-dlq").policy == QueuePolicy(message_ttl_ms=604_800_000)
+    assert world.machine.queue(QUEUE).options == policy
+    assert world.machine.queue(f"{QUEUE}-dlq").options == QueuePolicy(message_ttl_ms=604_800_000)
     world.by_hand(ConfigureQueue(world.api.admin, QUEUE, 100_000, -1, 0, QueuePolicy(max_priority=3, retry_factor=9)))
     await world.settle()
-    assert world.machine.queue(QUEUE).policy == policy
+    assert world.machine.queue(QUEUE).options == policy
     assert "message_ttl_ms: 0 -> 90s" in world.status(path)["lastDrift"]["message"]
 
 
@@ -198,10 +198,10 @@ async def test_a_tenant_that_loses_a_prefix_loses_its_dead_letter_target_there(w
     world.set_cluster(tenants=[shop, billing])
     world.queue("orders", deadLetterExchange="billing.failed")
     await world.settle()
-    assert world.machine.queue(QUEUE).policy.dead_letter_exchange == "billing.failed"
+    assert world.machine.queue(QUEUE).options.dead_letter_exchange == "billing.failed"
     world.set_cluster(tenants=[shop])
     await world.settle()
-    assert world.machine.queue(QUEUE).policy == QueuePolicy()
+    assert world.machine.queue(QUEUE).options == QueuePolicy()
 
 
 async def test_adoption_warns_of_what_it_changes(world: World) -> None:

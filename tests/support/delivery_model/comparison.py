@@ -83,7 +83,7 @@ class Comparison:
             assert (stats.scheduled, stats.leased) == (counts[SCHEDULED], counts[LEASED])
             assert (stats.delayed, stats.parked) == (counts[DELAYED], counts[PARKED])
             assert stats.bytes == sum(message.size for message in queue.messages)
-            excluded = queue.in_state(LEASED) if queue.policy.limits_exclude_unacked else []
+            excluded = queue.in_state(LEASED) if queue.options.limits_exclude_unacked else []
             assert stats.excluded_bytes == sum(message.size for message in excluded)
             assert Counter(stats.counters.removed) == queue.removed
             assert not queue.subscriptions or stats.consumers == len(queue.subscriptions)
@@ -98,7 +98,7 @@ class Comparison:
         assert (peeked.position, peeked.size_bytes) == (message.id, message.size), where
         assert (peeked.failures, peeked.acquired_count) == (message.failures, message.leases), where
         assert peeked.holder == (message.holder if message.state == LEASED else b""), where
-        deaths = () if peeked.facts is None else peeked.facts.history()
+        deaths = () if peeked.dead_letter_info is None else peeked.dead_letter_info.history()
         assert tuple((each.queue, each.reason, each.count) for each in deaths) == message.deaths, where
         assert peeked.expires_at_ms == (0 if message.expires_ms is None else message.expires_ms + offset_ms), where
         if message.state in (SCHEDULED, DELAYED):
@@ -111,8 +111,8 @@ class Comparison:
         sizes = [each.size for each in queue.messages if (each.state, each.reason) != (PARKED, "overflow")]
         count, body_bytes = len(sizes), sum(sizes)
         is_own_target = any(each.deaths and each.deaths[0][0] == queue.name for each in queue.messages)
-        has_left_out_parked = queue.policy.overflow == "drop_oldest" and queue.parked
-        if not (queue.policy.limits_exclude_unacked or is_own_target or has_left_out_parked):  # and D-8.
+        has_left_out_parked = queue.options.overflow == "drop_oldest" and queue.parked
+        if not (queue.options.limits_exclude_unacked or is_own_target or has_left_out_parked):  # and D-8.
             assert count <= max(queue.size, queue.checked[0]), queue
             assert not queue.max_bytes or body_bytes <= max(queue.max_bytes, queue.checked[1]), queue
         queue.checked = count, body_bytes

@@ -43,9 +43,9 @@ class Messages:
     def accepts(self, queue: Queue, new: list[Message], *, is_move: bool = False) -> bool:
         """Return whether the messages fit, or the queue skips them, or it can drop enough for them."""
         sizes = [message.size for message in new]
-        if queue.policy.overflow == "skip" or queue.has_room(sizes):
+        if queue.options.overflow == "skip" or queue.has_room(sizes):
             return True
-        if queue.policy.overflow == "reject" or (queue.is_stuck and queue.has_target):
+        if queue.options.overflow == "reject" or (queue.is_stuck and queue.has_target):
             return False
         over, over_bytes = queue.excess(sizes)
         dropped: list[Message] = []
@@ -65,12 +65,12 @@ class Messages:
         oldest = min(dropped, key=queue.messages.index, default=None)
         targets = self._targets(queue, oldest)
         if not targets:
-            return targets is None or oldest is None or queue.policy.drop_unroutable_dead_letters
-        waited_for = [t for t in targets if t.policy.overflow != "drop_oldest" and not t.policy.may_miss_dead_letters]
+            return targets is None or oldest is None or queue.options.drop_unroutable_dead_letters
+        waited_for = [t for t in targets if t.options.overflow != "drop_oldest" and not t.options.may_miss_dead_letters]
         return all(target.has_room(leaving) for target in waited_for)
 
     def _takes(self, target: Queue, letter: Message) -> bool:
-        may_drop = target.policy.overflow == "drop_oldest"
+        may_drop = target.options.overflow == "drop_oldest"
         return target.has_room_without_dropping(letter.size) or (
             may_drop and self.accepts(target, [letter], is_move=True)
         )
@@ -78,8 +78,8 @@ class Messages:
     def store(self, queue: Queue, new: list[Message]) -> None:
         """Append messages that the queue accepts, and drop what it then has too much."""
         over, over_bytes = queue.excess([message.size for message in new])
-        drops = queue.policy.overflow == "drop_oldest" and (over > 0 or over_bytes > 0)
-        trims = drops and queue.policy.limits_exclude_unacked and not queue.has_entered
+        drops = queue.options.overflow == "drop_oldest" and (over > 0 or over_bytes > 0)
+        trims = drops and queue.options.limits_exclude_unacked and not queue.has_entered
         for message in new:
             queue.enter(message, self.timer_ms)
         while drops and (over > 0 or over_bytes > 0) and queue.droppable():
@@ -218,7 +218,7 @@ class Messages:
         self.watch(queue)
 
     def _may_set_aside(self, queue: Queue, message: Message) -> bool:
-        return message.lane is None and queue.policy.keeps_routing_keys and queue.letter_key(message) is not None
+        return message.lane is None and queue.options.keeps_routing_keys and queue.letter_key(message) is not None
 
     def _set_aside(self, queue: Queue, message: Message) -> bool:
         """Let dead letters with other routing keys pass one that cannot move, and return whether that is new (D-11)."""
@@ -229,7 +229,7 @@ class Messages:
         return True
 
     def watch(self, queue: Queue) -> None:
-        if not queue.policy.keeps_routing_keys and len(queue.line()) < len(queue.parked):
+        if not queue.options.keeps_routing_keys and len(queue.line()) < len(queue.parked):
             raise UnspecifiedError("the order of parked dead letters whose routing keys no longer count")
         queue.is_stuck = any(
             each.lane is not None or (self._targets(queue, each) is not None and not self._can_move(queue, each))
@@ -257,9 +257,9 @@ class Messages:
         """Return the queues of a dead letter's route, or None if its routing key is unknown."""
         if queue.own_dlq is not None:
             return [queue.own_dlq]
-        if not queue.policy.routes_dead_letters:
+        if not queue.options.routes_dead_letters:
             return []
-        exchange, key = queue.policy.dead_letter_exchange, queue.letter_key(message)
+        exchange, key = queue.options.dead_letter_exchange, queue.letter_key(message)
         if key is None:
             return None
         return self.route(exchange, key) or ([self.queues[key]] if not exchange and key in self.queues else [])
@@ -268,12 +268,12 @@ class Messages:
         """Return the queues that take a dead letter, or None if it has to wait (D-8, D-9)."""
         routed = self._targets(queue, message)
         if not routed:
-            may_drop = routed is not None and queue.policy.drop_unroutable_dead_letters and queue.has_target
+            may_drop = routed is not None and queue.options.drop_unroutable_dead_letters and queue.has_target
             return [] if may_drop else None
         since_rejection = [death[0] for death in takewhile(lambda death: death[1] not in _REJECTIONS, letter.deaths)]
         targets = [target for target in routed if target.name not in since_rejection or target is queue.own_dlq]
         takers = [target for target in targets if target is queue or self._takes(target, letter)]
-        may_miss = bool(takers) and all(each in takers or each.policy.may_miss_dead_letters for each in targets)
+        may_miss = bool(takers) and all(each in takers or each.options.may_miss_dead_letters for each in targets)
         if targets and not may_miss:
             message.awaited = frozenset(each.name for each in targets if each not in takers)
             return None
@@ -292,8 +292,8 @@ class Messages:
         routed = self._targets(queue, message) or []
         is_above_limit = queue in routed and len(queue.messages) > queue.size
         # The bytes of a whole range count once its lease has ended, while the model ends one lease at a time.
-        is_above_limit |= queue in routed and queue.policy.limits_exclude_unacked and queue.max_bytes > 0
-        if is_above_limit and queue.policy.overflow == "drop_oldest" and message.state != PARKED:
+        is_above_limit |= queue in routed and queue.options.limits_exclude_unacked and queue.max_bytes > 0
+        if is_above_limit and queue.options.overflow == "drop_oldest" and message.state != PARKED:
             raise UnspecifiedError("whether the messages that are leaving a queue count against its limit")
         takers = self._takers(queue, message, letter)
         if takers is None:
@@ -313,7 +313,7 @@ class Messages:
             if not (self._takes(target, moved) if moved.deaths else target.has_room_without_dropping(moved.size)):
                 return False
             self._store_moved(target, moved)
-            if not moved.deaths and target.policy.keeps_routing_keys:
+            if not moved.deaths and target.options.keeps_routing_keys:
                 target.keys_kept_from = max(target.keys_kept_from, moved.body + 1)
         _leave(source, message)
         return True

@@ -133,7 +133,7 @@ class Model(Messages):
     def _runs(self, command: c.Enqueue, position: int) -> list[tuple[int, list[Message]]]:
         """Return the key number and the messages of each run."""
         runs = []
-        all_marks = command.marks if isinstance(command, c.EnqueueFrame) else ()
+        all_marks = command.delivery_options if isinstance(command, c.EnqueueFrame) else ()
         sizes = iter([run.size_bytes for run in plain_runs(command) for _ in range(run.count)])
         for run, marks in zip(command.runs, all_marks or [NO_DELIVERY_OPTIONS] * len(command.runs), strict=True):
             due_ms = self.timer_ms + marks.delay_ms
@@ -183,7 +183,7 @@ class Model(Messages):
             of_key = [message for each, other in runs if each == number for message in other]
             for queue, messages in accepted.items():
                 new = [message for message in run if message in messages]
-                if queue.policy.overflow != "skip":
+                if queue.options.overflow != "skip":
                     self.store(queue, [replace(message) for message in new])
                     continue
                 for message in new:
@@ -235,7 +235,7 @@ class Model(Messages):
         """Create a queue. The declaration of an existing one must be the one that created it."""
         name, user, policy = command.name, command.caller.user, command.policy or DEFAULT_POLICY
         if (queue := self.queues.get(name)) is not None:
-            if queue.policy.exclusive and queue.user != user:
+            if queue.options.exclusive and queue.user != user:
                 return Reason.QUEUE_LOCKED
         else:
             queue = self.queues[name] = Queue(name, command.size, command.max_bytes, command.retry_limit, policy, user)
@@ -249,15 +249,15 @@ class Model(Messages):
         return None
 
     def _configure(self, queue: Queue, command: c.ConfigureQueue) -> Reason | None:
-        policy = command.policy or queue.policy
-        if any(getattr(policy, name) != getattr(queue.policy, name) for name in FIXED_FIELDS):
+        policy = command.policy or queue.options
+        if any(getattr(policy, name) != getattr(queue.options, name) for name in FIXED_FIELDS):
             return Reason.OPTION_FIXED
         queue.size, queue.max_bytes = command.size, command.max_bytes
-        if policy != queue.policy:
+        if policy != queue.options:
             grace_ms = 0 if queue.tracks_consumers else limits.SUBSCRIPTION_MS
-            if policy.keeps_routing_keys and not queue.policy.keeps_routing_keys:
+            if policy.keeps_routing_keys and not queue.options.keeps_routing_keys:
                 queue.keys_kept_from = self.position
-            queue.policy, queue.idle_until_ms = policy, 0
+            queue.options, queue.idle_until_ms = policy, 0
             queue.is_tracked |= queue.tracks_consumers
             self.subscriptions.use(queue, grace_ms)
             self.watch(queue)

@@ -54,7 +54,7 @@ class Queue:
     size: int
     max_bytes: int
     attempts: int  # -1 means no limit.
-    policy: QueuePolicy
+    options: QueuePolicy
     user: str
     own_dlq: "Queue | None" = None
     is_dlq: bool = False
@@ -72,16 +72,16 @@ class Queue:
 
     @property
     def has_target(self) -> bool:
-        return self.own_dlq is not None or self.policy.routes_dead_letters
+        return self.own_dlq is not None or self.options.routes_dead_letters
 
     @property
     def tracks_consumers(self) -> bool:
-        return self.policy.single_active_consumer or self.policy.is_temporary
+        return self.options.single_active_consumer or self.options.is_temporary
 
     def letter_key(self, message: Message | None) -> str | None:
         """Return the routing key of a dead letter, or None until the leader has read it from the log (D-8)."""
-        if self.policy.dead_letter_routing_key:
-            return self.policy.dead_letter_routing_key
+        if self.options.dead_letter_routing_key:
+            return self.options.dead_letter_routing_key
         if message is None:
             return self.name
         return (
@@ -101,8 +101,8 @@ class Queue:
 
     def counted(self) -> list[Message]:
         """Return the messages that count toward the limits (Q-2)."""
-        excluded = self.in_state(LEASED) if self.policy.limits_exclude_unacked else []
-        leaving = self.parked if self.policy.overflow == "drop_oldest" and not self.is_stuck else []
+        excluded = self.in_state(LEASED) if self.options.limits_exclude_unacked else []
+        leaving = self.parked if self.options.overflow == "drop_oldest" and not self.is_stuck else []
         return [message for message in self.messages if message not in excluded and message not in leaving]
 
     def is_above_limits(self) -> bool:
@@ -110,7 +110,7 @@ class Queue:
         return len(sizes) > self.size or 0 < self.max_bytes < sum(sizes)
 
     def has_room_without_dropping(self, size: int) -> bool:
-        kept = [each.size for each in self.messages if each.state != LEASED or not self.policy.limits_exclude_unacked]
+        kept = [each.size for each in self.messages if each.state != LEASED or not self.options.limits_exclude_unacked]
         return len(kept) < self.size and (not self.max_bytes or sum(kept) + size <= self.max_bytes)
 
     def excess(self, sizes: list[int]) -> tuple[int, int]:
@@ -124,7 +124,7 @@ class Queue:
 
     def enter(self, message: Message, timer_ms: int) -> None:
         """Append a message. It is scheduled until it is due (F-1), and its TTL starts then (F-3)."""
-        policy = self.policy
+        policy = self.options
         message.is_key_known &= policy.keeps_routing_keys and message.key != self.name
         if not (policy.max_priority or policy.routes_dead_letters or self.is_dlq):
             message.priority = 0
@@ -136,7 +136,7 @@ class Queue:
             message.expires_ms = timer_ms + max(min(ttls), limits.TTL_MS_MIN)
 
     def level(self, message: Message) -> int:
-        return min(message.priority, self.policy.max_priority)
+        return min(message.priority, self.options.max_priority)
 
     def is_blocked(self, message: Message) -> bool:
         """Return whether an earlier message of its group is still there (F-8)."""
@@ -157,7 +157,7 @@ class Queue:
 
     def backoff_ms(self, failures: int) -> tuple[int, int]:
         """Return the shortest and the longest delay after this many failed attempts (F-5)."""
-        policy = self.policy
+        policy = self.options
         delay_ms = policy.retry_delay_ms * policy.retry_factor ** (failures - 1)
         longest_ms = delay_ms * (100 + policy.retry_jitter_percent) // 100
         return min(delay_ms, policy.retry_delay_max_ms), min(longest_ms, policy.retry_delay_max_ms)

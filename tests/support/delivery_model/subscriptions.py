@@ -26,7 +26,7 @@ class Subscriptions:
         ]
         if namesakes:
             namesakes[0].consumer, namesakes[0].ends_ms = command.consumer, 0
-        elif queue.policy.exclusive and (queue.subscriptions or user != queue.user):
+        elif queue.options.exclusive and (queue.subscriptions or user != queue.user):
             return Reason.QUEUE_LOCKED
         else:
             queue.subscriptions.append(Subscription(command.consumer, user, command.name))
@@ -49,14 +49,14 @@ class Subscriptions:
         queue.subscriptions.remove(subscription)
         if queue.subscriptions:
             return
-        if queue.policy.exclusive or queue.policy.auto_delete:
+        if queue.options.exclusive or queue.options.auto_delete:
             self._retire(queue)
         else:
             self.use(queue)
 
     def may_lease(self, queue: Queue, consumer: bytes) -> bool | Reason:
         """Return whether the consumer's lease command may lease, or why it is rejected."""
-        policy = queue.policy
+        policy = queue.options
         is_subscribed = any(each.consumer == consumer for each in queue.subscriptions)
         if not (policy.exclusive or policy.single_active_consumer):
             if policy.expires_ms and not is_subscribed:
@@ -70,7 +70,9 @@ class Subscriptions:
 
     def use(self, queue: Queue, grace_ms: int = 0) -> None:
         """Restart the idle time of a temporary queue."""
-        idle = [each for each in (queue.policy.expires_ms, queue.policy.exclusive * limits.UNCLAIMED_QUEUE_MS) if each]
+        idle = [
+            each for each in (queue.options.expires_ms, queue.options.exclusive * limits.UNCLAIMED_QUEUE_MS) if each
+        ]
         if idle:
             queue.idle_until_ms = max(queue.idle_until_ms, self._messages.now_ms + min(idle) + grace_ms)
 
@@ -86,7 +88,7 @@ class Subscriptions:
             if not queue.subscriptions and 0 < queue.idle_until_ms <= now_ms:
                 is_due = any(each.due_ms <= self._messages.timer_ms for each in queue.in_state(SCHEDULED))
                 is_busy = queue.in_state(LEASED) or (queue.has_target and (queue.parked or is_due))
-                if is_busy and queue.policy.expires_ms:
+                if is_busy and queue.options.expires_ms:
                     self.use(queue)
                 else:
                     self._retire(queue)

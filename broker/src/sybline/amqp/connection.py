@@ -206,7 +206,7 @@ class AmqpConnection:
             self.fail(rejected, NO_METHOD)
         else:
             self.intake.check_progress()
-            now_s = self._context.parts.clock.monotonic_s()
+            now_s = self._context.api_context.clock.monotonic_s()
             for channel in self.channels.values():
                 channel.consumers.check_timeout(now_s)
 

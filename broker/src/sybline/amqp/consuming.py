@@ -15,7 +15,7 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
 from sybline.amqp_codec import methods
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.bodies import DISK_S, MemoryClaim
+from sybline.delivery.bodies import DISK_S, MemoryRequest
 from sybline.delivery.consumer_reports import ConsumeOptions
 from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
@@ -106,8 +106,10 @@ class ChannelConsumers:
         with ExitStack() as held:
             # A busy worker reads nothing for a while. By user, all of an application's workers hold at most half of
             # the memory. A lease is renewed while it waits, up to the ack timeout.
-            claim = MemoryClaim(self._context.parts.holder(self._client.login, by_user=True), math.inf, held.callback)
-            read = [each async for each in bodies.read(queue, deliveries, claim, within_s=DISK_S)]
+            memory = MemoryRequest(
+                self._context.api_context.holder(self._client.login, by_user=True), math.inf, held.callback
+            )
+            read = [each async for each in bodies.read(queue, deliveries, memory, within_s=DISK_S)]
             sent = self._write(owner, deliveries, read)
             del read
             if body_bytes_of(deliveries) > LARGE_BYTES:
@@ -206,7 +208,7 @@ class ChannelConsumers:
             self._fail(precondition_failed("a message was acked after its lease had ended, and is delivered again"))
         elif (rejected := machine.authenticate(self._client.login)) is not None:
             self._fail(rejected)
-        elif not owner.is_cancelled and self._context.parts.log.status().leader is None:
+        elif not owner.is_cancelled and self._context.api_context.log.status().leader is None:
             self._fail(no_leader_error())
         else:
             self._cancel(owner, notifies=True)

@@ -13,7 +13,7 @@ from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
 from sybline.amqp_codec.properties import ORIGIN_HEADER, join_properties, split_properties
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
-from sybline.service.amqp_model.messages import check_copies, check_user_id, read_marks, split_origin
+from sybline.service.amqp_model.messages import check_copies, check_user_id, read_delivery_options, split_origin
 from sybline.service.amqp_model.names import check_text, stored_exchange
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
@@ -55,7 +55,7 @@ class Published(Struct, gc=False):
     tag: int  # Its confirm tag, or 0 if the channel has no confirms.
     target: Target
     headers: bytes  # See `service.header_sets`.
-    marks: DeliveryOptions
+    delivery_options: DeliveryOptions
     body: bytes
 
 
@@ -67,12 +67,12 @@ class ContentReader:
     def __init__(self, client: Client, intake: AmqpIntake) -> None:
         self._client = client
         self._intake = intake
-        self._message_bytes_max = client.context.parts.body_bytes_max
+        self._message_bytes_max = client.context.api_context.body_bytes_max
         self.expected = 0  # The type of the next frame, or 0 between messages.
         self.reply_queue = ""  # The queue of the channel's direct reply-to consumer.
         self._last_method = b""
         self._last_properties: bytes | None = None
-        self._headers, self._marks = b"", NO_DELIVERY_OPTIONS
+        self._headers, self._delivery_options = b"", NO_DELIVERY_OPTIONS
         self._size = self._held_bytes = 0
         self._body = bytearray()
 
@@ -113,7 +113,7 @@ class ContentReader:
 
     def take(self, origin: Origin, tag: int, body: bytes) -> Published:
         """Return the message whose body `add` has returned."""
-        message = Published(origin, tag, self.target, self._headers, self._marks, body)
+        message = Published(origin, tag, self.target, self._headers, self._delivery_options, body)
         if self._held_bytes:
             self.reset()
         return message
@@ -155,19 +155,22 @@ class ContentReader:
         moved_from, properties = split_origin(values, headers[ORIGIN_HEADER])
         has_copies = ("CC" in headers or "BCC" in headers) and check_copies(machine.version, headers)
         self.target, self._last_method = Target(self.target.method, self.target.destination, moved_from), b""
-        self._headers, self._marks = amqp_header_set(properties, has_copies=has_copies), read_marks(values, {})
+        self._headers, self._delivery_options = (
+            amqp_header_set(properties, has_copies=has_copies),
+            read_delivery_options(values, {}),
+        )
         self._hold(len(properties))
 
     def _read_properties(self, properties: bytes) -> None:
         self._last_properties = None
         values = split_properties(properties)
-        self._marks, has_copies = NO_DELIVERY_OPTIONS, False
+        self._delivery_options, has_copies = NO_DELIVERY_OPTIONS, False
         if "headers" in values or "priority" in values or "expiration" in values:
             headers = decode_table(values.get("headers", b""))
             if ORIGIN_HEADER in headers and self._client.machine().version >= MOVED_MESSAGES:
                 self._read_moved(values, headers)
                 return
-            self._marks = read_marks(values, headers)
+            self._delivery_options = read_delivery_options(values, headers)
             has_copies = ("CC" in headers or "BCC" in headers) and check_copies(self._client.machine().version, headers)
         is_impersonated = check_user_id(values, self._client)
         if values.get("reply-to") == _DIRECT_REPLY_TO:

@@ -38,9 +38,9 @@ class AmqpContext:
         needs_certificate: bool,
         ack_timeout_s: float = limits.AMQP_ACK_TIMEOUT_S_DEFAULT,
     ) -> None:
-        self.parts, self.gate = services.parts, services.gate
+        self.api_context, self.gate = services.api_context, services.gate
         self.bodies, self.directory, self.activity = services.bodies, services.directory, services.activity
-        self.machine = services.parts.machine
+        self.machine = services.api_context.machine
         self.version = version
         self.lane = Lane()
         self.channels = VhostCounts("channels", self.machine)
@@ -80,7 +80,7 @@ class Client(Actor):
 
     def __init__(self, context: AmqpContext, wire: AmqpWire, fail: Callable[[Failure], None]) -> None:
         """`fail` closes the connection with an error."""
-        super().__init__(context.parts, context.gate, context.directory)
+        super().__init__(context.api_context, context.gate, context.directory)
         self.context = context
         self.wire = wire
         self.fail = fail
@@ -112,7 +112,7 @@ class Client(Actor):
     # --- the cluster ---
     def new_call(self) -> Call:
         """Return a call with the default deadline, for the parts that all protocols share."""
-        clock = self.context.parts.clock
+        clock = self.context.api_context.clock
         call = Call(cast("Context", _PeerContext(self.wire.address)), clock, clock.monotonic_s())
         call.caller = self.login
         return call

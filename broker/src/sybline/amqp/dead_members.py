@@ -26,63 +26,67 @@ _RELEASED_AT_ONCE: Final = 50
 _PROBE_S: Final = 1.0
 
 
-def is_overdue(parts: ApiContext, process: bytes) -> bool:
+def is_overdue(api_context: ApiContext, process: bytes) -> bool:
     """Return whether a process has missed a renewal."""
-    renewed_ms = parts.machine().renewed_ms(process)
-    return renewed_ms is not None and parts.log.now_ms() - renewed_ms > _OVERDUE_MS
+    renewed_ms = api_context.machine().renewed_ms(process)
+    return renewed_ms is not None and api_context.log.now_ms() - renewed_ms > _OVERDUE_MS
 
 
 def release_if_exited(context: "AmqpContext", process: bytes) -> None:
     """Begin to release the locks of a process if it has exited. All clients that wait for them share one task."""
 
     async def release() -> None:
-        if await _has_exited(context.parts, context.machine().member_of_process(process)):
-            await _release_locks(context.parts, process)
+        if await _has_exited(context.api_context, context.machine().member_of_process(process)):
+            await _release_locks(context.api_context, process)
 
     if process not in context.releasing:
         context.releasing[process] = asyncio.create_task(release())
         context.releasing[process].add_done_callback(lambda _: context.releasing.pop(process))
 
 
-async def _has_exited(parts: ApiContext, member: int | None) -> bool:
+async def _has_exited(api_context: ApiContext, member: int | None) -> bool:
     """Return whether the leader has lost a member, and its host reports that nothing listens on its peer port."""
     try:
-        view = await parts.log.ask_leader_membership(deadline_s=_PROBE_S)
+        view = await api_context.log.ask_leader_membership(deadline_s=_PROBE_S)
         if lost := [each.info for each in view.members if each.info.id == member and not each.connected]:
-            await parts.log.identify(lost[0].address, deadline_s=_PROBE_S)
+            await api_context.log.identify(lost[0].address, deadline_s=_PROBE_S)
     except SyblineError as error:
         return isinstance(error, Unreachable) and isinstance(error.__cause__, ConnectionRefusedError)
     return False
 
 
-async def _release_locks(parts: ApiContext, process: bytes) -> None:
-    queues = parts.machine().locked_queues(process)
+async def _release_locks(api_context: ApiContext, process: bytes) -> None:
+    queues = api_context.machine().locked_queues(process)
     with suppress(SyblineError):  # Without a leader, the rest is tried again or lapses.
         for at in range(0, len(queues), _RELEASED_AT_ONCE):
-            await asyncio.gather(*(_release_lock(parts, each, process) for each in queues[at : at + _RELEASED_AT_ONCE]))
+            await asyncio.gather(
+                *(_release_lock(api_context, each, process) for each in queues[at : at + _RELEASED_AT_ONCE])
+            )
 
 
-async def _release_lock(parts: ApiContext, queue: QueueKey, process: bytes) -> None:
+async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes) -> None:
     """End the connection or consumer that has a queue to itself, as its lapse would."""
-    holder, deadline_s = parts.machine().lock_holder(queue), limits.CALL_DEADLINE_S_DEFAULT
+    holder, deadline_s = api_context.machine().lock_holder(queue), limits.CALL_DEADLINE_S_DEFAULT
     if not holder.endswith(process):
         return
-    if (connection := parts.machine().connection_of(holder)) is not None:  # This requeues its unacked messages first.
-        await parts.log.propose(
+    if (
+        connection := api_context.machine().connection_of(holder)
+    ) is not None:  # This requeues its unacked messages first.
+        await api_context.log.propose(
             CloseSession(Caller(connection.user, connection.session), is_broken=True), deadline_s=deadline_s
         )
-    if holder in parts.machine().subscribed_consumers(queue):
-        await parts.log.propose(Unsubscribe(queue, holder, 0), deadline_s=deadline_s)
+    if holder in api_context.machine().subscribed_consumers(queue):
+        await api_context.log.propose(Unsubscribe(queue, holder, 0), deadline_s=deadline_s)
 
 
 async def release_earlier_locks(context: "AmqpContext") -> None:
     """Release the locks of this member's earlier processes. The other members take it for alive again."""
-    parts = context.parts
+    api_context = context.api_context
     with suppress(SyblineError):  # They lapse instead.
-        await parts.log.barrier(deadline_s=limits.SUBSCRIPTION_MS / 1000)
+        await api_context.log.barrier(deadline_s=limits.SUBSCRIPTION_MS / 1000)
         for process, member in _other_processes(context).items():
-            if member == parts.log.status().member:
-                await _release_locks(parts, process)
+            if member == api_context.log.status().member:
+                await _release_locks(api_context, process)
 
 
 def _other_processes(context: "AmqpContext") -> dict[bytes, int]:
@@ -104,11 +108,11 @@ async def declare_exchange(client: "Client", method: methods.ExchangeDeclare) ->
 
 
 def _is_endangered(client: "Client", exchange: str) -> bool:
-    parts = client.context.parts
-    lapsed_ms = parts.log.now_ms() + limits.SUBSCRIPTION_MS
-    if parts.machine().version < KeepExchange.since or not client.vhost().may_auto_delete(exchange, lapsed_ms):
+    api_context = client.context.api_context
+    lapsed_ms = api_context.log.now_ms() + limits.SUBSCRIPTION_MS
+    if api_context.machine().version < KeepExchange.since or not client.vhost().may_auto_delete(exchange, lapsed_ms):
         return False
-    view = parts.log.membership()
+    view = api_context.log.membership()
     peers = {each.info.id for each in view.members if each.connected} - {view.member}
     others = _other_processes(client.context)
-    return any(member not in peers or is_overdue(parts, process) for process, member in others.items())
+    return any(member not in peers or is_overdue(api_context, process) for process, member in others.items())

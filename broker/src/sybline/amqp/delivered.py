@@ -30,13 +30,17 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     for row in read.rows:
         first, count, label, earlier = row.position, row.count, row.label, row.delivery.acquired_count - 1
         route, properties = (label.exchange, label.routing_key), sets[read.headers[row.headers]]
-        facts = read.facts.get(row.delivery.position)
-        if facts is not None or label.priority or (earlier and owner.counts_deliveries):
+        dead_letter_info = read.dead_letter_info.get(row.delivery.position)
+        if dead_letter_info is not None or label.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0
             properties = amend_properties(
-                properties, label.priority, counted, facts, route, wall_time(client.context.parts)
+                properties, label.priority, counted, dead_letter_info, route, wall_time(client.context.api_context)
             )
-        rest = (b"\1" if earlier else b"\0") + _encode_route((facts is not None and facts.route) or route) + tail
+        rest = (
+            (b"\1" if earlier else b"\0")
+            + _encode_route((dead_letter_info is not None and dead_letter_info.route) or route)
+            + tail
+        )
         numbers = range(tags.last + 1, tags.last + 1 + count)
         tags.last += count
         append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)

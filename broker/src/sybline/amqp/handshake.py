@@ -41,7 +41,7 @@ def build_start(context: AmqpContext) -> methods.ConnectionStart:
         "product": "Sybline",
         "version": context.version,
         "platform": "Python",
-        "cluster_name": context.parts.cluster_id,
+        "cluster_name": context.api_context.cluster_id,
         "capabilities": dict.fromkeys(_CAPABILITIES, True)
         | {ORIGIN_HEADER: context.machine().version >= MOVED_MESSAGES},
     }
@@ -86,7 +86,7 @@ def describe_client(client: Client) -> ClientDetails:
         for name in _LISTED_PROPERTIES
         if isinstance(value := client.properties.get(name), str)
     }
-    return ClientDetails(client.context.parts.clock.wall_ms(), properties)
+    return ClientDetails(client.context.api_context.clock.wall_ms(), properties)
 
 
 def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
@@ -103,16 +103,18 @@ def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
 async def open_session(client: Client, credential: Credential, method: methods.ConnectionOpen) -> Caller:
     """Open the session of the connection (S-13). A URL that ends with a slash gives some clients an empty host."""
     context = client.context
-    client.vhost_name = method.virtual_host or context.parts.default_vhost
-    if context.parts.find_vhost(method.virtual_host) != DEFAULT_VHOST:  # It may have just been created or replaced.
+    client.vhost_name = method.virtual_host or context.api_context.default_vhost
+    if (
+        context.api_context.find_vhost(method.virtual_host) != DEFAULT_VHOST
+    ):  # It may have just been created or replaced.
         await client.catch_up()
     # A user without a role there must not learn whether it exists (V-3).
     text = f"vhost {quote(client.vhost_name)} not found, or user {quote(credential.username)} has no role in it"
-    if (vhost := context.parts.find_vhost(method.virtual_host)) is None:
+    if (vhost := context.api_context.find_vhost(method.virtual_host)) is None:
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
     name = client.properties.get("connection_name") or client.properties.get("product")
     name = escape(name) if isinstance(name, str) else ""
-    info = ConnectionInfo("amqp", client.wire.address, name, context.parts.log.status().member)
+    info = ConnectionInfo("amqp", client.wire.address, name, context.api_context.log.status().member)
     login = await context.gate.consumers.connect(credential, info, vhost)
     if not isinstance(login, Rejected):
         return login

@@ -26,12 +26,12 @@ class AmqpIntake:
     """The byte counts of one connection. Call `update` after changing them."""
 
     def __init__(self, client: Client) -> None:
-        parts = client.context.parts
+        api_context = client.context.api_context
         self._client = client
         self._publisher = client.context.gate.publisher
-        self._now_s = parts.clock.monotonic_s
-        self._receiving = parts.in_flight.receiving
-        self._share_bytes = parts.request_bytes_max
+        self._now_s = api_context.clock.monotonic_s
+        self._receiving = api_context.in_flight.receiving
+        self._share_bytes = api_context.request_bytes_max
         self.waiting_bytes = 0  # Frames and messages that will be handled without further input.
         self.incomplete_bytes = 0  # Bodies and transactions that need further input.
         self._is_blocked = False  # The cluster accepts no publishes.
@@ -86,7 +86,7 @@ class AmqpIntake:
     @property
     def _holder(self) -> Holder:
         """Return the user, who gets at most half of the memory with any number of connections."""
-        return self._client.context.parts.holder(self._client.login, by_user=True)
+        return self._client.context.api_context.holder(self._client.login, by_user=True)
 
     def _take(self, share: Reservation | None) -> None:
         self._share, self._has_progressed = share, False

@@ -87,8 +87,10 @@ async def _reaches_any(client: "Client", holders: Collection[_Holder]) -> bool:
 
     A restart may have replaced the process, so that proves nothing for this member, or if a renewal is overdue.
     """
-    log, now_s = client.context.parts.log, client.context.parts.clock.monotonic_s
-    members = {each.member for each in holders if not dead_members.is_overdue(client.context.parts, each.process)} - {
+    log, now_s = client.context.api_context.log, client.context.api_context.clock.monotonic_s
+    members = {
+        each.member for each in holders if not dead_members.is_overdue(client.context.api_context, each.process)
+    } - {
         None,
         log.status().member,
     }

@@ -65,9 +65,12 @@ class _Batch:
         key, exchange = message.target.destination
         self.messages, self.key_numbers, self.bytes = [message], [0], held_bytes(message)
         rows, body = (EnqueueRun(0, 1, len(message.body)),), memoryview(message.body)
-        headers, marks = (message.headers,), () if message.marks is NO_DELIVERY_OPTIONS else (message.marks,)
+        headers, delivery_options = (
+            (message.headers,),
+            () if message.delivery_options is NO_DELIVERY_OPTIONS else (message.delivery_options,),
+        )
         self.command = build_batch(
-            client.login, (key,), rows, body, exchanges=(exchange,), headers=headers, marks=marks
+            client.login, (key,), rows, body, exchanges=(exchange,), headers=headers, delivery_options=delivery_options
         )
 
     def _take_many(self, client: Client, waiting: deque[Published]) -> None:
@@ -75,9 +78,9 @@ class _Batch:
         rows: list[EnqueueRun] = []
         takes_turns = client.context.gate.publisher.turns.has_neighbours(client.login.vhost)
         bytes_max, rows_max = (WINDOW_BYTES, WINDOW_MESSAGES) if takes_turns else (_BATCH_BYTES, _BATCH_MESSAGES_MAX)
-        has_marks = any(each.marks is not NO_DELIVERY_OPTIONS for each in islice(waiting, rows_max))
+        has_options = any(each.delivery_options is not NO_DELIVERY_OPTIONS for each in islice(waiting, rows_max))
         vhost = client.vhost()
-        budget, has_header_routes = EntryBudget(vhost, client.login, is_marked=has_marks), vhost.has_header_routes
+        budget, has_header_routes = EntryBudget(vhost, client.login, is_marked=has_options), vhost.has_header_routes
         numbers: dict[tuple[str, str, bytes], int] = {}
         while waiting and self.bytes < bytes_max and len(rows) < rows_max:
             message = waiting[0]
@@ -92,7 +95,7 @@ class _Batch:
             rows.append(EnqueueRun(number, 1, len(message.body)))
             self.bytes += held_bytes(message)
         exchanges, keys, _ = zip(*numbers, strict=True)
-        self._build(client, keys, exchanges, rows, has_marks=has_marks)
+        self._build(client, keys, exchanges, rows, has_options=has_options)
 
     def _take_moved(self, client: Client, waiting: deque[Published]) -> None:
         """Take moved messages for one queue. Only neighbours share a key number, so the queue fills in order."""
@@ -113,7 +116,7 @@ class _Batch:
             EnqueueRun(number, 1, len(each.body)) for number, each in zip(self.key_numbers, self.messages, strict=True)
         ]
         keys, exchanges, _ = zip(*origins, strict=True)
-        self._build(client, keys, exchanges, rows, has_marks=True)
+        self._build(client, keys, exchanges, rows, has_options=True)
         self.command = EnqueueMoved(**structs.asdict(self.command), queue=destination[0])
 
     def _build(
@@ -123,12 +126,14 @@ class _Batch:
         exchanges: tuple[str, ...],
         rows: list[EnqueueRun],
         *,
-        has_marks: bool,
+        has_options: bool,
     ) -> None:
         bodies = memoryview(b"".join([each.body for each in self.messages]))
         headers = [each.headers for each in self.messages]
-        marks = [each.marks for each in self.messages] if has_marks else ()
-        self.command = build_batch(client.login, keys, rows, bodies, exchanges=exchanges, headers=headers, marks=marks)
+        delivery_options = [each.delivery_options for each in self.messages] if has_options else ()
+        self.command = build_batch(
+            client.login, keys, rows, bodies, exchanges=exchanges, headers=headers, delivery_options=delivery_options
+        )
 
 
 class AmqpPublisher:
@@ -187,7 +192,7 @@ class AmqpPublisher:
             self._finish(batch, outcome)
 
     async def _store_with_retries(self, batch: _Batch) -> None:
-        now_s = self._context.parts.clock.monotonic_s
+        now_s = self._context.api_context.clock.monotonic_s
         until_s = now_s() + limits.CALL_DEADLINE_S_DEFAULT
         while True:
             if await self._intake.wait_while_blocked():
@@ -201,7 +206,7 @@ class AmqpPublisher:
             await asyncio.sleep(RETRY_S)
 
     async def _store(self, batch: _Batch) -> Outcome:
-        deadline_s, holder = limits.CALL_DEADLINE_S_DEFAULT, self._context.parts.holder(self._client.login)
+        deadline_s, holder = limits.CALL_DEADLINE_S_DEFAULT, self._context.api_context.holder(self._client.login)
         try:
             with await self._publisher.memory.reserve(holder, batch.bytes, within_s=deadline_s):
                 return await self._publisher.store(batch.command, deadline_s)

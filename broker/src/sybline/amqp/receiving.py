@@ -160,7 +160,7 @@ class ReceivingMethods:
         self._check_access(queue)
         if (rejected := client.machine().check_fetch(client.login.key(queue), client.login.consumer)) is not None:
             raise client.error(rejected)
-        while client.machine().has_work(client.login.key(queue), b"", self._context.parts.log.now_ms()):
+        while client.machine().has_work(client.login.key(queue), b"", self._context.api_context.log.now_ms()):
             owner = self._find_poller(queue)
             deliveries = await owner.consumer.fetch()
             if isinstance(deliveries, Rejected):

@@ -40,7 +40,7 @@ class AmqpServer:
         self._logins_max = min(limits.AMQP_LOGINS_MAX, max(1, capacity // 8))
         self._capacity = capacity
         self._tls = tls
-        self._now_s = context.parts.clock.monotonic_s
+        self._now_s = context.api_context.clock.monotonic_s
         self._listener: socket.socket | None = None
         self._acceptor: Acceptor | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -66,7 +66,7 @@ class AmqpServer:
         self._acceptor = Acceptor(
             self._listener, accepted=self._accept, failed=_log_failure, has_room=self._has_room, lane=self._context.lane
         )
-        self._context.parts.log.on_applied(self._on_applied, is_awaited=lambda: False)
+        self._context.api_context.log.on_applied(self._on_applied, is_awaited=lambda: False)
         self._context.activity.list_connections = self._list_connections
         self._releasing = asyncio.create_task(dead_members.release_earlier_locks(self._context))
         self._tick()
@@ -153,7 +153,7 @@ class AmqpServer:
         self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
         while self._logging_in and self._oldest_login_s() > limits.AMQP_LOGIN_S_MAX:
             self._drop_oldest_login()
-        has_leader = self._context.parts.log.status().leader is not None
+        has_leader = self._context.api_context.log.status().leader is not None
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + _TICK_S
         self._context.is_cut_off = self._leaderless_s >= limits.AMQP_LEADERLESS_S_MAX
 

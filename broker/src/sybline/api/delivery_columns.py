@@ -35,7 +35,7 @@ def fill_response(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> 
             response.header_numbers.extend([read.headers[row.headers] for row in rows])
     if read.has_labels:
         _add_labels(read, response)
-    if read.facts:
+    if read.dead_letter_info:
         _add_dead_letters(read, response, to_wall)
 
 
@@ -66,24 +66,24 @@ def _add_labels(read: Rows, response: pb.ConsumeResponse) -> None:
 
 def _add_dead_letters(read: Rows, response: pb.ConsumeResponse, to_wall: ToWall) -> None:
     places: dict[DeadLetterInfo | None, int] = {}
-    numbers = [places.setdefault(read.facts.get(row.delivery.position), len(places)) for row in read.rows]
+    numbers = [places.setdefault(read.dead_letter_info.get(row.delivery.position), len(places)) for row in read.rows]
     response.dead_letters.extend(show_dead_letter(each, to_wall) for each in places)
     if len(places) > 1:
         response.dead_letter_numbers.extend(numbers)
 
 
-def show_dead_letter(facts: DeadLetterInfo | None, to_wall: ToWall) -> pb.DeadLetter:
+def show_dead_letter(dead_letter_info: DeadLetterInfo | None, to_wall: ToWall) -> pb.DeadLetter:
     """Convert dead-letter metadata to protobuf. The result is empty for a message that is not a dead letter."""
-    if facts is None:
+    if dead_letter_info is None:
         return pb.DeadLetter()
     return pb.DeadLetter(
-        queue=facts.queue,
-        reason=facts.reason,
-        failures=facts.failures,
-        first_failed_ms=facts.first_failed_ms and to_wall(facts.first_failed_ms),
-        last_failed_ms=facts.last_failed_ms and to_wall(facts.last_failed_ms),
+        queue=dead_letter_info.queue,
+        reason=dead_letter_info.reason,
+        failures=dead_letter_info.failures,
+        first_failed_ms=dead_letter_info.first_failed_ms and to_wall(dead_letter_info.first_failed_ms),
+        last_failed_ms=dead_letter_info.last_failed_ms and to_wall(dead_letter_info.last_failed_ms),
         deaths=(
             pb.Death(queue=each.queue, reason=each.reason, count=each.count, at_ms=each.at_ms and to_wall(each.at_ms))
-            for each in facts.history()
+            for each in dead_letter_info.history()
         ),
     )

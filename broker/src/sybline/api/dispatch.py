@@ -53,14 +53,14 @@ class Method(Generic[RequestT]):
 class Dispatcher:
     """Wraps methods as gRPC handlers."""
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._clock = parts.clock
-        self._metrics = parts.metrics
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._clock = api_context.clock
+        self._metrics = api_context.metrics
         self._gate = gate
-        self._holder = parts.holder
-        self._in_flight = parts.in_flight
-        self._request_bytes_max = parts.request_bytes_max
-        self.pending = PendingRequests(parts.read_bytes_max)  # Shared by all services of this port.
+        self._holder = api_context.holder
+        self._in_flight = api_context.in_flight
+        self._request_bytes_max = api_context.request_bytes_max
+        self.pending = PendingRequests(api_context.read_bytes_max)  # Shared by all services of this port.
         # Counted per method, so that a client that leaves health check responses unread cannot block logins.
         self._unauthenticated = defaultdict[str, UnauthenticatedCalls](lambda: UnauthenticatedCalls(self.pending))
         self._may_respond = asyncio.Event()

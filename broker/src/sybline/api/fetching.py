@@ -13,7 +13,7 @@ from contextlib import suppress
 from msgspec import structs
 
 from sybline import limits
-from sybline.delivery.bodies import MemoryClaim
+from sybline.delivery.bodies import MemoryRequest
 from sybline.delivery.fetch import Fetch
 from sybline.delivery.in_flight import LARGE_BYTES, ByteSemaphore, Holder, body_bytes_of
 from sybline.delivery.polls import PollReports, poll_note
@@ -38,15 +38,15 @@ class Fetcher:
 
     def __init__(self, services: MemberServices, encode: Callable[[Rows], bytes], *, lease_bytes: int) -> None:
         """A response joins the results of `encode`. It has at most `lease_bytes` of bodies, or a single message."""
-        parts, gate = services.parts, services.gate
-        self._log = parts.log
-        self._machine = parts.machine
-        self._holder = parts.holder
-        self._polls = parts.polls
-        self._lease_ms = parts.settings.lease_ms
+        api_context, gate = services.api_context, services.gate
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._holder = api_context.holder
+        self._polls = api_context.polls
+        self._lease_ms = api_context.settings.lease_ms
         self._gate = gate
         self._multiplexer = gate.multiplexer
-        self._reports = PollReports(parts.clock)
+        self._reports = PollReports(api_context.clock)
         self._bodies = services.bodies
         self._encode = encode
         self._lease_bytes = lease_bytes
@@ -102,7 +102,7 @@ class Fetcher:
 
     def _report_interval_s(self, queue: QueueKey) -> float:
         """Return how long a long poll may be silent. An expiring queue must learn in time that it is in use (F-10)."""
-        expires_s = self._machine().queue_policy(queue).expires_ms / 1000
+        expires_s = self._machine().queue_options(queue).expires_ms / 1000
         return min(expires_s / 2, _POLL_REPORT_S) if expires_s else _POLL_REPORT_S
 
     async def _wait_for_message(
@@ -165,11 +165,13 @@ class Fetcher:
             except Overloaded as error:
                 raise DeadlinePassed("the session does not take its earlier answers") from error
         return await self._read(
-            call, queue, deliveries, MemoryClaim(self._holder(call.caller), call.wait_s(), call.on_done)
+            call, queue, deliveries, MemoryRequest(self._holder(call.caller), call.wait_s(), call.on_done)
         )
 
-    async def _read(self, call: Call, queue: str, deliveries: Sequence[Delivery], claim: MemoryClaim | None) -> bytes:
-        read = self._bodies.read(call.caller.key(queue), deliveries, claim, within_s=call.remaining_s())
+    async def _read(
+        self, call: Call, queue: str, deliveries: Sequence[Delivery], memory: MemoryRequest | None
+    ) -> bytes:
+        read = self._bodies.read(call.caller.key(queue), deliveries, memory, within_s=call.remaining_s())
         return b"".join([self._encode(rows) async for rows in read])
 
     async def _shorten(

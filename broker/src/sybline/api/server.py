@@ -53,7 +53,7 @@ class ApiServer:
 
     def __init__(  # noqa: PLR0913 - all but the first are keywords
         self,
-        parts: ApiContext,
+        api_context: ApiContext,
         *,
         host: str,
         port: int,
@@ -67,7 +67,7 @@ class ApiServer:
         """Prepare the server.
 
         Args:
-            parts: The member's components.
+            api_context: The member's components.
             host: The address to listen on; "" means all interfaces.
             port: The port; 0 picks a free one.
             reflection: Whether to serve gRPC reflection.
@@ -80,7 +80,7 @@ class ApiServer:
         Raises:
             EngineUnavailableError: the engine cannot run on this system.
         """
-        self.parts = parts
+        self.api_context = api_context
         self._host = host
         self._reflection = reflection
         self._connection_age_s = connection_age_s
@@ -92,13 +92,13 @@ class ApiServer:
         self._is_listening = False
         self._tasks: list[asyncio.Task[None]] = []
         self._die = die
-        self.services = MemberServices(parts)
-        self._dispatcher = Dispatcher(parts, self.services.gate)
+        self.services = MemberServices(api_context)
+        self._dispatcher = Dispatcher(api_context, self.services.gate)
 
     @property
     def request_bytes_max(self) -> int:
         """Return the size of the largest request."""
-        return self.parts.request_bytes_max
+        return self.api_context.request_bytes_max
 
     async def start(self) -> None:
         """Start listening and serving calls.
@@ -117,7 +117,11 @@ class ApiServer:
             supervise(engine.wait_stopped(), name="client API", die=self._die),
             supervise(services.directory.keep_reporting(), name="consumer reports", die=self._die),
             supervise(services.activity.keep_reporting(), name="activity reports", die=self._die),
-            supervise(supply_routing_keys(self.parts.log, self.parts.machine), name="dead-letter keys", die=self._die),
+            supervise(
+                supply_routing_keys(self.api_context.log, self.api_context.machine),
+                name="dead-letter keys",
+                die=self._die,
+            ),
         ]
 
     async def dispatch(self, path: str, context: Context) -> bytes | CallError:
@@ -149,7 +153,12 @@ class ApiServer:
 
     def build_listener(self) -> Listener:
         """Return what the engine serves."""
-        parts, services, dispatcher, age_s = self.parts, self.services, self._dispatcher, self._connection_age_s
+        api_context, services, dispatcher, age_s = (
+            self.api_context,
+            self.services,
+            self._dispatcher,
+            self._connection_age_s,
+        )
         # Storage and peers must keep enough file descriptors.
         files_left = open_files_max() - limits.OWN_OPEN_FILES_MAX - self._reserved_files
         return Listener(
@@ -161,11 +170,11 @@ class ApiServer:
                 *build_admin_services(services, dispatcher),
                 StreamsService(services, dispatcher, age_s=age_s),
                 build_messaging_service(services, dispatcher),
-                BackupsService(parts, services.gate, dispatcher, services.long_calls),
+                BackupsService(api_context, services.gate, dispatcher, services.long_calls),
             ),
             open_services=self._open_services(),
-            request_bytes_max=parts.read_bytes_max,
-            unread_bytes=parts.in_flight.budget.unread_bytes,
+            request_bytes_max=api_context.read_bytes_max,
+            unread_bytes=api_context.in_flight.budget.unread_bytes,
             connections_max=min(limits.CLIENT_CONNECTIONS_MAX, files_left),
             connection_age_s=age_s,
             # A stream that has just started must reach its own maximum age, and its messages may then be processed for

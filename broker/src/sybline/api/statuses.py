@@ -21,7 +21,7 @@ def code_of(error: CallError) -> grpc.StatusCode:
 def encode_details(error: CallError) -> bytes:
     """Return the value of DETAILS_KEY: a google.rpc.Status with reason, retry delay and field."""
     status = status_pb2.Status(code=code_of(error).value[0], message=error.text)
-    _add(status, error_details_pb2.ErrorInfo(reason=error.reason, domain=_DOMAIN, metadata=error.facts))
+    _add(status, error_details_pb2.ErrorInfo(reason=error.reason, domain=_DOMAIN, metadata=error.metadata))
     if error.retry_after_s is not None:
         retry = error_details_pb2.RetryInfo()
         retry.retry_delay.FromMilliseconds(int(error.retry_after_s * 1000))

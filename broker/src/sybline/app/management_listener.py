@@ -35,7 +35,7 @@ def build_management(
         services,
         version=version("sybline"),
         resources=resources,
-        started_s=services.parts.clock.monotonic_s(),
+        started_s=services.api_context.clock.monotonic_s(),
         listeners=tuple(
             ListeningPort(name, settings.listen.host, port) for name, port in ports.items() if port is not None
         ),

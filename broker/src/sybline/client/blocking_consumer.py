@@ -37,7 +37,7 @@ class BlockingMessage(Delivered):
     def __init__(self, loop: LoopThread, message: Message, consumer: "BlockingConsumer | None") -> None:
         self.id = message.id
         self.body = message.body
-        self._facts = message._facts
+        self._info = message._info
         self._loop = loop
         self._message = message
         self._consumer: BlockingConsumer | None = consumer  # Keeps the consumer alive until the ack or nack.

@@ -40,7 +40,7 @@ class MessageAliases:
     """Old names of both kinds of messages."""
 
     __slots__ = ()
-    facts = _alias("_facts")
+    facts = _alias("_info")
 
     def leave_block(self: Any, kind: type[BaseException] | None) -> None:
         """Alias of what the end of `async with message` does."""

@@ -64,11 +64,11 @@ class Delivered(MessageAliases):
         body: The bytes that were published.
     """
 
-    __slots__ = ("_facts", "body", "id")
+    __slots__ = ("_info", "body", "id")
 
     id: int
     body: bytes
-    _facts: DeliveryInfo
+    _info: DeliveryInfo
 
     def __repr__(self) -> str:
         # Body and headers are left out, because they may hold secrets.
@@ -77,47 +77,47 @@ class Delivered(MessageAliases):
     @property
     def headers(self) -> Headers:
         """The headers that the message was published with."""
-        return self._facts[0]
+        return self._info[0]
 
     @property
     def failures(self) -> int:
         """The number of failed attempts so far."""
-        return self._facts[1]
+        return self._info[1]
 
     @property
     def deliveries(self) -> int:
         """How often the message has been delivered, including this delivery."""
-        return self._facts[2]
+        return self._info[2]
 
     @property
     def published_at(self) -> datetime:
         """When the message was published, by the clock of the member that delivered it."""
-        return time_of(self._facts[3])
+        return time_of(self._info[3])
 
     @property
     def dead_letter(self) -> DeadLetter | None:
         """Why the message was dead-lettered, or None if it was not."""
-        return self._facts[4]
+        return self._info[4]
 
     @property
     def exchange(self) -> str:
         """The exchange that the message was published to, or "" for the default exchange."""
-        return self._facts[5][0]
+        return self._info[5][0]
 
     @property
     def routing_key(self) -> str:
         """The routing key that the message was published with. Members of release 0.2.0 report the queue's name."""
-        return self._facts[5][1]
+        return self._info[5][1]
 
     @property
     def priority(self) -> int:
         """The priority that the message was published with."""
-        return self._facts[5][2]
+        return self._info[5][2]
 
     @property
     def group(self) -> str:
         """The ordering group of the message, or "" if it has none."""
-        return self._facts[5][3]
+        return self._info[5][3]
 
 
 def read_rows(response: pb.ConsumeResponse, queue: str) -> Iterator[tuple[int, int, int, DeliveryInfo]]:

@@ -49,7 +49,7 @@ class Message(Delivered):
     def __init__(self, stream: ConsumeStream, id_: int, body: bytes, info: DeliveryInfo) -> None:
         self.id = id_
         self.body = body
-        self._facts = info
+        self._info = info
         self._stream = stream
         self._request = 0  # The number of the stream's request that carries the ack, or 0 before the ack.
         self._consumer: object = None  # Keeps the consumer alive until the ack or nack, even if the program dropped it.

@@ -45,7 +45,7 @@ _CacheKey: TypeAlias = int | tuple[str, int]  # The index of a whole entry, or t
 _Part: TypeAlias = tuple[Delivery, int, int, int]
 
 
-class MemoryClaim(NamedTuple):
+class MemoryRequest(NamedTuple):
     """How a large lease gets its memory."""
 
     holder: Holder
@@ -156,31 +156,31 @@ class BodyReader:
         return self._cache_bytes
 
     async def read(
-        self, queue: QueueKey, deliveries: Sequence[Delivery], claim: MemoryClaim | None = None, *, within_s: float
+        self, queue: QueueKey, deliveries: Sequence[Delivery], memory: MemoryRequest | None = None, *, within_s: float
     ) -> AsyncIterator[Rows]:
-        """Yield the messages that still exist, split at RESPONSE_BYTES. Without `claim`, the caller bounds the memory.
+        """Yield the messages that still exist, split at RESPONSE_BYTES. Without `memory`, the caller bounds the memory.
 
         Raises:
             Overloaded: the memory was not free in time. The bodies stay in the log while it waits.
             DeadlinePassed: the disk took longer than `within_s`, not counting time spent in the caller.
         """
-        if claim is not None and (size := body_bytes_of(deliveries)) > LARGE_BYTES:
-            claim.on_sent((await self._memory.reserve(claim.holder, size, within_s=claim.within_s)).release)
-        deliveries, facts = self._machine().dead_letters(queue, deliveries)
-        rows = Rows(name_of(queue), facts)
+        if memory is not None and (size := body_bytes_of(deliveries)) > LARGE_BYTES:
+            memory.on_sent((await self._memory.reserve(memory.holder, size, within_s=memory.within_s)).release)
+        deliveries, dead_letter_info = self._machine().dead_letters(queue, deliveries)
+        rows = Rows(name_of(queue), dead_letter_info)
         async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
             for row in entry.rows(part):
                 while not rows.add(row):
                     yield rows
-                    rows = Rows(name_of(queue), facts)
+                    rows = Rows(name_of(queue), dead_letter_info)
         yield rows
 
     def read_now(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> Rows | None:
         """Like `read`, for a callback. Return None if that needs a reservation, the disk or several responses."""
         if body_bytes_of(deliveries) > LARGE_BYTES:
             return None
-        deliveries, facts = self._machine().dead_letters(queue, deliveries)
-        rows = Rows(name_of(queue), facts)
+        deliveries, dead_letter_info = self._machine().dead_letters(queue, deliveries)
+        rows = Rows(name_of(queue), dead_letter_info)
         for part in self._locate(queue, deliveries):
             entry = self._cached(queue, part)
             if entry is None and self._decoded_runs <= _RUNS_PER_TURN and self._is_in_memory(part[3] // _PER_ENTRY):

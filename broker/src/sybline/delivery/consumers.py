@@ -161,7 +161,7 @@ class Consumers:
 
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
         """Return how long a subscription waits for its client. A broken one holds up no standby consumer."""
-        policy = self._machine().queue_policy(consumer.key)
+        policy = self._machine().queue_options(consumer.key)
         may_return = consumer.is_draining or consumer.failure is not None
         may_return |= is_broken and (policy.exclusive or policy.auto_delete)
         return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0

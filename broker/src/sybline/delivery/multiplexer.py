@@ -38,9 +38,9 @@ from sybline.state_machine.replies import AnyReply
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
 _DEADLINE_S: Final = limits.CALL_DEADLINE_S_DEFAULT
 _PUBLISH_OVERHEAD_BYTES: Final = 128
-_MARKS_BYTES: Final = 32  # The encoded marks of a run, without the group.
-# In half units of a batch's weight: what a run's marks, and routing a key through an exchange, add to applying it.
-_MARKS_WEIGHT: Final = 2
+_OPTIONS_BYTES: Final = 32  # The encoded options of a run, without the group.
+# In half units of a batch's weight: what a run's options, and routing a key through an exchange, add to applying it.
+_OPTIONS_WEIGHT: Final = 2
 _EXCHANGE_WEIGHT: Final = 2
 _STEPS_PER_WEIGHT: Final = 20  # A batch holds no more routing steps than one frame may have.
 # The member is busy while it has this many consumers, and they submit this many commands in each period.
@@ -95,8 +95,8 @@ class Multiplexer:
                     runs = [(command.destination(0)[::-1], run.count) for run in command.runs]
             size += len(command.sizes)
             # Loops instead of `sum`, because most publishes have at most one of each.
-            for marks in command.marks:
-                weight, size = weight + _MARKS_WEIGHT, size + _MARKS_BYTES + len(marks.group)
+            for delivery_options in command.delivery_options:
+                weight, size = weight + _OPTIONS_WEIGHT, size + _OPTIONS_BYTES + len(delivery_options.group)
             for exchange in command.exchanges:
                 weight, size = weight + _EXCHANGE_WEIGHT, size + len(exchange)
             for stored in (sets := command.headers.sets):

@@ -55,22 +55,27 @@ def build_batch(
     *,
     exchanges: tuple[str, ...] = (),
     headers: Sequence[bytes] = (),
-    marks: Sequence[DeliveryOptions] = (),
+    delivery_options: Sequence[DeliveryOptions] = (),
     numbering: tuple[bytes, int, int] = (b"", 0, 0),
 ) -> EnqueueFrame:
     """Return the command for valid rows.
 
-    `headers` and `marks` have those of each row, or are empty. `numbering` is `producer`, `after` and `sequence`.
+    `headers` and `delivery_options` have those of each row, or are empty.
+    `numbering` is `producer`, `after` and `sequence`.
     """
     producer, after, sequence = numbering
     runs, own_sizes = rows, b""
-    run_marks: tuple[DeliveryOptions, ...] = ()
-    if len(rows) == 1 and bodies and not marks:  # A client that waits for each confirm, as most of a fleet do.
+    run_options: tuple[DeliveryOptions, ...] = ()
+    if (
+        len(rows) == 1 and bodies and not delivery_options
+    ):  # A client that waits for each confirm, as most of a fleet do.
         columns = shared_headers(headers[0]) if headers else NO_HEADERS
     else:
         columns = join_headers(zip(map(_count, rows), headers, strict=True)) if any(headers) else NO_HEADERS
-        if marks or not all(map(_size_bytes, rows)):
-            runs, own_sizes, run_marks = _join_marked_rows(rows, marks or [NO_DELIVERY_OPTIONS] * len(rows))
+        if delivery_options or not all(map(_size_bytes, rows)):
+            runs, own_sizes, run_options = _join_marked_rows(
+                rows, delivery_options or [NO_DELIVERY_OPTIONS] * len(rows)
+            )
         else:
             runs, own_sizes = join_rows(rows)
     return EnqueueFrame(
@@ -84,30 +89,30 @@ def build_batch(
         headers=columns,
         sizes=own_sizes,
         exchanges=exchanges,
-        marks=run_marks,
+        delivery_options=run_options,
     )
 
 
 def _join_marked_rows(
-    rows: Sequence[EnqueueRun], marks: Sequence[DeliveryOptions]
+    rows: Sequence[EnqueueRun], delivery_options: Sequence[DeliveryOptions]
 ) -> tuple[list[EnqueueRun], bytes, tuple[DeliveryOptions, ...]]:
-    """Like `join_rows`, and return the marks of each run, or none if the batch does not need state version 3.
+    """Like `join_rows`, and return the options of each run, or none if the batch does not need state version 3.
 
     Empty bodies get runs of their own, because in a run with own sizes, readers take the size 0 for a removed message.
     """
     runs: list[EnqueueRun] = []
-    run_marks: list[DeliveryOptions] = []
+    run_options: list[DeliveryOptions] = []
     own_sizes: list[bytes] = []
     is_marked = False
     for (shared, is_empty), group in groupby(
-        zip(rows, marks, strict=True), lambda row: (row[1], not row[0].size_bytes)
+        zip(rows, delivery_options, strict=True), lambda row: (row[1], not row[0].size_bytes)
     ):
         joined, sizes = join_rows([row for row, _ in group])
         runs += joined
-        run_marks += [shared] * len(joined)
+        run_options += [shared] * len(joined)
         own_sizes.append(sizes)
         is_marked = is_marked or is_empty or shared != NO_DELIVERY_OPTIONS
-    return runs, b"".join(own_sizes), tuple(run_marks) if is_marked else ()
+    return runs, b"".join(own_sizes), tuple(run_options) if is_marked else ()
 
 
 def join_rows(rows: Sequence[EnqueueRun]) -> tuple[list[EnqueueRun], bytes]:

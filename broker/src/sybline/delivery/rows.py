@@ -35,10 +35,10 @@ class Rows:
 
     __slots__ = (
         "_bytes",
-        "_last_facts",
+        "_last_info",
         "_last_label",
         "body_bytes",
-        "facts",
+        "dead_letter_info",
         "has_labels",
         "headers",
         "messages",
@@ -46,16 +46,16 @@ class Rows:
         "rows",
     )
 
-    def __init__(self, queue: str, facts: Mapping[int, DeadLetterInfo]) -> None:
-        """`facts` has the dead-letter metadata by delivery position."""
+    def __init__(self, queue: str, dead_letter_info: Mapping[int, DeadLetterInfo]) -> None:
+        """`dead_letter_info` has the dead-letter metadata by delivery position."""
         self.queue = queue
-        self.facts = facts
+        self.dead_letter_info = dead_letter_info
         self.rows: list[Row] = []
         self.headers: dict[bytes, int] = {}  # The index of each distinct header set.
         self.has_labels = False  # Whether any row has a label other than the queue's name.
         self.messages = self.body_bytes = 0
         self._bytes = 0  # The size of all bodies and metadata.
-        self._last_facts: DeadLetterInfo | None = None
+        self._last_info: DeadLetterInfo | None = None
         self._last_label = Label(queue)
 
     def add(self, row: Row) -> bool:
@@ -72,10 +72,14 @@ class Rows:
         if label != self._last_label or label.group:
             self._last_label, self.has_labels = label, True
             size += len((label.routing_key + label.exchange + label.group).encode())
-        if self.facts and (facts := self.facts.get(row.delivery.position)) is not None and facts != self._last_facts:
-            self._last_facts = facts
-            size += _DEATH_BYTES + len(facts.queue.encode())
-            size += sum([_DEATH_BYTES + len(each.queue.encode()) for each in facts.history()])
+        if (
+            self.dead_letter_info
+            and (dead_letter_info := self.dead_letter_info.get(row.delivery.position)) is not None
+            and dead_letter_info != self._last_info
+        ):
+            self._last_info = dead_letter_info
+            size += _DEATH_BYTES + len(dead_letter_info.queue.encode())
+            size += sum([_DEATH_BYTES + len(each.queue.encode()) for each in dead_letter_info.history()])
         self._bytes += size
         self.body_bytes += body_bytes
         self.messages += row.count

@@ -46,14 +46,17 @@ def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
         IndexError: the command is malformed.
     """
     keys = command.routing_keys
-    if not isinstance(command, EnqueueFrame) or not (command.exchanges or command.marks):
+    if not isinstance(command, EnqueueFrame) or not (command.exchanges or command.delivery_options):
         return [((keys[run.key_number], ""), run.count) for run in command.runs]
-    if not command.marks:
+    if not command.delivery_options:
         return [((keys[run.key_number], command.exchanges[run.key_number]), run.count) for run in command.runs]
     exchanges = exchanges_of(command)
     return [
-        ((keys[run.key_number], exchanges[run.key_number]), 0 if marks.delay_ms or marks.deliver_at_ms else run.count)
-        for run, marks in zip(command.runs, command.marks, strict=False)
+        (
+            (keys[run.key_number], exchanges[run.key_number]),
+            0 if delivery_options.delay_ms or delivery_options.deliver_at_ms else run.count,
+        )
+        for run, delivery_options in zip(command.runs, command.delivery_options, strict=False)
     ]
 
 
@@ -76,13 +79,13 @@ class _Demand:
     """This member's consumers of one queue."""
 
     __slots__ = (
-        "claimed",
         "consumers",
         "fair_share",
         "has_priorities",
         "in_flight",
         "is_yielding",
         "queue",
+        "requested",
         "standby",
         "takers",
     )
@@ -94,7 +97,7 @@ class _Demand:
         self.takers: OrderedDict[Taker, None] = OrderedDict()  # The one that has waited longest is first.
         self.standby: dict[bytes, Taker] = {}  # Consumers that wait to become the active one (F-9), by id.
         self.in_flight = 0  # Lease commands without an outcome.
-        self.claimed = 0  # Ready messages that they have asked for.
+        self.requested = 0  # Ready messages that they have asked for.
         self.is_yielding = False  # Messages are left to other members, and a timer will check on them.
         self.has_priorities = False  # It has had a taker whose priority is not 0.
 
@@ -213,7 +216,7 @@ class LeaseScheduler:
 
     def _check(self, demand: _Demand, machine: StateMachine) -> None:
         supply = machine.supply(demand.queue)
-        if supply is None or supply[0] > demand.claimed:
+        if supply is None or supply[0] > demand.requested:
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
         if supply is None or demand.in_flight or machine.version < AnnounceConsumers.since:
@@ -272,7 +275,7 @@ class LeaseScheduler:
                     demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, name_of(queue)))
             else:
                 ready, delivered, announced = supply
-                ready = max(0, ready - demand.claimed)
+                ready = max(0, ready - demand.requested)
                 consumers = max(demand.consumers, len(demand.takers))
                 own = consumers, demand.top_priority()
                 allowed = demand.fair_share.allowance(ready + coming, own, delivered, announced, machine.now_ms)
@@ -304,21 +307,21 @@ class LeaseScheduler:
             lease = taker.ask(-(-messages // waiting), messages)
             if lease is None:
                 continue
-            claim = min(lease.amount, ready)
-            ready -= claim
+            requested = min(lease.amount, ready)
+            ready -= requested
             messages -= lease.amount
-            demand.claimed += claim
+            demand.requested += requested
             demand.in_flight += 1
-            self._submit(lease, partial(self._on_lease, demand, claim, taker, lease.amount))
+            self._submit(lease, partial(self._on_lease, demand, requested, taker, lease.amount))
             if taker.wants_more():
                 takers[taker] = None
 
-    def _on_lease(self, demand: _Demand, claim: int, taker: Taker, amount: int, outcome: Outcome) -> None:
+    def _on_lease(self, demand: _Demand, requested: int, taker: Taker, amount: int, outcome: Outcome) -> None:
         demand.in_flight -= 1
-        demand.claimed -= claim
+        demand.requested -= requested
         if type(outcome) is Leased:
             demand.fair_share.leased += sum([each.count for each in outcome.deliveries])
-        if demand.takers and (claim or not demand.in_flight):
+        if demand.takers and (requested or not demand.in_flight):
             self._check(demand, self._machine())
         self._drop_if_idle(demand)
         taker.on_lease(amount, outcome)

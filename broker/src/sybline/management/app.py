@@ -265,7 +265,7 @@ class _Endpoint:
             context = _RequestContext(request, read_authorization(request))
         except AuthorizationError as error:
             raise ManagementError(401, "{}; send a user name and a password", Word(error)) from error
-        clock = self._context.services.parts.clock
+        clock = self._context.services.api_context.clock
         return Call(cast("Context", context), clock, clock.monotonic_s())
 
 

@@ -102,7 +102,7 @@ def show_connection(request: ManagementRequest, nodes: dict[int, str], session: 
     host, port = host_and_port(info.address)
     return {
         "name": _name_connection(request, nodes, session),
-        "vhost": request.parts.vhost_name(connection.vhost),
+        "vhost": request.api_context.vhost_name(connection.vhost),
         "user": connection.user,
         "node": node_of(nodes, info.member),
         "type": "network",

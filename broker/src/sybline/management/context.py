@@ -81,17 +81,17 @@ class ManagementRequest:
         self.http = request
         self.call = call
         self.user = call.caller.user
-        self.parts, self.gate = context.services.parts, context.services.gate
-        self.log = self.parts.log
-        self.vhosts = VhostOperations(self.parts, self.gate)
+        self.api_context, self.gate = context.services.api_context, context.services.gate
+        self.log = self.api_context.log
+        self.vhosts = VhostOperations(self.api_context, self.gate)
         self.accounts, self.permissions = context.services.accounts, context.services.permissions
         self.path = _decode_path(request)
         self.query = request.query_params
-        self.vhost = self.parts.default_vhost
+        self.vhost = self.api_context.default_vhost
 
     def new_call(self) -> Call:
         """Return the call with a new deadline, for one of many steps."""
-        call = Call(self.call.context, self.parts.clock, self.parts.clock.monotonic_s())
+        call = Call(self.call.context, self.api_context.clock, self.api_context.clock.monotonic_s())
         call.caller = self.call.caller
         return call
 
@@ -153,7 +153,7 @@ class ManagementRequest:
     @property
     def machine(self) -> StateMachine:
         """Return the current state. Do not keep it across an await."""
-        return self.context.services.parts.machine()
+        return self.context.services.api_context.machine()
 
     @property
     def names(self) -> VhostReads:
@@ -202,7 +202,7 @@ class RequestActor(Actor):
     """A request, for the declarations that it shares with AMQP."""
 
     def __init__(self, request: ManagementRequest) -> None:
-        super().__init__(request.parts, request.gate, request.context.services.directory)
+        super().__init__(request.api_context, request.gate, request.context.services.directory)
         self.login, self.vhost_name = request.call.caller, request.vhost
         self._request = request
 

@@ -63,7 +63,7 @@ async def export_definitions(request: ManagementRequest) -> Response:
     names = request.machine.user_names()
     omitted |= {"passwords", "roles", "settings"}
     head |= {"rabbitmq_definition_format": "cluster"}
-    head["global_parameters"] = [{"name": "cluster_name", "value": request.parts.cluster_id}]
+    head["global_parameters"] = [{"name": "cluster_name", "value": request.api_context.cluster_id}]
     lists["vhosts"] = map(vhosts.show_vhost, scopes)
     lists["users"] = filter(None, map(partial(users.export_user, request), names))
     lists["permissions"] = permissions.iterate_permissions(request, scopes, names)
@@ -104,7 +104,7 @@ async def _export_contents(scopes: Sequence[ManagementRequest], omitted: set[str
 async def _find_bindings(request: ManagementRequest) -> list[bindings.Variant]:
     def is_kept(binding: Binding) -> bool:
         key = request.call.caller.key(binding.destination)
-        return binding.to_exchange or not request.machine.queue_policy(key).exclusive
+        return binding.to_exchange or not request.machine.queue_options(key).exclusive
 
     found = await bindings.find_bindings_from(request, filter(None, exchanges.list_all(request)))
     return await request.select(found, lambda each: is_kept(each.binding))
@@ -120,7 +120,7 @@ def _export_queues(names: Iterable[Scoped[str]], omitted: set[str]) -> Iterator[
     for scope, name in names:
         if (queue := scope.machine.queue(scope.call.caller.key(name))) is None:
             continue
-        if queue.policy.exclusive:
+        if queue.options.exclusive:
             omitted.add("exclusive queues")
             continue
         if any(scope.machine.access_list(queue.key) or ()):
@@ -145,7 +145,7 @@ def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
     if not definition.type:  # Its arguments only stand in for options. An import notices if they were edited.
         values = derive_own(definition).by_name()
         own |= {each.name: values[each.name] for each in LIMITS} | {"exported_arguments": arguments}
-    if definition.defaults and not queue.owner:
+    if definition.defaults and not queue.source:
         own["defaults"] = dict(definition.defaults)
     if queue.dead_letters:
         own["dead_letters"] = True

@@ -12,7 +12,7 @@ from starlette.responses import Response
 from sybline.amqp_codec.fields import decode_table, encode_table, to_json
 from sybline.amqp_codec.methods import BasicPublish
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.delivery.bodies import MemoryClaim
+from sybline.delivery.bodies import MemoryRequest
 from sybline.delivery.consumer import LEASE_BYTES
 from sybline.delivery.fetch import Fetch
 from sybline.delivery.in_flight import LARGE_BYTES
@@ -76,27 +76,29 @@ async def publish(request: ManagementRequest) -> Response:
     """Publish a message, and respond once it is committed."""
     if not uses_messages(request.names, request.user):  # Before it may send a large body.
         raise forbidden(Action.SUBMIT_BATCHED_MESSAGES, "")
-    parts, call = request.parts, request.call
-    bytes_max = parts.body_bytes_max * 4 // 3 + BODY_BYTES_MAX
+    api_context, call = request.api_context, request.call
+    bytes_max = api_context.body_bytes_max * 4 // 3 + BODY_BYTES_MAX
     if (size := min(announced_bytes(request.http) or bytes_max, bytes_max)) > LARGE_BYTES:
-        holder = parts.holder(call.caller)
+        holder = api_context.holder(call.caller)
         call.on_done(
-            (await parts.in_flight.receiving.reserve(holder, _UPLOAD_COPIES * size, within_s=call.wait_s())).release
+            (
+                await api_context.in_flight.receiving.reserve(holder, _UPLOAD_COPIES * size, within_s=call.wait_s())
+            ).release
         )
     return await _store(request, await read_body(request, _PublishBody, bytes_max))
 
 
 async def _store(request: ManagementRequest, asked: _PublishBody) -> Response:
-    actor, bytes_max = RequestActor(request), request.parts.body_bytes_max
+    actor, bytes_max = RequestActor(request), request.api_context.body_bytes_max
     exchange, key, body = read_name(request), _encode_text("routing_key", asked.routing_key).decode(), _decode(asked)
     await check_destination(actor, BasicPublish(0, exchange, key, True, False))
     values = _encode_properties(asked.properties or {})
     messages.check_user_id(values, actor)
     headers = decode_table(values.get("headers", b""))
     has_copies = ("CC" in headers or "BCC" in headers) and messages.check_copies(request.machine.version, headers)
-    stored, marks = (
+    stored, delivery_options = (
         amqp_header_set(join_properties(values), has_copies=has_copies),
-        messages.read_marks(values, headers),
+        messages.read_delivery_options(values, headers),
     )
     check_body_size(len(body) + len(stored), bytes_max, allows_empty=True)
     command = build_batch(
@@ -106,11 +108,11 @@ async def _store(request: ManagementRequest, asked: _PublishBody) -> Response:
         memoryview(body),
         exchanges=(stored_exchange(exchange),),
         headers=(stored,),
-        marks=() if marks is NO_DELIVERY_OPTIONS else (marks,),
+        delivery_options=() if delivery_options is NO_DELIVERY_OPTIONS else (delivery_options,),
     )
     call = request.call
     with await request.gate.publisher.memory.reserve(
-        request.parts.holder(call.caller), len(body), within_s=call.wait_s()
+        request.api_context.holder(call.caller), len(body), within_s=call.wait_s()
     ):
         reply = await request.gate.execute(call, command)
     for rejected in (each.refused for each in reply.keys) if isinstance(reply, PartlyEnqueued) else ():
@@ -163,7 +165,7 @@ async def get_messages(request: ManagementRequest) -> Response:
     if not asked.count or not request.machine.has_work(key, b"", request.log.now_ms()):
         return _respond_with_messages([])
     amount = min(asked.count, _GET_MESSAGES_MAX)
-    lease = LeaseMessages(call.caller, queue, amount, LEASE_BYTES, request.parts.settings.lease_ms())
+    lease = LeaseMessages(call.caller, queue, amount, LEASE_BYTES, request.api_context.settings.lease_ms())
     fetch = Fetch(request.gate.multiplexer, lease)
     fetch.submit(call.remaining_s())
     with ExitStack() as on_failure:
@@ -213,8 +215,10 @@ async def _read(
     left = (request.machine.ready_messages(key) or 0) + sum([each.count for each in deliveries])
     shown: dict[int, Json] = {}
     header_bytes = 0
-    claim = MemoryClaim(request.parts.holder(call.caller), call.wait_s(), call.on_done)
-    read = [each async for each in request.context.services.bodies.read(key, deliveries, claim, within_s=call.wait_s())]
+    memory = MemoryRequest(request.api_context.holder(call.caller), call.wait_s(), call.on_done)
+    read = [
+        each async for each in request.context.services.bodies.read(key, deliveries, memory, within_s=call.wait_s())
+    ]
     for rows in read:
         for row in rows.rows:
             fields = _show_row(request, rows, row)
@@ -229,11 +233,13 @@ async def _read(
 
 
 def _show_row(request: ManagementRequest, rows: Rows, row: Row) -> Json:
-    label, facts = row.label, rows.facts.get(row.delivery.position)
+    label, dead_letter_info = row.label, rows.dead_letter_info.get(row.delivery.position)
     route = label.exchange, label.routing_key
     stored = messages.delivered_properties(row.headers)
-    properties = messages.amend_properties(stored, label.priority, 0, facts, route, wall_time(request.parts))
-    exchange, routing_key = (facts is not None and facts.route) or route
+    properties = messages.amend_properties(
+        stored, label.priority, 0, dead_letter_info, route, wall_time(request.api_context)
+    )
+    exchange, routing_key = (dead_letter_info is not None and dead_letter_info.route) or route
     return {
         "payload_bytes": row.size,
         "redelivered": row.delivery.acquired_count > 1,

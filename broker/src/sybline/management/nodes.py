@@ -90,7 +90,7 @@ def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
     return shown | {
         "running": True,
         "os_pid": str(os.getpid()),
-        "uptime": round((context.services.parts.clock.monotonic_s() - context.started_s) * 1000),
+        "uptime": round((context.services.api_context.clock.monotonic_s() - context.started_s) * 1000),
         "mem_used": use.memory_used_bytes,
         **({"mem_limit": use.memory_high_mark_bytes} if use.memory_high_mark_bytes else {}),
         "mem_alarm": Resource.MEMORY.value in use.short_of,
@@ -128,7 +128,7 @@ async def check_quorum(request: ManagementRequest) -> Response:
     successor, because it transfers its leadership when it stops.
     """
     view, own = await request.log.ask_leader_membership(deadline_s=limits.LEADER_WAIT_S), request.log.status().member
-    verdict = may_stop(own, view, is_confirmed=True, heard_s=request.parts.election_s)
+    verdict = may_stop(own, view, is_confirmed=True, heard_s=request.api_context.election_s)
     if verdict.allowed or verdict.evidence.hand_over_to is not None or verdict.reason is StopReason.ONLY_VOTER:
         return respond(request, _OK)
     return respond(request, {"status": "failed", "reason": verdict.text, "queues": []}, 503)

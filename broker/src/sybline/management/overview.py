@@ -46,7 +46,7 @@ class OverviewRoutes:
             "product_version": context.version,
             "rabbitmq_version": COMPATIBLE_VERSION,
             "management_version": COMPATIBLE_VERSION,
-            "cluster_name": context.services.parts.cluster_id,
+            "cluster_name": context.services.api_context.cluster_id,
             "node": node,
             "disable_stats": False,
             "rates_mode": "basic",
@@ -84,7 +84,7 @@ class OverviewRoutes:
 
 async def get_cluster_name(request: ManagementRequest) -> Response:
     """Return `member.cluster_id`."""
-    return respond(request, {"name": request.context.services.parts.cluster_id})
+    return respond(request, {"name": request.context.services.api_context.cluster_id})
 
 
 async def list_feature_flags(request: ManagementRequest) -> Response:

@@ -30,4 +30,4 @@ async def _find_parameters(scope: ManagementRequest) -> list[Json]:
 
 async def list_global_parameters(request: ManagementRequest) -> Response:
     """List the only global parameter that a cluster has."""
-    return await respond_with_items(request, [{"name": "cluster_name", "value": request.parts.cluster_id}])
+    return await respond_with_items(request, [{"name": "cluster_name", "value": request.api_context.cluster_id}])

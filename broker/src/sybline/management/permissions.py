@@ -110,7 +110,7 @@ async def _enter_for_put(request: ManagementRequest) -> ManagementRequest:
     """Return the request in its virtual host. As in RabbitMQ, it is 400 if that or the user does not exist."""
     await request.admit(Action.ASSIGN_ROLE)
     await request.catch_up()
-    if request.parts.find_vhost(vhost := request.path["name"]) is None:
+    if request.api_context.find_vhost(vhost := request.path["name"]) is None:
         raise ManagementError(400, "no virtual host {}", vhost)
     if request.names.user(request.path["user"]) is None:
         raise ManagementError(400, "no user {}", request.path["user"])

@@ -19,7 +19,7 @@ class MessageRates:
 
     def __init__(self, context: ManagementContext) -> None:
         self._context = context
-        self._parts = context.services.parts
+        self._api_context = context.services.api_context
         self._totals: dict[int, MessageTotals] = {}  # By the number of the queue.
         self._sampled_s: float | None = None
         self._rates: dict[int, Rates] | None = None  # Of the queues that were not idle.
@@ -37,11 +37,11 @@ class MessageRates:
     async def sample(self) -> None:
         """Take a sample, after catching up. Otherwise a member that replays its log would report that speed."""
         try:
-            await self._parts.log.barrier(deadline_s=SAMPLE_INTERVAL_S)
+            await self._api_context.log.barrier(deadline_s=SAMPLE_INTERVAL_S)
         except SyblineError:  # There is no leader, so the rates are unknown until two more samples.
             self._sampled_s = self._rates = None
             return
-        now_s, totals = self._parts.clock.monotonic_s(), self._parts.machine().message_totals()
+        now_s, totals = self._api_context.clock.monotonic_s(), self._api_context.machine().message_totals()
         if self._sampled_s is not None and (seconds := now_s - self._sampled_s) > 0:
             rates: dict[int, Rates] = {}
             async for batch in self._context.batches(totals.items()):

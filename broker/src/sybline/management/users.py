@@ -155,7 +155,7 @@ async def _find_new_password(
     request: ManagementRequest, name: str, body: UserBody, imported: commands.PasswordHash | None
 ) -> commands.PasswordHash | None:
     """Return the hash to store, or None if the password stays. Tools repeat a PUT, which must close no connection."""
-    credentials, call = Credentials(request.parts), request.call
+    credentials, call = Credentials(request.api_context), request.call
     current = credentials.of(name)
     if current is not None and body.password is None and body.password_hash is None:
         return None

@@ -50,7 +50,7 @@ async def set_vhost(request: ManagementRequest, name: str, body: VhostBody) -> b
     await request.admit(Action.MANAGE_CLUSTER)
     async with request.context.changing_vhosts:
         await request.catch_up()
-        number = request.parts.find_vhost(name) if name else None
+        number = request.api_context.find_vhost(name) if name else None
         settings = msgspec.structs.replace(
             VhostSettings() if number is None else request.machine.vhost(number).settings,
             description=body.description or "",

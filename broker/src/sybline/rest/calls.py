@@ -217,7 +217,7 @@ async def call_method(dispatch: Dispatch, request: Request, method: str, asked: 
 
 def status_of(error: CallError) -> int:
     """Return the HTTP status of an error."""
-    if BYTES_MAX in error.facts:
+    if BYTES_MAX in error.metadata:
         return _TOO_LARGE_STATUS
     return _STATUSES_OF_REASONS.get(error.reason) or STATUSES.get(error.code, 500)
 

@@ -84,13 +84,13 @@ _rates: Final = msgpack.Decoder(ExchangeRates)
 class ActivityDirectory:
     """Reports the activity of this member, and reads that of the cluster."""
 
-    def __init__(self, parts: ApiContext, traffic: ExchangeTraffic) -> None:
-        self._log = parts.log
-        self._machine = parts.machine
-        self._clock = parts.clock
-        self._reported = parts.polls.activity
+    def __init__(self, api_context: ApiContext, traffic: ExchangeTraffic) -> None:
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._clock = api_context.clock
+        self._reported = api_context.polls.activity
         self._traffic = traffic
-        self._sampled_s = parts.clock.monotonic_s()
+        self._sampled_s = api_context.clock.monotonic_s()
         self._rates: dict[ExchangeKey, bytes] = {}  # Encoded; empty for an exchange that has just become idle.
         # The AMQP listener sets this. It returns the connections of this member, by their sessions.
         self.list_connections: Callable[[], Mapping[bytes, DescribedConnection]] = dict

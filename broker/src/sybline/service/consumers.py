@@ -58,11 +58,11 @@ class _Poller(NamedTuple):
 class ConsumerDirectory:
     """The consumers of this member."""
 
-    def __init__(self, parts: ApiContext) -> None:
-        self._log = parts.log
-        self._machine = parts.machine
-        self._clock = parts.clock
-        self._reported = parts.polls.consumers
+    def __init__(self, api_context: ApiContext) -> None:
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._clock = api_context.clock
+        self._reported = api_context.polls.consumers
         self._streams: dict[_Key, _Stream] = {}
         self._stream_counts = Counter[QueueKey]()  # By queue.
         self._pollers: OrderedDict[_Key, _Poller] = OrderedDict()  # The oldest fetch is first.

@@ -27,14 +27,14 @@ log = structlog.get_logger(__name__)
 class Credentials:
     """Verifies passwords against the local state, which may be stale unless the caller has caught up first."""
 
-    def __init__(self, parts: ApiContext) -> None:
-        self._machine: Callable[[], StateMachine] = parts.machine
-        self._hasher = parts.hasher
-        self._throttle = parts.throttle
-        self._metrics = parts.metrics
-        self._first_admin = parts.first_admin
-        self._earlier_admin_passwords = parts.earlier_admin_passwords
-        self._log = parts.log
+    def __init__(self, api_context: ApiContext) -> None:
+        self._machine: Callable[[], StateMachine] = api_context.machine
+        self._hasher = api_context.hasher
+        self._throttle = api_context.throttle
+        self._metrics = api_context.metrics
+        self._first_admin = api_context.first_admin
+        self._earlier_admin_passwords = api_context.earlier_admin_passwords
+        self._log = api_context.log
         self._matching: dict[tuple[str, str], asyncio.Event] = {}  # By user and password. It is set at the end.
         self._renewal: asyncio.Task[None] | None = None
         self._to_renew: dict[str, tuple[Credential, str]] = {}  # By user, with the verified password.

@@ -41,9 +41,9 @@ class Difference(NamedTuple):
 class QueueDeclarations:
     """The declarations of one caller. They read the local state, so catch up with the leader first."""
 
-    def __init__(self, parts: ApiContext, caller: Caller, propose: Propose) -> None:
-        self._machine = parts.machine
-        self._settings = parts.settings
+    def __init__(self, api_context: ApiContext, caller: Caller, propose: Propose) -> None:
+        self._machine = api_context.machine
+        self._settings = api_context.settings
         self._caller = caller
         self._propose = propose
 
@@ -123,7 +123,7 @@ class QueueDeclarations:
 
         If the queue is deleted meanwhile, this creates it again, without an administrator's changes.
         """
-        if queue.policy.expires_ms and queue.keys:
+        if queue.options.expires_ms and queue.keys:
             key = queue.name if queue.name in queue.keys else queue.keys[0]
             await self._propose(self._build(queue.name, key, queue.declared.first, queue.declared.original))
 
@@ -175,7 +175,7 @@ class QueueDeclarations:
 
 
 def _is_dead_letter_queue(queue: QueueStats) -> bool:
-    return bool(queue.owner or not queue.keys)  # No other queue can be without routing keys.
+    return bool(queue.source or not queue.keys)  # No other queue can be without routing keys.
 
 
 def _change(own: StoredOptions, changes: Options) -> StoredOptions:

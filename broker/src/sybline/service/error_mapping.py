@@ -46,7 +46,7 @@ def forbidden(action: str, entity: str) -> CallError:
     """Return the permission error. It names the action and resource, but does not reveal what exists (A-2)."""
     on = (entity,) if entity else ()
     text = "does not have permission to perform action {}" + " on {}" * len(on)
-    return call_error("PERMISSION_DENIED", text, Word(action), *on, reason="FORBIDDEN", facts={"action": action})
+    return call_error("PERMISSION_DENIED", text, Word(action), *on, reason="FORBIDDEN", metadata={"action": action})
 
 
 def invalid_login() -> CallError:
@@ -137,7 +137,7 @@ def batch_ack_error(failures: Iterable[AckFailure], first_ids: Sequence[str], as
         asked,
         *(Word(escape(message_id)) for message_id in first_ids),
         reason="IDS_NOT_SETTLED",
-        facts=counts,
+        metadata=counts,
     )
 
 
@@ -168,7 +168,7 @@ def _queue_exists(rejected: Rejected) -> CallError:
         text = "failed to create new queue: {} has {} {}; you asked for {}"
         values = Word("the routing key" if what == "routingKey" else what), _value(what, present), _value(what, asked)
     return call_error(
-        "ALREADY_EXISTS", text, rejected.subject, *values, reason=rejected.reason.name, facts={"field": what}
+        "ALREADY_EXISTS", text, rejected.subject, *values, reason=rejected.reason.name, metadata={"field": what}
     )
 
 
@@ -189,7 +189,7 @@ def _value(what: str | int, value: str | int) -> str | int:
 def _exchange_exists(rejected: Rejected) -> CallError:
     what, present, asked = rejected.values
     text, values = "exchange {} exists with {} {}, asked for {}", (rejected.subject, Word(what), present, asked)
-    return call_error("ALREADY_EXISTS", text, *values, reason=rejected.reason.name, facts={"field": what})
+    return call_error("ALREADY_EXISTS", text, *values, reason=rejected.reason.name, metadata={"field": what})
 
 
 def _invalid_pattern(rejected: Rejected) -> CallError:
@@ -213,7 +213,7 @@ def _full_of(unit: str) -> _Mapper:
             asked,
             reason=rejected.reason.name,
             retry_after_s=_RETRY_AFTER_S,
-            facts={"queue": rejected.subject},
+            metadata={"queue": rejected.subject},
         )
 
     return build
@@ -225,9 +225,9 @@ def _bytes_full(rejected: Rejected) -> CallError:
     if int(asked) <= int(most):
         return _full_of("bytes")(rejected)
     text = "messages of {} bytes exceed the size of queue {}, which is {} bytes"
-    facts = {"queue": rejected.subject}
+    metadata = {"queue": rejected.subject}
     return call_error(
-        "FAILED_PRECONDITION", text, asked, rejected.subject, most, reason="BATCH_NEVER_FITS", facts=facts
+        "FAILED_PRECONDITION", text, asked, rejected.subject, most, reason="BATCH_NEVER_FITS", metadata=metadata
     )
 
 
@@ -239,7 +239,7 @@ def _limit(rejected: Rejected) -> CallError:
         Word(rejected.subject),
         most,
         reason="LIMIT",
-        facts={"limit": rejected.subject, "value": most},
+        metadata={"limit": rejected.subject, "value": most},
     )
 
 
@@ -259,8 +259,8 @@ def _naming_option(template: str) -> _Mapper:
 
     def build(rejected: Rejected) -> CallError:
         (option,) = rejected.values
-        reason, facts = rejected.reason.name, {"field": option}
-        return call_error("FAILED_PRECONDITION", template, rejected.subject, option, reason=reason, facts=facts)
+        reason, metadata = rejected.reason.name, {"field": option}
+        return call_error("FAILED_PRECONDITION", template, rejected.subject, option, reason=reason, metadata=metadata)
 
     return build
 
@@ -286,11 +286,11 @@ def _denied(rejected: Rejected) -> CallError:
         case (access, name):
             text = "{} access to {} refused: the user's expression does not match that name"
             return call_error(
-                "PERMISSION_DENIED", text, Word(access), name, reason="FORBIDDEN", facts={"action": action}
+                "PERMISSION_DENIED", text, Word(access), name, reason="FORBIDDEN", metadata={"action": action}
             )
         case (tag,):
             return call_error(
-                "PERMISSION_DENIED", "this needs the tag {}", Word(tag), reason="FORBIDDEN", facts={"action": action}
+                "PERMISSION_DENIED", "this needs the tag {}", Word(tag), reason="FORBIDDEN", metadata={"action": action}
             )
     return forbidden(action, rejected.subject)
 
@@ -393,7 +393,7 @@ def change_error(rejected: ChangeRejected, member: int = 0) -> CallError:
         _one_line(rejected.text),
         reason=rejected.reason.name,
         retry_after_s=_RETRY_AFTER_S if rejected.reason in _TRANSIENT_CHANGE_REASONS else None,
-        facts={"member": member} if member else None,
+        metadata={"member": member} if member else None,
     )
 
 
@@ -456,8 +456,8 @@ def _publish_blocked(error: PublishBlocked) -> CallError:
     if error.voters:
         text = "nothing was done: this cluster is new, and takes messages once it has {} voting members"
         return call_error(error.status, text, error.voters, reason="TOO_FEW_VOTERS", retry_after_s=_RETRY_AFTER_S)
-    reason, facts = f"{error.resource.upper()}_FULL", {"member": error.member}
-    return call_error("RESOURCE_EXHAUSTED", str(error), reason=reason, retry_after_s=_ALARM_RETRY_S, facts=facts)
+    reason, metadata = f"{error.resource.upper()}_FULL", {"member": error.member}
+    return call_error("RESOURCE_EXHAUSTED", str(error), reason=reason, retry_after_s=_ALARM_RETRY_S, metadata=metadata)
 
 
 def describe(error: SyblineError, remaining_s: float) -> CallError:
@@ -476,7 +476,7 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
             error.member,
             reason="DISK_FULL",
             retry_after_s=error.retry_after_s,
-            facts={"member": error.member},
+            metadata={"member": error.member},
         )
     if isinstance(error, Overloaded):
         return call_error(
@@ -486,7 +486,7 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
             max(1, round(error.retry_after_s)),
             reason="OVERLOADED",
             retry_after_s=error.retry_after_s,
-            facts={"limit": error.limit},
+            metadata={"limit": error.limit},
         )
     if isinstance(error, MembersTooOld):
         text = "all members have to know this call first, nothing was done: {}"

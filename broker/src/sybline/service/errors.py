@@ -42,7 +42,7 @@ class CallError(Exception):
         self.reason = reason  # For google.rpc.ErrorInfo.
         self.retry_after_s: float | None = None  # For google.rpc.RetryInfo; None if the error is not retryable.
         self.field = ""  # For google.rpc.BadRequest.
-        self.facts: Mapping[str, str] = {}  # The metadata of ErrorInfo.
+        self.metadata: Mapping[str, str] = {}  # The metadata of ErrorInfo.
 
 
 def call_error(
@@ -52,13 +52,13 @@ def call_error(
     reason: str,
     retry_after_s: float | None = None,
     field: str = "",
-    facts: Mapping[str, str | int] | None = None,
+    metadata: Mapping[str, str | int] | None = None,
 ) -> CallError:
-    """Build a CallError. `build_text` formats its text, and `facts` becomes the metadata of ErrorInfo."""
+    """Build a CallError. `build_text` formats its text, and `metadata` becomes the metadata of ErrorInfo."""
     error = CallError(code, build_text(template, *values), reason)
     error.retry_after_s = retry_after_s
     error.field = field
-    error.facts = {key: escape(str(value)) for key, value in (facts or {}).items()}
+    error.metadata = {key: escape(str(value)) for key, value in (metadata or {}).items()}
     return error
 
 
@@ -78,7 +78,7 @@ def no_session(cluster_id: str = "") -> CallError:
     Like an HTTP realm, `cluster_id` lets a login form show which cluster is asking for the password.
     """
     error = CallError("UNAUTHENTICATED", NO_SESSION_TEXT, "UNAUTHENTICATED")
-    error.facts = {"cluster_id": cluster_id} if cluster_id else {}
+    error.metadata = {"cluster_id": cluster_id} if cluster_id else {}
     return error
 
 

@@ -39,18 +39,20 @@ def require_token(call: Call) -> bytes:
 class Gate:
     """Authenticates a call, checks its permission and proposes its command. All methods share one instance."""
 
-    def __init__(self, parts: ApiContext) -> None:
-        self._parts = parts
-        self._log = parts.log
-        self._machine = parts.machine
-        self.multiplexer = Multiplexer(parts.log, parts.machine, parts.clock)
-        self.publisher = MemberPublisher(self.multiplexer, parts.log, parts.machine, parts.in_flight, parts.clock)
-        self.consumers = Consumers(self.multiplexer, parts.log, parts.machine, parts.clock)
-        self._stored = parts.stored_sessions
-        self.passwords = PasswordCallers(parts)
-        self.shares = PortShares(parts.machine)
-        self._cluster_id = parts.cluster_id
-        self._has_audit_log = parts.has_audit_log
+    def __init__(self, api_context: ApiContext) -> None:
+        self._api_context = api_context
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self.multiplexer = Multiplexer(api_context.log, api_context.machine, api_context.clock)
+        self.publisher = MemberPublisher(
+            self.multiplexer, api_context.log, api_context.machine, api_context.in_flight, api_context.clock
+        )
+        self.consumers = Consumers(self.multiplexer, api_context.log, api_context.machine, api_context.clock)
+        self._stored = api_context.stored_sessions
+        self.passwords = PasswordCallers(api_context)
+        self.shares = PortShares(api_context.machine)
+        self._cluster_id = api_context.cluster_id
+        self._has_audit_log = api_context.has_audit_log
 
     async def find_caller(self, call: Call) -> Caller:
         """Authenticate a call by its token or, over REST, by its password, and return the caller in its virtual host.
@@ -89,7 +91,7 @@ class Gate:
         return entered
 
     def _enter_now(self, caller: Caller, name: str) -> Caller | None:
-        machine, number = self._machine(), self._parts.find_vhost(name)
+        machine, number = self._machine(), self._api_context.find_vhost(name)
         if number is None:
             return None
         entered = caller.in_vhost(number)
@@ -168,7 +170,7 @@ class Gate:
         """
         if isinstance(command, Enqueue):
             return await self.publisher.store(command, call.remaining_s())
-        vhost = self._parts.vhost_name(call.caller.vhost)
+        vhost = self._api_context.vhost_name(call.caller.vhost)
         reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
             audit_change(call, command, reply, vhost)

@@ -13,19 +13,19 @@ from sybline.service.waiters import LongCalls
 class MemberServices:
     """What an adapter calls."""
 
-    def __init__(self, parts: ApiContext) -> None:
-        self.parts = parts
-        self.gate = Gate(parts)
+    def __init__(self, api_context: ApiContext) -> None:
+        self.api_context = api_context
+        self.gate = Gate(api_context)
         self.accounts = AccountOperations(self.gate)
-        self.permissions = PermissionOperations(parts, self.gate)
+        self.permissions = PermissionOperations(api_context, self.gate)
         self.bodies = BodyReader(
-            parts.log.payload,
-            parts.log.read_ahead,
-            parts.machine,
-            is_in_memory=parts.log.is_in_memory,
-            in_flight=parts.in_flight,
-            cache_bytes_max=parts.in_flight.budget.body_cache_bytes,
+            api_context.log.payload,
+            api_context.log.read_ahead,
+            api_context.machine,
+            is_in_memory=api_context.log.is_in_memory,
+            in_flight=api_context.in_flight,
+            cache_bytes_max=api_context.in_flight.budget.body_cache_bytes,
         )
-        self.directory = ConsumerDirectory(parts)
-        self.activity = ActivityDirectory(parts, self.gate.multiplexer.traffic)
-        self.long_calls = LongCalls(parts.machine)
+        self.directory = ConsumerDirectory(api_context)
+        self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
+        self.long_calls = LongCalls(api_context.machine)

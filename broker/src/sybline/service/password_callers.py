@@ -34,10 +34,10 @@ _Passwords = tuple[int, int, bool]
 class PasswordCallers:
     """Resolves a user name and password to a caller."""
 
-    def __init__(self, parts: ApiContext) -> None:
-        self._log = parts.log
-        self._machine = parts.machine
-        self._credentials = Credentials(parts)
+    def __init__(self, api_context: ApiContext) -> None:
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._credentials = Credentials(api_context)
         self._key = secrets.token_bytes(32)
         self._verified: OrderedDict[str, tuple[_Passwords, frozenset[bytes]]] = OrderedDict()  # Digests, by user.
         # Requests with the same password wait for the first one's hash. Only they keep a lock alive.

@@ -48,9 +48,9 @@ class PermissionOperations:
     A repeated change writes nothing to the log.
     """
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._parts = parts
-        self._machine = parts.machine
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._api_context = api_context
+        self._machine = api_context.machine
         self._gate = gate
         self._accounts = AccountOperations(gate)
         # A translation takes several commands, and tools send requests concurrently. A call's deadline bounds its turn.
@@ -84,7 +84,7 @@ class PermissionOperations:
     ) -> bool:
         """Replace or remove the topic permissions of a user on an exchange."""
         check_binding_key(exchange, field="exchange")  # RabbitMQ takes any name, also one that no exchange can have.
-        vhost = self._parts.vhost_name(call.caller.vhost)
+        vhost = self._api_context.vhost_name(call.caller.vhost)
         wanted = None if write_and_read is None else TopicExpressions(*write_and_read, vhost)
         command = SetTopicPermissions(call.caller, name, exchange, wanted)
         current = (await self._find_user(call, command)).permissions.topics.get(exchange)
@@ -141,7 +141,7 @@ class PermissionOperations:
         if replaced:
             await self.delete_unused_roles(call)
         for note in role.notes:
-            vhost = self._parts.vhost_name(call.caller.vhost)
+            vhost = self._api_context.vhost_name(call.caller.vhost)
             log.warning("permissions_narrowed", username=name, vhost=vhost, role=role.name, how=note)
         return bool(earlier)
 
@@ -152,7 +152,7 @@ class PermissionOperations:
 
     async def delete_unused_roles(self, call: Call) -> None:
         """Delete the shared roles that nobody has, if the caller may. Otherwise they would reach the limit."""
-        caller, clock = call.caller.in_vhost(DEFAULT_VHOST), self._parts.clock
+        caller, clock = call.caller.in_vhost(DEFAULT_VHOST), self._api_context.clock
         if self._machine().authorise(caller, Action.DELETE_ROLE, ()) is not None:
             return
         async with self._changing_roles:

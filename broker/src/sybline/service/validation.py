@@ -34,8 +34,8 @@ def invalid(field: str, template: str, *values: str | int) -> CallError:
 
 def too_large(field: str, template: str, *values: int) -> CallError:
     """Return the error for an oversized request or message. The last value is the limit."""
-    facts = {BYTES_MAX: values[-1]}
-    return call_error("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field, facts=facts)
+    metadata = {BYTES_MAX: values[-1]}
+    return call_error("INVALID_ARGUMENT", template, *values, reason="INVALID_ARGUMENT", field=field, metadata=metadata)
 
 
 def check_known_fields(message: Message, field: str) -> None:

@@ -32,9 +32,9 @@ _POLL_S: Final = 0.02
 class VhostOperations:
     """What the gRPC API and the management API both do."""
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._parts = parts
-        self._machine = parts.machine
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._api_context = api_context
+        self._machine = api_context.machine
         self._gate = gate
 
     def list_visible(self, call: Call) -> dict[str, int]:
@@ -42,7 +42,7 @@ class VhostOperations:
         machine, user = self._machine(), call.caller.user
         if not machine.has_session(call.caller):
             raise rejection_error(Rejected(Reason.UNAUTHENTICATED))
-        named = sorted((name, number) for number, name in self._parts.vhost_names().items())
+        named = sorted((name, number) for number, name in self._api_context.vhost_names().items())
         return {name: number for name, number in named if machine.vhost(number).may_call(user)}
 
     async def put_vhost(self, call: Call, name: str, settings: VhostSettings, max_share: int | None) -> None:
@@ -64,7 +64,7 @@ class VhostOperations:
         return await self._gate.execute(call, DeleteVhost(call.caller.in_vhost(DEFAULT_VHOST), self._stored_name(name)))
 
     def _stored_name(self, name: str) -> str:
-        return "" if self._parts.find_vhost(name) == DEFAULT_VHOST else name
+        return "" if self._api_context.find_vhost(name) == DEFAULT_VHOST else name
 
     async def list_policies(self, call: Call) -> list[Policy]:
         """Return the policies of the caller's virtual host."""
@@ -104,8 +104,8 @@ class VhostOperations:
 
     async def _wait_for_queues(self, call: Call) -> None:
         """Wait while ticks apply the change. It is committed, so the call succeeds even if they take too long."""
-        until_s = self._parts.clock.monotonic_s() + call.wait_s()
+        until_s = self._api_context.clock.monotonic_s() + call.wait_s()
         while self._machine().vhost(call.caller.vhost).has_stale_queues:
-            if self._parts.clock.monotonic_s() >= until_s:
+            if self._api_context.clock.monotonic_s() >= until_s:
                 return
             await asyncio.sleep(_POLL_S)

@@ -10,9 +10,9 @@ from sybline.service.context import ApiContext
 ToWall: TypeAlias = Callable[[int], int]
 
 
-def wall_time(parts: ApiContext) -> ToWall:
+def wall_time(api_context: ApiContext) -> ToWall:
     """Return the current conversion. This member's own clock stands in until the cluster has set its calendar."""
-    calendar = parts.machine().calendar
+    calendar = api_context.machine().calendar
     if calendar.offset_ms is not None:
         return calendar.wall_ms_at
-    return partial(add, parts.clock.wall_ms() - parts.log.now_ms())
+    return partial(add, api_context.clock.wall_ms() - api_context.log.now_ms())

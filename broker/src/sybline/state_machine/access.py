@@ -231,7 +231,7 @@ def _check_by_name(state: State, caller: Caller, grants: Grants, action: Action,
 
     A dead-letter queue without keys is guarded like its owner, to which a redrive would move the message.
     """
-    guard = queue if queue.keys or queue.owner is None else queue.owner
+    guard = queue if queue.keys or queue.source is None else queue.source
     if queue.name in guard.keys or not guard.keys:
         rejected = _check_destination(state, caller, grants, action, ("", queue.name))
     else:
@@ -257,7 +257,7 @@ def _may_use_reply_queue(state: State, caller: Caller, action: Action, name: str
         return False
     vhost = state.vhost_of(caller)
     queue, bound = vhost.queues.get(name), vhost.routing.keys.get(name)
-    if queue is None or queue.subscribers is None or not queue.policy.exclusive:
+    if queue is None or queue.subscribers is None or not queue.options.exclusive:
         is_requester = action not in KEY_ACTIONS and _may_request(state, caller, name)
         return queue is None and bound is None and (is_requester or _has_any(state, caller, _MESSAGE_ACTIONS))
     if action in KEY_ACTIONS:

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.header_values import COPIES_MARK
 from sybline.state_machine.headers import NO_HEADERS, HeaderColumns, HeaderRows, join_headers, shared_headers
-from sybline.state_machine.labels import exchanges_of, marks_of
+from sybline.state_machine.labels import delivery_options_of, exchanges_of
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues.enqueue.parts import count_messages
 from sybline.state_machine.queues.enqueue.publishing import action_of, check_key
@@ -34,7 +34,7 @@ from sybline.state_machine.state import State
 Execute: TypeAlias = Callable[[State, Meta, AnyCommand], AnyReply]  # Decides one command and carries it out.
 _COPIES_BYTE: Final = COPIES_MARK[0]
 _exchanges = attrgetter("exchanges")
-_marks = attrgetter("marks")
+_delivery_options = attrgetter("delivery_options")
 
 
 def decide_consumer_batch(state: State, meta: Meta, batch: ConsumerBatch, *, execute: Execute) -> Decision:
@@ -85,7 +85,7 @@ def _plain_count(command: Enqueue) -> int:
     ):
         return 0
     if type(command) is EnqueueFrame:
-        if command.sizes or command.marks or len(command.exchanges) > 1:
+        if command.sizes or command.delivery_options or len(command.exchanges) > 1:
             return 0
         for stored in command.headers.sets:
             if stored and stored[0] == _COPIES_BYTE:  # `has_copies`, without a call per message.
@@ -203,7 +203,7 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
         runs += (
             [EnqueueRun(base + run.key_number, run.count, run.size_bytes) for run in each.runs] if base else each.runs
         )
-    has_marks = any(map(_marks, frames))
+    has_options = any(map(_delivery_options, frames))
     return EnqueueFrame(
         publishes[0].caller,
         tuple(keys),
@@ -212,7 +212,7 @@ def messages_of(command: AnyCommand) -> Enqueue | None:
         headers=_headers_of(publishes, frames),
         sizes=b"".join([each.sizes for each in frames]),
         exchanges=tuple(exchanges),
-        marks=tuple(chain.from_iterable(map(marks_of, publishes))) if has_marks else (),
+        delivery_options=tuple(chain.from_iterable(map(delivery_options_of, publishes))) if has_options else (),
     )
 
 

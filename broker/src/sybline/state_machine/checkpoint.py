@@ -201,8 +201,8 @@ def _load_vhosts(state: State, root: Root, reader: PageReader) -> None:
         reader.adopt(queue, number)
     for letters, owner in owners.items():
         if owner:
-            letters.owner = state.vhosts[letters.vhost].queues[owner]
-            letters.owner.dead_letters = letters
+            letters.source = state.vhosts[letters.vhost].queues[owner]
+            letters.source.dead_letters = letters
     state.vhosts[DEFAULT_VHOST].load_bindings(root.routing, root.exchanges, reader)
     for saved in root.vhosts:
         state.vhosts[saved.number].load(saved, reader)

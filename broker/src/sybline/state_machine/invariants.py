@@ -98,7 +98,7 @@ def _check_sums(queue: Queue) -> None:
     body_bytes = sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in queue.ranges())
     assert body_bytes == queue.bytes, "bytes are exact"
     assert queue.parked_bytes == sum(queue.body_bytes(s.key, s.count, s.size_bytes) for s in queue.parked.spans)
-    excluded = list(queue.leased) if queue.policy.limits_exclude_unacked else []
+    excluded = list(queue.leased) if queue.options.limits_exclude_unacked else []
     assert queue.excluded == sum(span.count for span in excluded)
     assert queue.excluded_bytes == sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in excluded)
     assert sum(left for _, _, left in queue.own_sizes.dump()) == sum(messages for _, messages in queue.with_own_sizes())
@@ -134,7 +134,7 @@ def _check_origins(queue: Queue) -> None:
     for key in queue.moves:
         origin = queue.moves.get(key)
         assert origin is not None
-        dead_letters += origin.facts is not None
+        dead_letters += origin.dead_letter_info is not None
         assert queue.moves.key_of(origin.position) == key
         assert queue.holds_position(origin.position)
         assert queue.holds_key(key), "no record outlives its message"
@@ -142,11 +142,11 @@ def _check_origins(queue: Queue) -> None:
 
 
 def _check_family(state: State, queue: Queue) -> None:
-    if queue.owner is not None:
-        assert queue.owner.dead_letters is queue
-        assert queue.dead_letter_of == queue.owner.name
+    if queue.source is not None:
+        assert queue.source.dead_letters is queue
+        assert queue.dead_letter_of == queue.source.name
     if queue.dead_letters is not None:
-        assert queue.dead_letters.owner is queue
+        assert queue.dead_letters.source is queue
         assert queue.config.dead_letter
     assert state.numbers[queue.number] is queue
     assert queue.keys or queue.dead_letter_of, "an ordinary queue has a binding (R-4)"

@@ -31,9 +31,11 @@ def exchanges_of(command: Enqueue) -> tuple[str, ...]:
     return (isinstance(command, EnqueueFrame) and command.exchanges) or ("",) * len(command.routing_keys)
 
 
-def marks_of(command: Enqueue) -> tuple[DeliveryOptions, ...]:
-    """Return the marks of each run of a publish."""
-    return (isinstance(command, EnqueueFrame) and command.marks) or (NO_DELIVERY_OPTIONS,) * len(command.runs)
+def delivery_options_of(command: Enqueue) -> tuple[DeliveryOptions, ...]:
+    """Return the options of each run of a publish."""
+    return (isinstance(command, EnqueueFrame) and command.delivery_options) or (NO_DELIVERY_OPTIONS,) * len(
+        command.runs
+    )
 
 
 class LabelRows:
@@ -53,18 +55,23 @@ class LabelRows:
         self.has_empty = any(run.key_number != REMOVED for run in command.runs if not run.size_bytes)
         if isinstance(command, EnqueueFrame) and command.sizes:
             self.has_empty |= 0 in column_from(NUMBERS, command.sizes)
-        number, last_key, last_marks = 0, None, NO_DELIVERY_OPTIONS
-        for run, marks in zip(command.runs, marks_of(command), strict=True):
+        number, last_key, last_options = 0, None, NO_DELIVERY_OPTIONS
+        for run, delivery_options in zip(command.runs, delivery_options_of(command), strict=True):
             key = run.key_number
             is_same = key == last_key and (
-                marks is last_marks or (marks.priority == last_marks.priority and marks.group == last_marks.group)
+                delivery_options is last_options
+                or (delivery_options.priority == last_options.priority and delivery_options.group == last_options.group)
             )
             if not is_same and (key != REMOVED or self.has_empty):
-                last_key, last_marks = key, marks
-                label = None if key == REMOVED else Label(keys[key], exchanges[key], marks.priority, marks.group)
+                last_key, last_options = key, delivery_options
+                label = (
+                    None
+                    if key == REMOVED
+                    else Label(keys[key], exchanges[key], delivery_options.priority, delivery_options.group)
+                )
                 self.firsts.append(number)
                 self._labels.append(label)
-                self.text_bytes += len(marks.group)
+                self.text_bytes += len(delivery_options.group)
             number += run.count
         self.only = self._labels[0] if len(self._labels) == 1 else None  # If it is set, all messages have this label.
 

@@ -43,7 +43,7 @@ class QueueStats(Struct, frozen=True):
     retry_limit: int
     max_bytes: int
     dead_letters: str  # The name of its dead-letter queue, or "".
-    owner: str  # The queue whose dead letters it receives, or "".
+    source: str  # The queue whose dead letters it receives, or "".
     keys: tuple[str, ...]  # sorted
     ready: int
     leased: int
@@ -53,18 +53,18 @@ class QueueStats(Struct, frozen=True):
     consumers: int  # Its subscriptions, or else the sessions that fetched here recently.
     oldest_ms: int | None  # When its oldest message entered, to the second, or None if it is empty.
     counters: QueueCounters
-    # The limits and `policy` are the effective options that follow from this and from `matched`.
+    # The limits and `options` are the effective options that follow from this and from `policies`.
     declared: Declared | LegacyOptions = Declared(QueueDefinition(), QueueDefinition())
     number: int = 0  # Identifies this incarnation. A recreated queue gets a new number.
     oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
     last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that
-    policy: QueuePolicy = DEFAULT_POLICY
+    options: QueuePolicy = DEFAULT_POLICY
     scheduled: int = 0
     blocked: int = 0  # the part of `ready` that waits for an earlier message of its group
     excluded_bytes: int = 0  # the part of `bytes` that does not count toward `max_bytes` (Q-2)
     dead_letters_held: int = 0  # the messages, in any state, that it has received as dead letters
     vhost: int = DEFAULT_VHOST
-    matched: PolicyMatch = NO_MATCH
+    policies: PolicyMatch = NO_MATCH
 
     @property
     def key(self) -> QueueKey:
@@ -73,7 +73,7 @@ class QueueStats(Struct, frozen=True):
     @property
     def effective(self) -> StoredOptions:
         return StoredOptions(
-            QueueConfig(self.size, self.retry_limit, bool(self.dead_letters), self.max_bytes), self.policy
+            QueueConfig(self.size, self.retry_limit, bool(self.dead_letters), self.max_bytes), self.options
         )
 
 
@@ -168,10 +168,10 @@ class StateReads:
         """Return the definition of an existing queue."""
         return self._state.queues[queue].declared.definition
 
-    def queue_policy(self, queue: QueueKey) -> QueuePolicy:
-        """Return the policy of a queue, or the default one if the queue is unknown."""
+    def queue_options(self, queue: QueueKey) -> QueuePolicy:
+        """Return the effective options of a queue, or the defaults if the queue is unknown."""
         found = self._state.queues.get(queue)
-        return DEFAULT_POLICY if found is None else found.policy
+        return DEFAULT_POLICY if found is None else found.options
 
     def body_position(self, queue: QueueKey, message_id: int) -> int | None:
         """Return the position of a message's body. It is the id, except for a copy (D-10); None if that has left."""
@@ -224,11 +224,11 @@ class StateReads:
         reasons: dict[int, DeadLetterInfo] = {}
         for delivery in deliveries:
             positions = range(delivery.position, delivery.position + delivery.count)
-            for facts, group in groupby(positions, found.moves.facts_of):
+            for dead_letter_info, group in groupby(positions, found.moves.dead_letter_info_of):
                 first, *others = group
                 cut.append(structs.replace(delivery, position=first, count=1 + len(others)))
-                if facts is not None:
-                    reasons[first] = facts
+                if dead_letter_info is not None:
+                    reasons[first] = dead_letter_info
         return cut, reasons
 
     def reply_to_duplicate(self, command: Enqueue) -> AnyReply | None:
@@ -284,7 +284,7 @@ class StateReads:
 
     def policy_definition(self, queue: QueueKey) -> dict[str, Any]:
         """Return the effective definition of the policies of an existing queue."""
-        return self._state.queues[queue].matched.definition()
+        return self._state.queues[queue].policies.definition()
 
     def option_sources(self, queue: QueueKey) -> dict[str, str]:
         """Return "policy" or "operator policy" for each option of an existing queue that one of them has changed."""
@@ -300,7 +300,7 @@ class StateReads:
     def queue_owner(self, queue: QueueKey) -> Owner | None:
         """Return the controller that manages a queue, or the queue whose dead letters it receives."""
         found = self._state.queues.get(queue)
-        return None if found is None else self._state.ownership.queues.get((found.owner or found).key)
+        return None if found is None else self._state.ownership.queues.get((found.source or found).key)
 
     def may_consume(self, queue: QueueKey, user: str) -> bool:
         """Return whether the queue's access list lets the user fetch (A-5); False also for an unknown queue."""
@@ -372,7 +372,7 @@ def _stats(queue: Queue) -> QueueStats:
         retry_limit=config.retry_limit,
         max_bytes=config.max_bytes,
         dead_letters=queue.dead_letters.name if queue.dead_letters is not None else "",
-        owner=queue.owner.name if queue.owner is not None else "",
+        source=queue.source.name if queue.source is not None else "",
         keys=tuple(sorted(queue.keys)),
         ready=queue.ready + queue.blocked,
         leased=queue.leased.messages,
@@ -386,13 +386,13 @@ def _stats(queue: Queue) -> QueueStats:
         oldest_unacked_ms=queue.leased.earliest_since_ms(),
         last_rejected_ms=queue.last_rejected_ms,
         declared=queue.declared,
-        policy=queue.policy,
+        options=queue.options,
         scheduled=queue.scheduled,
         blocked=queue.blocked,
         excluded_bytes=queue.excluded_bytes,
         dead_letters_held=queue.moves.dead_letters,
         vhost=queue.vhost,
-        matched=queue.matched,
+        policies=queue.policies,
     )
 
 

@@ -111,7 +111,7 @@ class SubscriptionReads:
         """Return whether a queue is exclusive, and belongs to anyone but this connection (F-11)."""
         found = self._state.queues.get(queue)
         own = self._state.connection_queues.get(connection.consumer, ())
-        return found is not None and found.policy.exclusive and found.number not in own
+        return found is not None and found.options.exclusive and found.number not in own
 
     def queue_number(self, queue: QueueKey) -> int:
         """Return the number that tells a queue from earlier ones of its name (Q-6), or 0 if it is unknown."""

@@ -114,7 +114,7 @@ _BY_REASON: Final[tuple[tuple[Family, _ByReason], ...]] = (
     ),
     (
         Family("sybline_publish_refused_total", "counter", "Published messages that the queue rejected or skipped."),
-        lambda q: _NO_REJECTIONS | (_NO_SKIPS if q.policy.overflow == "skip" else {}) | q.counters.refused,
+        lambda q: _NO_REJECTIONS | (_NO_SKIPS if q.options.overflow == "skip" else {}) | q.counters.refused,
     ),
 )
 
@@ -202,7 +202,7 @@ def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, i
 
 def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
     """Return 0 for each reason that the queue's options imply."""
-    policy = queue.policy
+    policy = queue.options
     implied = {EXPIRED: policy.message_ttl_ms > 0, OVERFLOW: policy.overflow == "drop_oldest"}
     has_target = queue.dead_letters or policy.routes_dead_letters
     return {reason: 0 for reason, is_implied in implied.items() if is_implied and has_target}
@@ -210,7 +210,7 @@ def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
 
 def _expected_removals(queue: QueueStats) -> dict[str, int]:
     """Return 0 for each reason that is possible with the queue's options, and that an alert watches."""
-    policy = queue.policy
+    policy = queue.options
     if policy.routes_dead_letters:
         possible = {CYCLE: True, UNROUTABLE: policy.drop_unroutable_dead_letters}
     else:
@@ -226,12 +226,12 @@ def _fill_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[s
     """Yield the highest ratios of the queues. A limit that none of them has gets no sample."""
     highest: dict[tuple[str, str], float] = {}
     for queue in queues:
-        leased = 0 if queue.policy.limits_exclude_unacked else queue.leased
+        leased = 0 if queue.options.limits_exclude_unacked else queue.leased
         messages = queue.ready + leased + queue.delayed + queue.parked + queue.scheduled
         size_bytes = queue.bytes - queue.excluded_bytes
-        is_nacking = queue.policy.overflow == "skip" and queue.declared.type.skips_are_rejections
+        is_nacking = queue.options.overflow == "skip" and queue.declared.type.skips_are_rejections
         for limit, ratio in fill_ratios(messages, queue.size, size_bytes, queue.max_bytes).items():
-            key = limit, "reject" if is_nacking else queue.policy.overflow
+            key = limit, "reject" if is_nacking else queue.options.overflow
             highest[key] = max(ratio, highest.get(key, 0.0))
     for (limit, overflow), ratio in highest.items():
         more = {} if overflow == "reject" else {"overflow": overflow}  # Released series keep their labels.
@@ -247,7 +247,7 @@ def _capped(queues: Iterable[QueueStats], vhosts: Collection[int]) -> tuple[list
     listed, counts, ranks = list(queues), Counter[int](), dict[int, int]()
     for at, queue in enumerate(listed):
         has_name = queue.name != OTHER and queue.vhost in vhosts  # A deleted virtual host loses its name first.
-        if has_name and not queue.policy.is_temporary:
+        if has_name and not queue.options.is_temporary:
             ranks[at] = counts[queue.vhost] = counts[queue.vhost] + 1
     shown = set(sorted(ranks, key=ranks.__getitem__)[: limits.QUEUE_METRIC_SERIES_MAX])
     return [listed[at] for at in sorted(shown)], [queue for at, queue in enumerate(listed) if at not in shown]
@@ -262,7 +262,7 @@ def _sum(queues: list[QueueStats], counters: QueueCounters) -> QueueStats:
         retry_limit=0,
         max_bytes=0,
         dead_letters="",
-        owner="",
+        source="",
         keys=(),
         ready=sum(queue.ready for queue in queues),
         leased=sum(queue.leased for queue in queues),

@@ -45,9 +45,9 @@ class MemoryMember(Channel):
         clock = SystemClock()
         self._log = log = LoneLog(clock)
         self._hasher = PasswordHasher(cost_n=2)
-        parts = build_in_memory_context(log, clock, self._hasher, _NoSettings())
-        services = MemberServices(parts)
-        dispatcher = Dispatcher(parts, services.gate)
+        api_context = build_in_memory_context(log, clock, self._hasher, _NoSettings())
+        services = MemberServices(api_context)
+        dispatcher = Dispatcher(api_context, services.gate)
         self._services = (
             build_mq_service(services, dispatcher),
             *build_admin_services(services, dispatcher),
@@ -63,10 +63,12 @@ class MemoryMember(Channel):
         assert credential is not None
         caller = Caller(USER, new_consumer())
         log.apply(OpenSession(USER, credential.epoch, hash_token(USER), caller.consumer, FOREVER_MS))
-        if vhost and parts.find_vhost(vhost) is None:
+        if vhost and api_context.find_vhost(vhost) is None:
             log.apply(PutVhost(caller, vhost, VhostSettings()))
         log.on_applied(self._applied.set, is_awaited=lambda: True)
-        self._tasks = [asyncio.create_task(each) for each in (self._tick(), supply_routing_keys(log, parts.machine))]
+        self._tasks = [
+            asyncio.create_task(each) for each in (self._tick(), supply_routing_keys(log, api_context.machine))
+        ]
 
     async def _tick(self) -> None:
         """Apply timed changes when they are due, such as the end of a delay or a TTL."""

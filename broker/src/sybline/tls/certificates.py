@@ -82,16 +82,16 @@ def describe(certificate: x509.Certificate, path: Path) -> CertificateInfo:
         raise TlsFileError(f"{path}: a certificate in it is damaged") from error
 
 
-def check_validity(facts: CertificateInfo, now_s: float, path: Path) -> None:
+def check_validity(info: CertificateInfo, now_s: float, path: Path) -> None:
     """Check that a certificate is already valid and has not expired.
 
     Raises:
         TlsFileError: the certificate is not valid at `now_s`.
     """
-    if now_s < facts.not_before_s:
-        raise TlsFileError(f"{path}: the certificate is valid from {_show(facts.not_before_s)} on")
-    if now_s > facts.not_after_s:
-        raise TlsFileError(f"{path}: the certificate expired on {_show(facts.not_after_s)}")
+    if now_s < info.not_before_s:
+        raise TlsFileError(f"{path}: the certificate is valid from {_show(info.not_before_s)} on")
+    if now_s > info.not_after_s:
+        raise TlsFileError(f"{path}: the certificate expired on {_show(info.not_after_s)}")
 
 
 def check_signs(certificate: x509.Certificate, path: Path) -> None:

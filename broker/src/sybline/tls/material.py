@@ -68,16 +68,16 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
         trusted = parse_certificates(pem.trusted, files.trusted)
     refusals.check()
     leaf = chain[0]
-    facts = describe(leaf, files.certificate)
+    info = describe(leaf, files.certificate)
     with refusals:
-        check_validity(facts, now_s, files.certificate)
+        check_validity(info, now_s, files.certificate)
     with refusals:
         if usage.name == "clients":  # gRPC serves them; members talk to each other through OpenSSL
             check_signs(leaf, files.certificate)
     with refusals:
         key = check_key(pem.key, leaf, files.key)
     with refusals:
-        _check_identity(facts, files, usage)
+        _check_identity(info, files, usage)
     refusals.check()
     parsed = Pem(encode_certificates(chain), key, encode_certificates(own), encode_certificates(trusted))
     try:
@@ -89,14 +89,14 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
         _test_handshake(parsed, own, usage)
     except (ssl.SSLError, OSError) as error:
         raise TlsFileError(f"{files.certificate}: not accepted with the CA of {files.ca}: {_reason(error)}") from error
-    return Material(parsed, listening, dialling, facts, tuple(describe(each, files.trusted) for each in trusted))
+    return Material(parsed, listening, dialling, info, tuple(describe(each, files.trusted) for each in trusted))
 
 
-def _check_identity(facts: CertificateInfo, files: TlsFiles, usage: Usage) -> None:
-    if usage.identities and not set(usage.identities) & set(facts.uris):
+def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> None:
+    if usage.identities and not set(usage.identities) & set(info.uris):
         raise TlsFileError(
             f"{files.certificate}: without the name URI:{usage.identities[0]} it is not the certificate "
-            "of a member; it has " + (", ".join(facts.uris) or "no URI")
+            "of a member; it has " + (", ".join(info.uris) or "no URI")
         )
 
 

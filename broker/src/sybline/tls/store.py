@@ -90,7 +90,7 @@ class TlsStore:
             self._warned_s = now_s
             self._log("tls_certificate_expires", left_s=int(self.left_s), is_warning=True)
 
-    def _log(self, event: str, *, is_warning: bool = False, **facts: object) -> None:
+    def _log(self, event: str, *, is_warning: bool = False, **fields: object) -> None:
         material = self.material
         say = log.warning if is_warning else log.info
         say(
@@ -100,5 +100,5 @@ class TlsStore:
             subject=material.certificate.subject,
             not_after_s=int(material.certificate.not_after_s),
             trusted=[each.serial for each in material.trusted[: limits.TLS_CA_SERIES_MAX]],
-            **facts,
+            **fields,
         )

@@ -115,7 +115,7 @@ async def test_bad_calls_fail_and_their_connection_goes_on(api: Api, client: Cli
 
 async def test_a_request_above_what_is_read_exhausts_a_resource(api: Api, client: Client) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as error:
-        await client.publish("q", bytes(api.parts.read_bytes_max))
+        await client.publish("q", bytes(api.api_context.read_bytes_max))
     assert error.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
@@ -166,7 +166,7 @@ async def test_compressed_requests_are_accepted(client: Client, compression: grp
 
 @pytest.mark.usefixtures("queue")
 async def test_a_request_that_is_damaged_or_expands_too_far_is_not_served(api: Api, client: Client) -> None:
-    bomb = zlib.compress(submit(bytes(api.parts.read_bytes_max)))
+    bomb = zlib.compress(submit(bytes(api.api_context.read_bytes_max)))
     async with raw_client(api.server.port) as raw:
         for stream, encoding, request in ((1, "deflate", bomb), (3, "gzip", gzip.compress(submit(b"x"))[:-9])):
             raw.send(h2.headers(stream, SUBMIT, [*client.metadata, ("grpc-encoding", encoding)]))

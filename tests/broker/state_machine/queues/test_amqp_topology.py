@@ -192,9 +192,9 @@ def test_each_death_remembers_how_the_message_first_came_to_its_queue(replicas: 
     for queue in ("work", "wait", "work", "wait"):
         replicas.discard(root, queue, replicas.fetch(root, queue))
     [letter] = replicas.machine.peek("work", 0)
-    assert letter.facts is not None
-    assert letter.facts.route == (BY_QUEUE_NAME, "work")
-    history = [(each.queue, each.count, each.route) for each in letter.facts.history()]
+    assert letter.dead_letter_info is not None
+    assert letter.dead_letter_info.route == (BY_QUEUE_NAME, "work")
+    history = [(each.queue, each.count, each.route) for each in letter.dead_letter_info.history()]
     assert history == [("wait", 2, ("retry", "work")), ("work", 2, None)]
 
 

@@ -172,7 +172,7 @@ def test_deleting_a_queue_frees_its_memory_without_the_collector():
     log.declare("q")
     groups = [c.DeliveryOptions(group=f"customer-{number}") for number in range(1_000)]
     runs = tuple(c.EnqueueRun(0, 1, 1) for _ in groups)
-    command = c.EnqueueFrame(log.root, ("q",), runs, bytes(len(runs)), marks=tuple(groups))
+    command = c.EnqueueFrame(log.root, ("q",), runs, bytes(len(runs)), delivery_options=tuple(groups))
     gc.disable()
     tracemalloc.start()
     try:

@@ -27,11 +27,11 @@ def bury(replicas: Replicas, queue: str = "q", count: int = 1, *, body: bytes = 
     return sent
 
 
-def facts_of(replicas: Replicas, queue: str) -> list[DeadLetterInfo | None]:
+def dead_letter_info_of(replicas: Replicas, queue: str) -> list[DeadLetterInfo | None]:
     """Return why messages are in a queue; nothing shows it to clients yet."""
     moves = replicas.machine._state.queues[queue].moves
     found = [moves.get(key) for key in moves]
-    return [None if origin is None else origin.facts for origin in found]
+    return [None if origin is None else origin.dead_letter_info for origin in found]
 
 
 # --- the limit (N-3) ---
@@ -184,7 +184,7 @@ def test_a_dead_letter_knows_where_it_came_from_why_and_when(replicas: Replicas)
         replicas.now_ms += 1_000
         replicas.give_back(replicas.root, "q", sent)
         times.append(replicas.now_ms)
-    assert facts_of(replicas, "q-dlq") == [DeadLetterInfo("q", "delivery_limit", 2, *times)]
+    assert dead_letter_info_of(replicas, "q-dlq") == [DeadLetterInfo("q", "delivery_limit", 2, *times)]
 
 
 def test_dead_letters_stand_in_the_order_in_which_they_died(replicas: Replicas) -> None:
@@ -266,7 +266,7 @@ def test_a_letter_that_stays_does_not_collect_what_all_later_ones_died_of() -> N
             moves.forget(number + 1, 1)
     assert len(moves) == 1
     assert moves.position(1) == 0
-    assert len(moves._chunks[0].facts) < 100
+    assert len(moves._chunks[0].dead_letter_info) < 100
 
 
 def test_a_purge_of_the_dead_letter_queue_lets_parked_messages_in(replicas: Replicas) -> None:
@@ -339,7 +339,7 @@ def test_dead_letters_of_a_deleted_queue_are_not_those_of_a_new_one_without_dead
     replicas.declare("q", retry_limit=1)
     bury(replicas)
     assert replicas.stats("q").counters.removed == {"delivery_limit": 1}
-    assert replicas.stats("q-dlq").owner == ""
+    assert replicas.stats("q-dlq").source == ""
     assert replicas.apply(DeleteQueue(replicas.root, "q-dlq")) == Done()
 
 

@@ -45,7 +45,9 @@ def publish(replicas, key, *rows):
     """Publish (count, marks) rows, and return the reply and the positions."""
     runs = tuple(EnqueueRun(0, count, 1) for count, _ in rows)
     total = sum(run.count for run in runs)
-    reply = replicas.apply(EnqueueFrame(replicas.root, (key,), runs, bytes(total), marks=tuple(m for _, m in rows)))
+    reply = replicas.apply(
+        EnqueueFrame(replicas.root, (key,), runs, bytes(total), delivery_options=tuple(m for _, m in rows))
+    )
     return reply, [reply.index * limits.BATCH_MESSAGES_MAX + number for number in range(total)]
 
 
@@ -116,7 +118,7 @@ def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_throug
     turns = [number * 4 % len(sizes) for number in range(len(sizes))]
     runs = tuple(EnqueueRun(0, 1, sizes[turn]) for turn in turns)
     marks = tuple(DeliveryOptions(delay_ms=1 + turn) for turn in turns)
-    index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, bytes(sum(sizes)), marks=marks)).index
+    index = replicas.apply(EnqueueFrame(replicas.root, ("q",), runs, bytes(sum(sizes)), delivery_options=marks)).index
     ids = [index * limits.BATCH_MESSAGES_MAX + turns.index(turn) for turn in range(len(sizes))]
     assert replicas.tick(100) == 1
     assert [(each.position, each.size_bytes) for each in replicas.machine.peek("q", -1)] == list(

@@ -113,7 +113,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
         elif rng.random() < 0.3:
             self._apply(c.Bind(caller, name, rng.choice(QUEUES)))
         else:
-            policy = changed_policy(rng, queue.policy, () if queue.own_dlq else TARGETS)
+            policy = changed_policy(rng, queue.options, () if queue.own_dlq else TARGETS)
             if queue.is_dlq:
                 policy = QueuePolicy(message_ttl_ms=policy.message_ttl_ms, retry_delay_ms=policy.retry_delay_ms)
                 policy = replace(policy, limits_exclude_unacked=rng.random() < 0.5)
@@ -178,7 +178,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
         )
         wall_ms = self.model.timer_ms + self.model.first_offset_ms
         marks = tuple(random_marks(rng, wall_ms) for _ in frame.runs) if rng.random() < 0.8 else ()
-        return replace(frame, exchanges=exchanges, marks=marks)
+        return replace(frame, exchanges=exchanges, delivery_options=marks)
 
     # --- consuming ---
     @rule(rng=RANDOMS, count=st.integers(1, 5))
@@ -226,7 +226,7 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
     @rule(rng=RANDOMS)
     def requeue_into_a_full_queue(self, rng: Random) -> None:
         """If its limits exclude unacked messages, the last publishes find the queue above them (Q-2)."""
-        names = [name for name, queue in self.model.queues.items() if queue.policy.limits_exclude_unacked]
+        names = [name for name, queue in self.model.queues.items() if queue.options.limits_exclude_unacked]
         caller, name = rng.choice(self.consumers), rng.choice(names or QUEUES)
         publishes = c.EnqueueBatch((batch(self.replicas.root, (name, b"12")),) * 4)
         self._apply(c.Subscribe(caller, name, caller.consumer, ""))

@@ -17,7 +17,7 @@ def declare(replicas: Replicas, name: str, size: int, policy: QueuePolicy) -> No
 
 
 def publish(replicas: Replicas, key: str, marks: DeliveryOptions) -> int:
-    reply = replicas.apply(frame(replicas.root, (key, b"body"), marks=(marks,)))
+    reply = replicas.apply(frame(replicas.root, (key, b"body"), delivery_options=(marks,)))
     assert isinstance(reply, Enqueued)
     return reply.index * limits.BATCH_MESSAGES_MAX
 

@@ -182,7 +182,7 @@ class QueuesAgainstModel(RuleBasedStateMachine):
             assert (stats.ready, stats.leased, stats.delayed, stats.parked) == counts, name
             assert stats.bytes == queue.bytes()
             assert set(stats.keys) == queue.keys
-            assert stats.owner == queue.owner
+            assert stats.source == queue.owner
             peeked = list(self.replicas.machine.peek(name, 0))
             assert [each.key for each in peeked] == sorted({each.key for each in peeked})
             assert len(peeked) == len(queue)

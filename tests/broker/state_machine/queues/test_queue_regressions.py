@@ -169,7 +169,7 @@ def test_a_dead_letter_queue_left_behind_is_adopted_with_its_messages(replicas: 
     assert replicas.declare("a", size=2, retry_limit=1, dead_letter=True) == Done()
     assert replicas.counts("a-dlq") == (3, 0, 0)
     assert replicas.stats("a-dlq").size == 2
-    assert replicas.stats("a-dlq").owner == "a"
+    assert replicas.stats("a-dlq").source == "a"
     assert replicas.fetch(replicas.root, "a-dlq") == sent
 
 

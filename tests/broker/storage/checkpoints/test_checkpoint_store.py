@@ -52,11 +52,11 @@ class Member:
         """Open the store again after a crash."""
         self.disk.crash(power=power)
         names = self.disk.names(ROOT)
-        facts = newest_checkpoint(self.disk, ROOT, OWNER, names)
-        for name in stale_files(facts, names):
+        dead_letter_info = newest_checkpoint(self.disk, ROOT, OWNER, names)
+        for name in stale_files(dead_letter_info, names):
             self.disk.remove(ROOT / name)
         self.disk.sync_directory(ROOT)
-        self.store = CheckpointStore(self.disk, ROOT, OWNER, facts, file_bytes=FILE_BYTES)
+        self.store = CheckpointStore(self.disk, ROOT, OWNER, dead_letter_info, file_bytes=FILE_BYTES)
         self.pages = PagedBytes()
 
     def change(self, pages: int) -> None:

@@ -428,7 +428,11 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
     broker.apply(RaiseVersion(versions.KNOWN))
     runs = (EnqueueRun(0, 1, 0), EnqueueRun(0, 1, 3_000))
     command = EnqueueFrame(
-        CALLER, (QUEUE,), runs, memoryview(bytes(3_000)), marks=(DeliveryOptions(priority=7), DeliveryOptions())
+        CALLER,
+        (QUEUE,),
+        runs,
+        memoryview(bytes(3_000)),
+        delivery_options=(DeliveryOptions(priority=7), DeliveryOptions()),
     )
     empty = []
     for _ in range(6):

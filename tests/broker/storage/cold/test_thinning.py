@@ -131,7 +131,7 @@ def publish_of(label: Label, headers: bytes, body: bytes) -> EnqueueFrame:
         memoryview(body),
         headers=join_headers([(1, headers)]),
         exchanges=("", label.exchange) if label.exchange else (),
-        marks=(marks,) if marks != NO_DELIVERY_OPTIONS or not body else (),
+        delivery_options=(marks,) if marks != NO_DELIVERY_OPTIONS or not body else (),
     )
 
 

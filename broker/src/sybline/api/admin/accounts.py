@@ -40,13 +40,15 @@ _CHANNEL_MODES: Final = {
 class AccountAdministration:
     """The methods of the service."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, accounts: AccountMethods, activity: ActivityDirectory) -> None:
-        self._parts = parts
-        self._log = parts.log
-        self._machine = parts.machine
-        self._token_ms = parts.settings.token_ms
-        self._stored = parts.stored_sessions
-        self._cluster_id = parts.cluster_id
+    def __init__(
+        self, api_context: ApiContext, gate: Gate, accounts: AccountMethods, activity: ActivityDirectory
+    ) -> None:
+        self._api_context = api_context
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._token_ms = api_context.settings.token_ms
+        self._stored = api_context.stored_sessions
+        self._cluster_id = api_context.cluster_id
         self._gate = gate
         self._activity = activity
         self._accounts = accounts
@@ -61,7 +63,7 @@ class AccountAdministration:
         return pb.WhoAmIResponse(
             username=caller.user,
             roles=user.roles,
-            vhost=self._parts.vhost_name(caller.vhost),
+            vhost=self._api_context.vhost_name(caller.vhost),
             rights=list(map(_show_right, vhost.permissions_of(caller.user))),
             token_ends_in_ms=self._left_ms(await self._gate.token_until_ms(call)),
             session=caller.consumer.hex(),
@@ -111,8 +113,8 @@ class AccountAdministration:
         await self._admit_listing(call)
         if request.password_hashes and not self._machine().is_root(call.caller.user):
             text = "password hashes are only for users with the role ROOT"
-            raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
-        vhost, names = self._machine().vhost(call.caller.vhost), self._parts.vhost_names()
+            raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
+        vhost, names = self._machine().vhost(call.caller.vhost), self._api_context.vhost_names()
         users = {user.name: user for user in vhost.users() if user.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(users), request.page_size, request.page_token)
         shown = [self._show_user(users[name], names) for name in page]
@@ -238,7 +240,7 @@ class AccountAdministration:
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
     async def _add_channels(self, call: Call, sessions: list[pb.Session]) -> None:
-        vhost = self._parts.vhost_name(call.caller.vhost)
+        vhost = self._api_context.vhost_name(call.caller.vhost)
         own = [each for each in sessions if each.connection.session == each.id and each.connection.vhost == vhost]
         connections = {bytes.fromhex(each.id): each.connection for each in own}
         for session, found in (await self._activity.find_channels(call, list(connections))).items():
@@ -272,7 +274,7 @@ class AccountAdministration:
             ),
             connection=None
             if connection is None
-            else _show_connection(connection, members, self._parts.vhost_name(connection.vhost)),
+            else _show_connection(connection, members, self._api_context.vhost_name(connection.vhost)),
         )
 
     # --- helpers ---

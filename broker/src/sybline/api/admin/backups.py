@@ -34,8 +34,8 @@ _CHECK_S: Final = 0.25  # The interval for checking whether the snapshot must be
 class BackupsService(grpc.GenericRpcHandler):
     """Serves ReadSnapshot."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, dispatcher: Dispatcher, long_calls: LongCalls) -> None:
-        self._parts = parts
+    def __init__(self, api_context: ApiContext, gate: Gate, dispatcher: Dispatcher, long_calls: LongCalls) -> None:
+        self._api_context = api_context
         self._gate = gate
         self._long_calls = long_calls
         self._handler = dispatcher.stream_handler(_PATH, self._serve)
@@ -43,14 +43,14 @@ class BackupsService(grpc.GenericRpcHandler):
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
         """Return the handler of a call, or None if it is for another service."""
-        return self._handler if handler_call_details.method == _PATH and self._parts.open_snapshot else None
+        return self._handler if handler_call_details.method == _PATH and self._api_context.open_snapshot else None
 
     async def _serve(self, call: Call) -> None:
         await self._gate.catch_up(call)
         self._gate.check(call, Action.MANAGE_CLUSTER)
-        if not self._parts.machine().is_root(call.caller.user):
+        if not self._api_context.machine().is_root(call.caller.user):
             text = "backups are only for users with the role ROOT"
-            raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", facts={"role": ROOT})
+            raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         if self._streams >= limits.BACKUPS_AT_ONCE_MAX:
             text = "limit reached: {} backups are reading from this member"
             raise call_error("RESOURCE_EXHAUSTED", text, self._streams, reason="LIMIT")
@@ -63,13 +63,13 @@ class BackupsService(grpc.GenericRpcHandler):
             self._streams -= 1
 
     async def _open(self) -> PinnedSnapshot:
-        assert self._parts.open_snapshot is not None
-        opening = asyncio.ensure_future(self._parts.open_snapshot())
-        ends_s = self._parts.clock.monotonic_s() + limits.BACKUP_IDLE_S_MAX
+        assert self._api_context.open_snapshot is not None
+        opening = asyncio.ensure_future(self._api_context.open_snapshot())
+        ends_s = self._api_context.clock.monotonic_s() + limits.BACKUP_IDLE_S_MAX
         try:
             while not (await asyncio.wait({opening}, timeout=_CHECK_S))[0]:
                 self._check_running()
-                if self._parts.clock.monotonic_s() > ends_s:
+                if self._api_context.clock.monotonic_s() > ends_s:
                     raise _lost("this member wrote no checkpoint in time; its disk may be full")
         except (CallError, asyncio.CancelledError):
             if not opening.cancel() and opening.exception() is None:
@@ -114,12 +114,12 @@ class BackupsService(grpc.GenericRpcHandler):
             _check_pinned(snapshot)  # otherwise the file may have changed during the read
 
     def _describe(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
-        machine, origin = self._parts.machine(), snapshot.origin
+        machine, origin = self._api_context.machine(), snapshot.origin
         hashes = (each.password for each in machine.credentials())
         return pb.SnapshotDescription(
-            cluster_id=self._parts.cluster_id,
+            cluster_id=self._api_context.cluster_id,
             cluster_uid=snapshot.cluster_uid,
-            member=self._parts.log.status().member,
+            member=self._api_context.log.status().member,
             index=snapshot.index,
             term=snapshot.term,
             state_version=machine.version,

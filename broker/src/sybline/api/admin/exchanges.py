@@ -47,8 +47,8 @@ _BEFORE_ALL: Final = Binding("", "", "", to_exchange=False)
 class ExchangeAdministration:
     """The handlers."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, activity: ActivityDirectory) -> None:
-        self._machine = parts.machine
+    def __init__(self, api_context: ApiContext, gate: Gate, activity: ActivityDirectory) -> None:
+        self._machine = api_context.machine
         self._gate = gate
         self._activity = activity
 

@@ -78,16 +78,16 @@ def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
 
 def show_verdict(verdict: Verdict, view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.MayStopResponse:
     """Convert a MayStop decision and its evidence."""
-    facts = verdict.evidence
+    evidence = verdict.evidence
     return admin.MayStopResponse(
         allowed=verdict.allowed,
         reason=_STOP_REASONS[verdict.reason],
         text=verdict.text,
         evidence=admin.StopEvidence(
-            voters=facts.voters,
-            quorum=facts.quorum,
-            fit_without_it=facts.fit_without_it,
-            hand_over_to=facts.hand_over_to or 0,
+            voters=evidence.voters,
+            quorum=evidence.quorum,
+            fit_without_it=evidence.fit_without_it,
+            hand_over_to=evidence.hand_over_to or 0,
             heard_age_ms_max=_ms(heard_s),
             lag_entries_max=limits.CAUGHT_UP_LAG_ENTRIES_MAX,
             membership=show_membership(view, heard_s, is_confirmed=is_confirmed),

@@ -53,11 +53,13 @@ _BACKUP_ID_MAX: Final = 100  # characters
 class Members:
     """The membership methods."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials, activity: ActivityDirectory) -> None:
-        self._log = parts.log
-        self._cluster_id = parts.cluster_id
-        self._facts = parts.member_health_info
-        self._heard_s = parts.election_s
+    def __init__(
+        self, api_context: ApiContext, gate: Gate, credentials: Credentials, activity: ActivityDirectory
+    ) -> None:
+        self._log = api_context.log
+        self._cluster_id = api_context.cluster_id
+        self._health_info = api_context.member_health_info
+        self._heard_s = api_context.election_s
         self._gate = gate
         self._activity = activity
         self._credentials = credentials
@@ -77,7 +79,7 @@ class Members:
     async def member_status(self, call: Call, _: admin.MemberStatusRequest) -> bytes:
         """Return the local status of this member."""
         await self._admit_also_without_leader(call)
-        view, status, facts = self._log.membership(), self._log.status(), self._facts()
+        view, status, health_info = self._log.membership(), self._log.status(), self._health_info()
         configuration = view.configuration
         own = configuration.get(view.member)
         return admin.MemberStatusResponse(
@@ -86,9 +88,9 @@ class Members:
             cluster_uid=configuration.cluster_uid,
             configuration_version=configuration.version,
             removed=view.removed,
-            ready=not facts.not_ready_because,
-            not_ready_because=facts.not_ready_because,
-            version=facts.version,
+            ready=not health_info.not_ready_because,
+            not_ready_because=health_info.not_ready_because,
+            version=health_info.version,
             raft_role=RAFT_ROLES[status.role],
             term=status.term,
             leader=status.leader or 0,
@@ -96,27 +98,27 @@ class Members:
             last_index=status.last_index,
             commit_index=status.commit_index,
             applied_index=status.applied_index,
-            log_bytes=facts.log_bytes,
-            log_live_bytes=facts.log_live_bytes,
-            disk_free_bytes=facts.disk_free_bytes,
+            log_bytes=health_info.log_bytes,
+            log_live_bytes=health_info.log_live_bytes,
+            disk_free_bytes=health_info.disk_free_bytes,
             publishes_refused_because=_describe_alarm(self._log.shortage()),
-            config_sha256=facts.config_sha256,
-            settings_pending=facts.settings_pending,
-            settings_refused_because=facts.settings_refused_because,
+            config_sha256=health_info.config_sha256,
+            settings_pending=health_info.settings_pending,
+            settings_refused_because=health_info.settings_refused_because,
             last_log_term=status.last_log_term,
             configured=map(show_member, configuration.members),
-            short_of=facts.short_of,
-            settings_outweighed=facts.settings_outweighed,
-            session_store_unreachable_because=facts.session_store_unreachable_because,
-            grpc_engine=facts.grpc_engine,
+            short_of=health_info.short_of,
+            settings_outweighed=health_info.settings_outweighed,
+            session_store_unreachable_because=health_info.session_store_unreachable_because,
+            grpc_engine=health_info.grpc_engine,
             last_backup=self._show_last_backup(),
-            scrapes=facts.scrapes,
-            last_scrape_age_ms=int(facts.last_scrape_age_s * 1000),
+            scrapes=health_info.scrapes,
+            last_scrape_age_ms=int(health_info.last_scrape_age_s * 1000),
             certificates=[
                 admin.MemberCertificate(
                     usage=each.usage, ends_in_ms=max(0, int(each.left_s * 1000)), ends_soon=each.ends_soon
                 )
-                for each in facts.certificates
+                for each in health_info.certificates
             ],
         ).SerializeToString()
 

@@ -46,10 +46,10 @@ _SCANNED_AT_ONCE: Final = 10_000  # Messages to scan before yielding to the even
 class MessageAdministration:
     """The methods about messages."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, bodies: BodyReader) -> None:
-        self._log = parts.log
-        self._machine = parts.machine
-        self._parts = parts
+    def __init__(self, api_context: ApiContext, gate: Gate, bodies: BodyReader) -> None:
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._api_context = api_context
         self._gate = gate
         self._bodies = bodies
 
@@ -103,7 +103,9 @@ class MessageAdministration:
             failures=peeked.failures,
             age_ms=max(0, self._log.now_ms() - peeked.entered_ms),
             headers=read_header_set(headers) if headers else None,
-            dead_letter=None if peeked.facts is None else show_dead_letter(peeked.facts, wall_time(self._parts)),
+            dead_letter=None
+            if peeked.dead_letter_info is None
+            else show_dead_letter(peeked.dead_letter_info, wall_time(self._api_context)),
             session=peeked.holder.hex(),
             destination=streams_pb2.Destination(exchange=label.exchange, routing_key=label.routing_key),
             priority=label.priority,
@@ -188,7 +190,11 @@ class MessageAdministration:
         scanned = 0
         for peeked in islice(self._machine().peek(queue, after), _SCANNED_AT_ONCE):
             scanned, after = scanned + 1, peeked.key
-            if peeked.state in (READY, BLOCKED) and peeked.facts is not None and reason in ("", peeked.facts.reason):
+            if (
+                peeked.state in (READY, BLOCKED)
+                and peeked.dead_letter_info is not None
+                and reason in ("", peeked.dead_letter_info.reason)
+            ):
                 found.append(peeked.position)
                 if len(found) == amount:
                     return _ranges(found), after

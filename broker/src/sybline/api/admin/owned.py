@@ -25,8 +25,8 @@ from sybline.v1 import accounts_pb2, queues_pb2
 class OwnerMethods:
     """The handlers."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials) -> None:
-        self._machine = parts.machine
+    def __init__(self, api_context: ApiContext, gate: Gate, credentials: Credentials) -> None:
+        self._machine = api_context.machine
         self._gate = gate
         self._credentials = credentials
 

@@ -43,11 +43,11 @@ from sybline.v1 import queues_pb2 as pb
 class QueueAdministration:
     """The handlers of the methods that manage queues."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, consumers: ConsumerDirectory) -> None:
-        self._parts = parts
-        self._log = parts.log
-        self._machine = parts.machine
-        self._settings = parts.settings
+    def __init__(self, api_context: ApiContext, gate: Gate, consumers: ConsumerDirectory) -> None:
+        self._api_context = api_context
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._settings = api_context.settings
         self._gate = gate
         self._consumers = consumers
 
@@ -87,7 +87,7 @@ class QueueAdministration:
         if stats is None or access is None:
             raise queue_not_found(name)
         shown = show_queue(stats, access, self._log.now_ms())
-        if any(stats.matched):
+        if any(stats.policies):
             shown.option_sources.update(machine.option_sources(key))
         if (owner := machine.queue_owner(key)) is not None:
             shown.owner.name, shown.owner.data = owner.name, owner.data
@@ -101,13 +101,13 @@ class QueueAdministration:
         def has_route(exchange: str, key: str) -> bool:
             return bool(vhost.queues_of(key, exchange) or (not exchange and machine.queue_number(vhost.key(key))))
 
-        options = QueueOptions.from_policy(machine.queue_policy(vhost.key(name)))
+        options = QueueOptions.from_policy(machine.queue_options(vhost.key(name)))
         warnings = find_warnings(options, has_exchange=lambda each: bool(vhost.exchange(each)), has_route=has_route)
         misspelled = list_misspellings(machine.queue_definition(vhost.key(name)).table)
         return [*warnings, *(f"the argument {each} has no effect; did you mean {meant}?" for each, meant in misspelled)]
 
     def _declarations(self, call: Call) -> QueueDeclarations:
-        return QueueDeclarations(self._parts, call.caller, partial(self._gate.propose, call))
+        return QueueDeclarations(self._api_context, call.caller, partial(self._gate.propose, call))
 
     # --- changes ---
     async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
@@ -259,7 +259,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
     producers, consumers = access
     counters = stats.counters
     limits, options = _show_options(stats.declared.own)
-    policy, operator_policy = stats.matched
+    policy, operator_policy = stats.policies
     return pb.Queue(
         name=stats.name,
         routing_keys=stats.keys,
@@ -267,10 +267,10 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
         options=options,
         policy=policy.name if policy else None,
         operator_policy=operator_policy.name if operator_policy else None,
-        effective_options=_show_options(stats.effective)[1] if any(stats.matched) else None,
+        effective_options=_show_options(stats.effective)[1] if any(stats.policies) else None,
         definition=show_definition(stats.declared.definition),
         dead_letter_queue=stats.dead_letters,
-        dead_letters_of=stats.owner,
+        dead_letters_of=stats.source,
         access={"producers": producers, "consumers": consumers},
         counts={
             "ready": stats.ready,

@@ -28,26 +28,32 @@ ACCOUNTS_SERVICE_NAME: Final = "sybline.v1.Accounts"
 
 def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tuple[Service, ...]:
     """Return the services."""
-    parts, gate = services.parts, services.gate
-    credentials = Credentials(parts)
+    api_context, gate = services.api_context, services.gate
+    credentials = Credentials(api_context)
     accounts = AccountMethods(gate, credentials)
-    settings = SettingsAdministration(parts, gate)
-    owned = OwnerMethods(parts, gate, credentials)
+    settings = SettingsAdministration(api_context, gate)
+    owned = OwnerMethods(api_context, gate, credentials)
     queues = _queue_methods(
-        QueueAdministration(parts, gate, services.directory), MessageAdministration(parts, gate, services.bodies), owned
+        QueueAdministration(api_context, gate, services.directory),
+        MessageAdministration(api_context, gate, services.bodies),
+        owned,
     )
     activity = services.activity
-    members = Members(parts, gate, credentials, activity)
+    members = Members(api_context, gate, credentials, activity)
     return (
         Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(members, settings, accounts)),
         Service(QUEUES_SERVICE_NAME, dispatcher, queues),
-        Service(EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(parts, gate, activity))),
-        Service(VHOSTS_SERVICE_NAME, dispatcher, _vhost_methods(VhostAdministration(parts, gate))),
+        Service(
+            EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(api_context, gate, activity))
+        ),
+        Service(VHOSTS_SERVICE_NAME, dispatcher, _vhost_methods(VhostAdministration(api_context, gate))),
         Service(
             ACCOUNTS_SERVICE_NAME,
             dispatcher,
             _account_methods(
-                AccountAdministration(parts, gate, accounts, activity), PermissionMethods(services.permissions), owned
+                AccountAdministration(api_context, gate, accounts, activity),
+                PermissionMethods(services.permissions),
+                owned,
             ),
         ),
     )

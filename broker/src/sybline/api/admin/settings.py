@@ -18,9 +18,9 @@ _SOURCES: Final = {source: getattr(admin, f"SETTING_SOURCE_{source.name}") for s
 class SettingsAdministration:
     """ListSettings and UpdateSettings."""
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._machine = parts.machine
-        self._settings = parts.settings
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._machine = api_context.machine
+        self._settings = api_context.settings
         self._gate = gate
 
     async def list_settings(self, call: Call, _: admin.ListSettingsRequest) -> bytes:

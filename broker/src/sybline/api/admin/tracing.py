@@ -83,7 +83,7 @@ def _visible(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator[Hop]
 
 def _show(machine: StateMachine, caller: Caller, hop: Hop) -> pb.RouteHop:
     if hop.remark == "full":
-        remark = f"is full, and {_OVERFLOWS[machine.queue_policy(caller.key(hop.name)).overflow]}"
+        remark = f"is full, and {_OVERFLOWS[machine.queue_options(caller.key(hop.name)).overflow]}"
     else:
         remark = _REMARKS[hop.remark]
     via = _VIAS[hop.via].format(hop.key)

@@ -17,10 +17,10 @@ from sybline.v1 import vhosts_pb2 as pb
 class VhostAdministration:
     """The handlers."""
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._machine = parts.machine
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._machine = api_context.machine
         self._gate = gate
-        self._operations = VhostOperations(parts, gate)
+        self._operations = VhostOperations(api_context, gate)
 
     async def list_vhosts(self, call: Call, _: pb.ListVhostsRequest) -> bytes:
         """Return the virtual hosts that the caller may name."""

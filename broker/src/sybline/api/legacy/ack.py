@@ -20,9 +20,9 @@ from sybline.v1 import mq_pb2
 class AckMethods:
     """The ack and nack methods."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, ids: MessageIds) -> None:
-        self._log = parts.log
-        self._polls = parts.polls
+    def __init__(self, api_context: ApiContext, gate: Gate, ids: MessageIds) -> None:
+        self._log = api_context.log
+        self._polls = api_context.polls
         self._gate = gate
         self._ids = ids
 

@@ -22,9 +22,9 @@ from sybline.v1 import mq_pb2
 class LeaderMethod:
     """The method IsLeaderNode."""
 
-    def __init__(self, parts: ApiContext) -> None:
-        self._log = parts.log
-        self._has_shared_address = parts.has_shared_address
+    def __init__(self, api_context: ApiContext) -> None:
+        self._log = api_context.log
+        self._has_shared_address = api_context.has_shared_address
 
     async def is_leader_node(self, call: Call, _: mq_pb2.LeaderNodeRequest) -> bytes:
         """Return whether the caller should stay with this member."""

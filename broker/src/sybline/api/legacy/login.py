@@ -22,13 +22,13 @@ _NO_TOKEN = b""
 class SessionMethods:
     """The methods Login and LogOut."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, credentials: Credentials) -> None:
+    def __init__(self, api_context: ApiContext, gate: Gate, credentials: Credentials) -> None:
         self._gate = gate
         self._credentials = credentials
-        self._token_ms = parts.settings.token_ms
-        self._log = parts.log
-        self._machine = parts.machine
-        self._stored = parts.stored_sessions
+        self._token_ms = api_context.settings.token_ms
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._stored = api_context.stored_sessions
 
     async def login(self, call: Call, request: mq_pb2.Credentials) -> bytes:
         """Verify a password. The response headers carry the user name and the token, and no other key (wire §3)."""

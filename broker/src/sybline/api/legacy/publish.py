@@ -23,8 +23,8 @@ from sybline.v1 import mq_pb2
 class PublishMethods:
     """The publish methods."""
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._body_bytes_max = parts.body_bytes_max
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._body_bytes_max = api_context.body_bytes_max
         self._gate = gate
 
     async def submit_message(self, call: Call, request: mq_pb2.MessageInfo) -> bytes:

@@ -20,15 +20,15 @@ from sybline.v1 import mq_pb2
 class Queues:
     """The handlers for queues and their bindings."""
 
-    def __init__(self, parts: ApiContext, gate: Gate) -> None:
-        self._parts = parts
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._api_context = api_context
         self._gate = gate
 
     async def create_queue(self, call: Call, request: mq_pb2.QueueInfo) -> bytes:
         """Create a queue with its binding, and its dead-letter queue if asked (Q-1)."""
         check_new_queue(request)
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
-        if self._parts.machine().queue_number(call.caller.key(request.name)):
+        if self._api_context.machine().queue_number(call.caller.key(request.name)):
             await self._gate.catch_up(call)
         attempts = request.retryLimit or int(request.hasDLQueue)  # N-4
         requested = QueueRequest(
@@ -36,7 +36,7 @@ class Queues:
             options=QueueOptions(max_messages=request.size, max_bytes=0, max_attempts=attempts),
             defaults=QueueOptions(max_attempts=None if request.retryLimit else attempts),
         )
-        declarations = QueueDeclarations(self._parts, call.caller, partial(self._gate.propose, call))
+        declarations = QueueDeclarations(self._api_context, call.caller, partial(self._gate.propose, call))
         reply = await declarations.declare(request.name, request.routingKey, requested, retry_limit=request.retryLimit)
         if isinstance(reply, Rejected):
             raise rejection_error(reply)

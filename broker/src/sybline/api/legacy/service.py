@@ -22,16 +22,20 @@ SERVICE_NAME: Final = "MQ.MQEndpoints"
 
 def build_mq_service(services: MemberServices, dispatcher: Dispatcher) -> Service:
     """Return the service."""
-    return Service(SERVICE_NAME, dispatcher, _methods(services.parts, services.gate, FetchMethod(services)))
+    return Service(SERVICE_NAME, dispatcher, _methods(services.api_context, services.gate, FetchMethod(services)))
 
 
-def _methods(parts: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
+def _methods(api_context: ApiContext, gate: Gate, fetching: FetchMethod) -> tuple[Method[Any], ...]:
     """Return all methods, in the order of the wire contract."""
-    ids = MessageIds(parts.cluster_id)
-    credentials = Credentials(parts)
-    publishing, acking, queues = PublishMethods(parts, gate), AckMethods(parts, gate, ids), Queues(parts, gate)
-    sessions, accounts = SessionMethods(parts, gate, credentials), AccountMethods(gate, credentials)
-    leadership = LeaderMethod(parts)
+    ids = MessageIds(api_context.cluster_id)
+    credentials = Credentials(api_context)
+    publishing, acking, queues = (
+        PublishMethods(api_context, gate),
+        AckMethods(api_context, gate, ids),
+        Queues(api_context, gate),
+    )
+    sessions, accounts = SessionMethods(api_context, gate, credentials), AccountMethods(gate, credentials)
+    leadership = LeaderMethod(api_context)
     return (
         Method("GetMessages", mq.RequestMessageData.FromString, fetching.get_messages),
         Method("SubmitMessage", mq.MessageInfo.FromString, publishing.submit_message, is_publish=True),

@@ -19,7 +19,7 @@ from sybline.api.delivery_columns import fill_response
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.preauth import read_request
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.bodies import DISK_S, MemoryClaim
+from sybline.delivery.bodies import DISK_S, MemoryRequest
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.rows import Rows
@@ -49,7 +49,7 @@ class ConsumeStream:
     _consumer: Consumer  # It exists once the first request is accepted.
 
     def __init__(self, services: MemberServices, call: Call) -> None:
-        self._parts = services.parts
+        self._api_context = services.api_context
         self._gate = services.gate
         self._bodies = services.bodies
         self._consumers = services.gate.consumers
@@ -269,8 +269,8 @@ class ConsumeStream:
         missing = sum([each.count for each in deliveries])  # Ends up as the number of bodies that were deleted.
         body_bytes = 0
         with ExitStack() as held:
-            claim = MemoryClaim(self._parts.holder(self._call.caller), DISK_S, held.callback)
-            async for rows in self._bodies.read(queue, deliveries, claim, within_s=DISK_S):
+            memory = MemoryRequest(self._api_context.holder(self._call.caller), DISK_S, held.callback)
+            async for rows in self._bodies.read(queue, deliveries, memory, within_s=DISK_S):
                 missing -= rows.messages
                 body_bytes += rows.body_bytes
                 await write(self._encode(rows))
@@ -278,7 +278,7 @@ class ConsumeStream:
 
     def _encode(self, rows: Rows) -> bytes:
         response = self._begin_response()
-        fill_response(rows, response, wall_time(self._parts))
+        fill_response(rows, response, wall_time(self._api_context))
         return _BODIES.encode(response, map(_bodies, rows.rows), rows.body_bytes)
 
 

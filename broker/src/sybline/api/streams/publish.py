@@ -68,9 +68,9 @@ class PublishStream:
     """One open stream."""
 
     def __init__(self, services: MemberServices, call: Call) -> None:
-        self._parts = parts = services.parts
+        self._api_context = services.api_context
         self._publisher = services.gate.publisher
-        self._frames_bytes_max = parts.in_flight.budget.stream_bytes
+        self._frames_bytes_max = self._api_context.in_flight.budget.stream_bytes
         self._call = call
         self._try_write = find_try_write(call.context)
         self._work: Awaitable[None] | None = None  # It must end before the next frame is read.
@@ -128,7 +128,7 @@ class PublishStream:
         return self._work is None and self._has_room()
 
     async def _propose_large_frame(self, raw: bytes) -> None:
-        holder = self._parts.holder(self._call.caller)
+        holder = self._api_context.holder(self._call.caller)
         reservation = await self._publisher.memory.reserve(holder, len(raw), within_s=limits.CALL_DEADLINE_S_DEFAULT)
         with ExitStack() as undo:
             undo.callback(reservation.release)
@@ -148,9 +148,11 @@ class PublishStream:
                 "frame", "frame of {} bytes exceeds the limit of {} bytes", len(raw), limits.MESSAGE_BYTES_MAX
             )
         first, bodies = self._check_numbers(request), memoryview(data)[start:end]
-        content = read_frame(request, bodies, first, self._call.caller, self._parts.body_bytes_max)
-        if len(content.command.headers.sets) > 1 and split_by_headers(self._parts.machine(), request, content):
-            content = read_frame(request, bodies, first, self._call.caller, self._parts.body_bytes_max, is_split=True)
+        content = read_frame(request, bodies, first, self._call.caller, self._api_context.body_bytes_max)
+        if len(content.command.headers.sets) > 1 and split_by_headers(self._api_context.machine(), request, content):
+            content = read_frame(
+                request, bodies, first, self._call.caller, self._api_context.body_bytes_max, is_split=True
+            )
         frame = _Frame(content, len(raw), reservation)
         if frame.last > SEQUENCE_MAX:
             raise invalid("sequence", "sequence {} exceeds the limit of {}", frame.last, SEQUENCE_MAX)
@@ -167,7 +169,7 @@ class PublishStream:
         return parts
 
     def _needs_parts(self, command: EnqueueFrame) -> bool:
-        machine = self._parts.machine()
+        machine = self._api_context.machine()
         if machine.version < EnqueuePart.since:
             return False
         is_begun = command.after < machine.last_sequence(command.caller, command.producer) < command.sequence
@@ -180,10 +182,10 @@ class PublishStream:
         firsts = list(accumulate((row.count for row in content.rows), initial=frame.first))
         rejected: dict[int, PartRejected] = {}  # By `after`. A later reply may repeat or extend one.
         outcome: Outcome = _NOT_PROPOSED
-        start, caller, body_bytes_max = 0, self._call.caller, self._parts.body_bytes_max
+        start, caller, body_bytes_max = 0, self._call.caller, self._api_context.body_bytes_max
         try:
             while start < len(content.rows):
-                machine, outcome = self._parts.machine(), _NOT_PROPOSED
+                machine, outcome = self._api_context.machine(), _NOT_PROPOSED
                 stored = machine.last_sequence(caller, request.producer)
                 if firsts[start] <= stored < frame.last:  # An earlier stream has got this far, with cuts of its own.
                     start = bisect_right(firsts, stored + 1) - 1

@@ -108,7 +108,7 @@ def read_frame(
         bodies,
         exchanges=exchanges,
         headers=() if headers is None else [headers.sets[headers.numbers[at]] for at in kept],
-        marks=[options.marks[at] for at in kept] if options.marks else (),
+        delivery_options=[options.delivery_options[at] for at in kept] if options.delivery_options else (),
         numbering=(request.producer, first - 1, first - 1 + sum([row.count for row in rows])),
     )
     return FrameContent(command, rows, rejected)

@@ -1,4 +1,4 @@
-"""Validates the destinations and the option columns of a publish frame, and converts the options to marks (F-1)."""
+"""Validates the destinations and the option columns of a publish frame, and converts them to delivery options (F-1)."""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -20,9 +20,9 @@ _UNIX_SECONDS: Final = range(10**9, 10**10)  # The years 2001 to 2286. As millis
 
 
 class RowOptions(NamedTuple):
-    """The marks of each row of a frame, and the errors of the rows with an invalid option or destination."""
+    """The options of each row of a frame, and the errors of the rows with an invalid option or destination."""
 
-    marks: list[DeliveryOptions]
+    delivery_options: list[DeliveryOptions]
     errors: dict[int, CallError]  # Keyed by row.
 
 
@@ -59,14 +59,14 @@ def read_options(
     errors = {at: invalid_keys[key] for at, key in enumerate(key_numbers) if key in invalid_keys}
     if not has_options(request):
         return RowOptions([], errors)
-    marks = _read_marks(request, len(key_numbers))
-    invalid_marks = {each: error for each in set(marks) if (error := _marks_error(each))}
-    if invalid_marks:
-        errors |= {at: invalid_marks[each] for at, each in enumerate(marks) if each in invalid_marks}
-    return RowOptions(marks, errors)
+    delivery_options = _read_delivery_options(request, len(key_numbers))
+    invalid_options = {each: error for each in set(delivery_options) if (error := _options_error(each))}
+    if invalid_options:
+        errors |= {at: invalid_options[each] for at, each in enumerate(delivery_options) if each in invalid_options}
+    return RowOptions(delivery_options, errors)
 
 
-def _read_marks(request: pb.PublishRequest, rows: int) -> list[DeliveryOptions]:
+def _read_delivery_options(request: pb.PublishRequest, rows: int) -> list[DeliveryOptions]:
     if rows > limits.MARKED_ROWS_MAX:
         text = "frame of {} rows with publish options exceeds the limit of {}"
         raise invalid("sizes", text, rows, limits.MARKED_ROWS_MAX)
@@ -89,19 +89,19 @@ def _destination_error(routing_key: str, exchange: str) -> CallError | None:
     return None
 
 
-def _marks_error(marks: DeliveryOptions) -> CallError | None:
-    if marks.delay_ms and marks.deliver_at_ms:
+def _options_error(delivery_options: DeliveryOptions) -> CallError | None:
+    if delivery_options.delay_ms and delivery_options.deliver_at_ms:
         return invalid("deliver_at_ms", "a message may have either delay_ms or deliver_at_ms, not both")
-    if marks.deliver_at_ms in _UNIX_SECONDS:
+    if delivery_options.deliver_at_ms in _UNIX_SECONDS:
         text = "deliver_at_ms must be a Unix time in milliseconds, but {} looks like seconds"
-        return invalid("deliver_at_ms", text, marks.deliver_at_ms)
+        return invalid("deliver_at_ms", text, delivery_options.deliver_at_ms)
     for option, value, most in (
-        ("delay_ms", marks.delay_ms, limits.DELAY_MS_MAX),
-        ("ttl_ms", marks.ttl_ms, limits.TTL_MS_MAX),
-        ("priority", marks.priority, limits.PRIORITY_MAX),
+        ("delay_ms", delivery_options.delay_ms, limits.DELAY_MS_MAX),
+        ("ttl_ms", delivery_options.ttl_ms, limits.TTL_MS_MAX),
+        ("priority", delivery_options.priority, limits.PRIORITY_MAX),
     ):
         if value > most:
             return invalid(option, "{} must be from 0 to {}, not {}", Word(option), most, value)
-    if (size := len(marks.group.encode())) > limits.GROUP_BYTES_MAX:
+    if (size := len(delivery_options.group.encode())) > limits.GROUP_BYTES_MAX:
         return invalid("group", "group of {} bytes exceeds the limit of {} bytes", size, limits.GROUP_BYTES_MAX)
     return None

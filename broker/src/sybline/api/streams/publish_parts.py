@@ -49,7 +49,7 @@ def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content:
 
 def is_light(vhost: VhostReads, command: EnqueueFrame) -> bool:
     """Return whether a frame needs no cut, and may share a turn of the event loop with others of its stream."""
-    budget = EntryBudget(vhost, command.caller, is_marked=bool(command.marks))
+    budget = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options))
     destinations = vhost.destinations(command)
     for run in command.runs:
         runs = 1 + run.count // SIZES_PER_RUN if has_own_sizes(run.size_bytes) else 1
@@ -61,10 +61,10 @@ def is_light(vhost: VhostReads, command: EnqueueFrame) -> bool:
 def find_cut(vhost: VhostReads, content: FrameContent, start: int) -> int:
     """Return the end of the part that begins with the row `start`. It has at least one row."""
     command, destinations = content.command, vhost.destinations(content.command)
-    budget, key_number = EntryBudget(vhost, command.caller, is_marked=bool(command.marks)), None
+    budget, key_number = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options)), None
     for at in range(start, len(content.rows)):
         row = content.rows[at]
-        joins_run = row.key_number == key_number and not command.marks
+        joins_run = row.key_number == key_number and not command.delivery_options
         key_number = row.key_number
         if not budget.spend(destinations.of(key_number), min(1, row.count / ROW_MESSAGES) if joins_run else 1):
             return max(at, start + 1)

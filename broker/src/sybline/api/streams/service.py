@@ -31,7 +31,7 @@ class StreamsService(grpc.GenericRpcHandler):
     def __init__(self, services: MemberServices, dispatcher: Dispatcher, *, age_s: float) -> None:
         """A stream ends after `age_s` seconds, with 10% jitter, and the client opens another one."""
         self._services = services
-        self._parts = services.parts
+        self._api_context = services.api_context
         self._gate = services.gate
         self._long_calls = services.long_calls
         self._age_s = min(age_s, limits.STREAM_AGE_S_MAX)
@@ -56,7 +56,7 @@ class StreamsService(grpc.GenericRpcHandler):
             with self._long_calls.opened(call.caller, stream.end):
                 age_s = self._age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
                 if is_external(call.caller.consumer):  # The state machine does not know when its token expires.
-                    left_ms = await self._gate.token_until_ms(call) - self._parts.log.now_ms()
+                    left_ms = await self._gate.token_until_ms(call) - self._api_context.log.now_ms()
                     age_s = min(age_s, left_ms / 1000)
                 timer = asyncio.get_running_loop().call_later(age_s, stream.end)
                 try:

@@ -47,9 +47,9 @@ class _Messaging:
     """The methods of the service."""
 
     def __init__(self, services: MemberServices) -> None:
-        self._parts = services.parts
+        self._api_context = services.api_context
         self._gate = services.gate
-        self._ids = MessageIds(services.parts.cluster_id)
+        self._ids = MessageIds(services.api_context.cluster_id)
         self._fetcher = Fetcher(services, self._encode, lease_bytes=LEASE_BYTES)
 
     async def publish_message(self, call: Call, request: pb.PublishMessageRequest) -> bytes:
@@ -62,16 +62,19 @@ class _Messaging:
             check_idempotency_key(key)
         body = request.body
         content = read_frame(
-            _as_frame(request, len(body)), memoryview(body), 1, call.caller, self._parts.body_bytes_max
+            _as_frame(request, len(body)), memoryview(body), 1, call.caller, self._api_context.body_bytes_max
         )
         if content.rejected:
             raise content.rejected[0].why
         command = structs.replace(content.command, sequence=0)
         if key:
             digest = hashlib.sha256(request.SerializeToString(deterministic=True)).digest()
-            # Before state version 3, which marks require, the idempotency key of a frame would be ignored.
+            # Before state version 3, which options require, the idempotency key of a frame would be ignored.
             command = structs.replace(
-                command, idempotency_key=key, digest=digest, marks=command.marks or (NO_DELIVERY_OPTIONS,)
+                command,
+                idempotency_key=key,
+                digest=digest,
+                delivery_options=command.delivery_options or (NO_DELIVERY_OPTIONS,),
             )
         reply = await self._gate.execute(call, command)
         response = pb.PublishMessageResponse()
@@ -91,9 +94,9 @@ class _Messaging:
         return await self._fetcher.fetch(call, request.queue, request.max_messages or 1)
 
     def _encode(self, read: Rows) -> bytes:
-        response, to_wall = pb.FetchMessagesResponse(), wall_time(self._parts)
+        response, to_wall = pb.FetchMessagesResponse(), wall_time(self._api_context)
         for row in read.rows:
-            size, label, facts = row.size, row.label, read.facts.get(row.delivery.position)
+            size, label, dead_letter_info = row.size, row.label, read.dead_letter_info.get(row.delivery.position)
             for number in range(row.count):
                 response.messages.add(
                     id=self._ids.encode(row.position + number),
@@ -106,7 +109,7 @@ class _Messaging:
                     published_ms=to_wall(row.published_ms),
                     failures=row.delivery.failures,
                     deliveries=row.delivery.acquired_count,
-                    dead_letter=None if facts is None else show_dead_letter(facts, to_wall),
+                    dead_letter=None if dead_letter_info is None else show_dead_letter(dead_letter_info, to_wall),
                 )
         return response.SerializeToString()
 

@@ -4,7 +4,7 @@ from sybline.cli.output import format_duration, format_table
 from sybline.console.troubles import SKIPPED, count_rejected, find_troubles
 from sybline.v1 import queues_pb2 as pb
 
-_KINDS = {pb.CONSUMER_KIND_STREAM: "stream", pb.CONSUMER_KIND_POLLING: "polling"}
+_KINDS = {pb.CONSUMER_KIND_STREAM: "push", pb.CONSUMER_KIND_POLLING: "polling"}
 
 
 def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:

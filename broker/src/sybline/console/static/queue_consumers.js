@@ -2,7 +2,7 @@
 import { age, count, h, setText, table } from "./dom.js";
 
 const COLUMNS = { User: "", Address: "", Member: "wide", Kind: "wider", Prefetch: "n", Unacked: "n", Oldest: "n wide" };
-const KINDS = { CONSUMER_KIND_STREAM: "stream", CONSUMER_KIND_POLLING: "polling" };
+const KINDS = { CONSUMER_KIND_STREAM: "push", CONSUMER_KIND_POLLING: "polling" };
 const ROWS_MAX = 100;
 
 function drawRow({ username, address, member, kind, protocol, prefetch, unacked, oldest_unacked_ms: ms, session }) {

@@ -32,7 +32,7 @@ def read_named(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definiti
         key = names.key(name)
         if (queue := machine.queue(key)) is None or (access := machine.access_list(key)) is None:
             continue
-        if queue.policy.exclusive:  # Only its connection may use it.
+        if queue.options.exclusive:  # Only its connection may use it.
             managers["queues", name] = CONSUMERS
             continue
         found.queues[name] = define_queue(show_queue(queue, access, 0), machine.version) if changes_queues else {}

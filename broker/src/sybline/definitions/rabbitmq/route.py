@@ -177,7 +177,7 @@ class _Import:
         current = read_named(scope.machine, scope.call.caller.vhost, part)
         topology = RabbitTopology(part, current, is_in_member=True)
         self._report(each.in_vhost(scope.vhost) for each in topology.omissions)
-        vhost = "" if scope.vhost == scope.parts.default_vhost else scope.vhost
+        vhost = "" if scope.vhost == scope.api_context.default_vhost else scope.vhost
         for change in list(change_contents(current, topology.wanted, delete=False)):
             await self._call(change.method, change.request, vhost=vhost)
 

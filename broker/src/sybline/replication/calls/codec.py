@@ -112,16 +112,16 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
         return None
     destinations: dict[tuple[str, str], int] = {}
     runs: list[EnqueueRun] = []
-    marks: list[DeliveryOptions] = []
+    delivery_options: list[DeliveryOptions] = []
     bodies: list[memoryview] = []
     covered = 0  # number of messages in `runs`
     for number, count, size, offset, label in _live_parts(command, live):
         if number > covered:
             runs.append(EnqueueRun(REMOVED, number - covered, 0))
-            marks.append(NO_DELIVERY_OPTIONS)
+            delivery_options.append(NO_DELIVERY_OPTIONS)
         key_number = destinations.setdefault((label.routing_key, label.exchange), len(destinations))
         runs.append(EnqueueRun(key_number, count, size))
-        marks.append(DeliveryOptions(priority=label.priority, group=label.group))
+        delivery_options.append(DeliveryOptions(priority=label.priority, group=label.group))
         bodies.append(command.bodies[offset : offset + count * size])
         covered = number + count
     if not runs:
@@ -130,7 +130,7 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
         return payload
     keys, exchanges = split_destinations(destinations)
     kept = Enqueue(command.caller, keys, tuple(runs), memoryview(b"".join(bodies)))
-    if isinstance(command, EnqueueFrame) and (command.headers.sets or exchanges or command.marks):
+    if isinstance(command, EnqueueFrame) and (command.headers.sets or exchanges or command.delivery_options):
         kept = EnqueueFrame(
             kept.caller,
             keys,
@@ -138,7 +138,7 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
             kept.bodies,
             headers=join_headers(_live_headers(HeaderRows(command.headers), runs)),
             exchanges=exchanges,
-            marks=tuple(marks) if command.marks else (),
+            delivery_options=tuple(delivery_options) if command.delivery_options else (),
         )
     return payload[: _HEADER.size] + _encoder.encode(trimmed(kept))
 

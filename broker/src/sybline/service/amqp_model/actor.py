@@ -21,10 +21,10 @@ from sybline.state_machine.replies import AnyReply, Reason, Rejected
 class Actor(ABC):
     """A user in a virtual host: an AMQP connection, or a request to the management API."""
 
-    def __init__(self, parts: ApiContext, gate: Gate, directory: ConsumerDirectory) -> None:
-        self.machine = parts.machine
+    def __init__(self, api_context: ApiContext, gate: Gate, directory: ConsumerDirectory) -> None:
+        self.machine = api_context.machine
         self.directory = directory
-        self._parts = parts
+        self._api_context = api_context
         self._gate = gate
         self.login = Caller("", b"")
         self.vhost_name = ""
@@ -35,7 +35,7 @@ class Actor(ABC):
 
     def queue_declarations(self) -> QueueDeclarations:
         """Return what declares queues on the user's behalf."""
-        return QueueDeclarations(self._parts, self.login, self.propose)
+        return QueueDeclarations(self._api_context, self.login, self.propose)
 
     def check_session(self) -> None:
         """Check in the local state that the connection's session and virtual host still exist."""

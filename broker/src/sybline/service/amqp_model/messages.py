@@ -76,16 +76,16 @@ def split_origin(values: dict[str, bytes], origin: object) -> tuple[tuple[str, s
     raise precondition_failed(f"the header {ORIGIN_HEADER} must be an array of an exchange, a routing key and a flag")
 
 
-def read_marks(properties: dict[str, bytes], headers: FieldTable) -> DeliveryOptions:
+def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> DeliveryOptions:
     """Return the delay, the TTL and the priority of a message."""
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_delay_header()
-    marks = DeliveryOptions(
+    delivery_options = DeliveryOptions(
         delay_ms=_read_delay_ms(headers),
         ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,
         priority=int.from_bytes(properties.get("priority", b"")),
     )
-    return NO_DELIVERY_OPTIONS if marks == NO_DELIVERY_OPTIONS else marks
+    return NO_DELIVERY_OPTIONS if delivery_options == NO_DELIVERY_OPTIONS else delivery_options
 
 
 def _read_ttl_ms(expiration: bytes) -> int:
@@ -120,27 +120,32 @@ def shown_exchange(exchange: str) -> str:
 
 
 def amend_properties(
-    properties: bytes, priority: int, deliveries: int, facts: DeadLetterInfo | None, published: Route, to_wall: ToWall
+    properties: bytes,
+    priority: int,
+    deliveries: int,
+    dead_letter_info: DeadLetterInfo | None,
+    published: Route,
+    to_wall: ToWall,
 ) -> bytes:
     """Add what the state knows of a message. Its own headers keep their encoding."""
     values = split_properties(properties)
     if priority:
         values["priority"] = bytes((priority,))
     added: FieldTable = {DELIVERY_COUNT_HEADER: deliveries} if deliveries else {}
-    if facts is None and not added:
+    if dead_letter_info is None and not added:
         return join_properties(values)
     entries = split_table(values.get("headers", b""))
-    if facts is not None:
+    if dead_letter_info is not None:
         copies = list_copies(decode_table(entries["CC"])) if "CC" in entries else []
-        added |= _describe_deaths(facts, published, copies, values.pop("expiration", None), to_wall)
+        added |= _describe_deaths(dead_letter_info, published, copies, values.pop("expiration", None), to_wall)
     entries |= {name: encode_table({name: value}) for name, value in added.items()}
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 
 def _describe_deaths(
-    facts: DeadLetterInfo, published: Route, copies: list[str], expiration: bytes | None, to_wall: ToWall
+    dead_letter_info: DeadLetterInfo, published: Route, copies: list[str], expiration: bytes | None, to_wall: ToWall
 ) -> FieldTable:
-    history = facts.history()
+    history = dead_letter_info.history()
     tables: list[FieldTable] = [
         {
             "count": death.count,
@@ -150,7 +155,7 @@ def _describe_deaths(
             "exchange": shown_exchange((death.route or published)[0]),
             "routing-keys": [
                 (death.route or published)[1],
-                *(copies if not death.route or death.queue in facts.copied_to else ()),
+                *(copies if not death.route or death.queue in dead_letter_info.copied_to else ()),
             ],
         }
         for death in history

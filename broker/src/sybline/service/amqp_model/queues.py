@@ -78,7 +78,7 @@ class QueueMethods:
                 self._check_expressions(name, method, is_new=queue is None)
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
-            if queue is not None and queue.policy.exclusive:
+            if queue is not None and queue.options.exclusive:
                 await self._client.outwait_owner(queue.key)
                 queue = self._find(name)
             if queue is not None or method.passive or is_reply_queue:
@@ -147,7 +147,7 @@ class QueueMethods:
             raise self._client.error(forbidden(Action.CREATE_QUEUE, name))
 
     def _compare(self, queue: QueueStats, method: methods.QueueDeclare) -> None:
-        if method.exclusive != queue.policy.exclusive:
+        if method.exclusive != queue.options.exclusive:
             raise self._client.error(Rejected(Reason.QUEUE_LOCKED, queue.name))
         subject = self._client.describe("queue", queue.name)
         with checking_arguments(subject):

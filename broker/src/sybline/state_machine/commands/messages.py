@@ -22,7 +22,7 @@ class EnqueueRun(Stored, frozen=True):
 
 
 class DeliveryOptions(Stored, frozen=True):
-    """The publish options of a run that steer its delivery, called its marks for short. Unused ones are 0 or empty."""
+    """The publish options of a run that steer its delivery. Unused ones are 0 or empty."""
 
     delay_ms: int = 0
     deliver_at_ms: int = 0  # Unix time. At most one of this and `delay_ms` is set.
@@ -59,10 +59,10 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
     headers: HeaderColumns = NO_HEADERS
     sizes: bytes = b""  # A column with the message sizes of all runs that have OWN_SIZES.
     exchanges: tuple[str, ...] = ()  # The exchange of each routing key, or empty if all use the default exchange.
-    # The marks of each run, or empty if no run has any. A frame with an empty body has them, to require version 3.
-    marks: tuple[DeliveryOptions, ...] = ()
+    # The options of each run, or empty if no run has any. A frame with an empty body has them, to require version 3.
+    delivery_options: tuple[DeliveryOptions, ...] = ()
     since = 2
-    fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "marks": 3}
+    fields_since: ClassVar = {"headers": 2, "sizes": 2, "exchanges": 3, "delivery_options": 3}
 
     def destination(self, key_number: int) -> tuple[str, str]:
         return self.exchanges[key_number] if self.exchanges else "", self.routing_keys[key_number]

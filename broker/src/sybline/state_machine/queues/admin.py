@@ -70,7 +70,7 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
     has = options.upgrade(state, queue.declared)
     own = config if has.first.config == config else has.own.config
     rejected = _compare(queue, own, config, command.routing_key) or _compare_policy(queue, command.policy)
-    if rejected is not None or not queue.policy.is_temporary:
+    if rejected is not None or not queue.options.is_temporary:
         return rejected or Done(changed=False)
 
     def change() -> AnyReply:
@@ -134,10 +134,10 @@ def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
         declared = options.upgrade(state, LegacyOptions(StoredOptions(config)))
         letters = state.add_queue(queue.vhost, name, declared, dead_letter_of=queue.name)
     else:
-        had, own = letters.declared, StoredOptions(config, letters.policy)
+        had, own = letters.declared, StoredOptions(config, letters.options)
         declared = replace(had, own=own) if isinstance(had, LegacyOptions) else had.with_own(own)
     letters.changes()
-    letters.declared, letters.config, letters.owner = declared, config, queue
+    letters.declared, letters.config, letters.source = declared, config, queue
     state.waits.wake(letters.number)
     queue.dead_letters = letters
 
@@ -191,8 +191,8 @@ def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decis
     queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Done(changed=False)
-    if queue.owner is not None:
-        return Rejected(Reason.DEAD_LETTER_OWNED, queue.name, (queue.owner.name,))
+    if queue.source is not None:
+        return Rejected(Reason.DEAD_LETTER_OWNED, queue.name, (queue.source.name,))
     if command.if_empty and queue.total > queue.leased.messages:
         return Rejected(Reason.QUEUE_NOT_EMPTY, queue.name, (queue.total - queue.leased.messages,))
 

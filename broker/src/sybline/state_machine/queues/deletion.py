@@ -39,7 +39,7 @@ def delete_with_empty_dead_letters(state: State, queue: Queue, reason: str = rem
     delete(state, queue, reason)
     if letters is not None:
         letters.changes()
-        letters.owner = None
+        letters.source = None
         if not letters.total:
             delete(state, letters)
 

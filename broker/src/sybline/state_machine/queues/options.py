@@ -31,7 +31,7 @@ def upgrade(state: State, declared: Declared | LegacyOptions) -> Declared | Lega
 
 def redefine(state: State, queue: Queue, declared: Declared | LegacyOptions, caller: Caller) -> None:
     """Replace the definition of a queue. With another type, it may match other policies."""
-    matched = queue.matched
+    matched = queue.policies
     if state.version >= versions.QUEUE_DEFINITIONS:
         matched, _ = _match(state, queue, declared)
     _set(state, queue, declared, matched, caller)
@@ -41,7 +41,7 @@ def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
     """Apply the policies that match a queue now, and return the steps of that work."""
     declared = upgrade(state, queue.declared)
     matched, steps = _match(state, queue, declared)
-    if matched == queue.matched and declared is queue.declared:
+    if matched == queue.policies and declared is queue.declared:
         return steps
     moved_before = state.moved_dead_letters
     _set(state, queue, declared, matched, _NOBODY, is_new=is_new)
@@ -51,7 +51,7 @@ def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
 def _match(state: State, queue: Queue, declared: Declared | LegacyOptions) -> tuple[PolicyMatch, int]:
     """A dead-letter queue and a hidden reply queue follow no policy, because they belong to something else."""
     policies, name = state.vhosts[queue.vhost].policies, queue.name
-    if not (policies.weight or any(queue.matched)) or queue.dead_letter_of or name.startswith(limits.DIRECT_REPLY_TO):
+    if not (policies.weight or any(queue.policies)) or queue.dead_letter_of or name.startswith(limits.DIRECT_REPLY_TO):
         return NO_MATCH, 1
     kind = declared.type.kind
     return policies.match(name, kind), _MATCH_STEPS + policies.match_steps(name, kind)
@@ -65,7 +65,7 @@ def _derive(declared: Declared | LegacyOptions, matched: PolicyMatch) -> Options
 
 def find_sources(queue: Queue) -> dict[str, str]:
     """Return "policy" or "operator policy" for each option that one of them has changed."""
-    stages = (NO_MATCH, PolicyMatch(queue.matched.policy), queue.matched)
+    stages = (NO_MATCH, PolicyMatch(queue.policies.policy), queue.policies)
     own, by_policy, effective = (_derive(queue.declared, each) for each in stages)
     changed = (name for name, value in effective.items() if value != own[name])
     return {name: "policy" if effective[name] == by_policy[name] else "operator policy" for name in changed}
@@ -81,20 +81,20 @@ def _set(
     is_new: bool = False,
 ) -> None:
     queue.changes()
-    queue.declared, queue.matched, (config, policy) = declared, matched, declared.own
+    queue.declared, queue.policies, (config, policy) = declared, matched, declared.own
     if matched != NO_MATCH:
         config, policy = StoredOptions.of(_derive(declared, matched), dead_letters=config.dead_letter)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
     queue.config = config
-    if policy != queue.policy or not config.size:
+    if policy != queue.options or not config.size:
         if (
             state.version >= versions.ORIGINAL_ROUTING_KEYS
             and policy.keeps_routing_keys
-            and not queue.policy.keeps_routing_keys
+            and not queue.options.keeps_routing_keys
         ):
             queue.keys_kept_from = state.first_free_key
-        queue.set_policy(policy)
+        queue.set_options(policy)
         subscriptions.track(state, queue, caller, grace_ms=grace_ms)
         dead_letters.reroute(state, queue)
     state.waits.wake(queue.number)

@@ -31,7 +31,7 @@ class Peeked(Struct, frozen=True):
     failures: int  # failed attempts
     acquired_count: int  # leases granted
     entered_ms: int  # log time, to the second
-    facts: DeadLetterInfo | None  # The dead-letter metadata, if any.
+    dead_letter_info: DeadLetterInfo | None  # The dead-letter metadata, if any.
     holder: bytes  # The consumer that leases it, or b"".
     ready_at_ms: int = 0  # The wall time at which a delayed or scheduled message is ready.
     expires_at_ms: int = 0  # The wall time at which it expires, or 0.
@@ -55,7 +55,7 @@ def peek(queue: Queue, calendar: Calendar, after: int, holder: bytes = b"") -> I
                 span.failures,
                 span.acquired_count,
                 span.entered_s * 1000,
-                None if moved is None else moved.facts,
+                None if moved is None else moved.dead_letter_info,
                 span.holder if state == LEASED else b"",
                 calendar.timer_to_wall(span.deadline_ms) if state in (DELAYED, SCHEDULED) else 0,
                 0 if expiry is None else calendar.timer_to_wall(expiry[2]),

@@ -66,7 +66,7 @@ class Surplus(Stored, frozen=True):
     body_bytes: int
 
 
-class Governed(Stored, frozen=True):
+class AppliedPolicies(Stored, frozen=True):
     """The own options of a queue that a policy matches, and the policies from which its effective ones are derived."""
 
     config: QueueConfig
@@ -82,7 +82,7 @@ class QueuePage(Stored, frozen=True):
     name: str
     config: QueueConfig
     dead_letter_of: str
-    owner: str  # It is empty if there is none.
+    source: str  # It is empty if there is none.
     producers: list[str] | None  # sorted
     consumers: list[str] | None
     fresh: RunsPages
@@ -107,13 +107,13 @@ class QueuePage(Stored, frozen=True):
     found_keys: tuple[tuple[int, tuple[str, bytes]], ...] = ()
     surplus: Surplus | None = None
     vhost: int = DEFAULT_VHOST
-    governed: Governed | None = None
+    policies: AppliedPolicies | None = None
     definitions: tuple[QueueDefinition, ...] = ()  # The current one, and the original if that differs.
     lanes: LanesPages | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
-        **dict.fromkeys(("keys_kept_from", "found_keys", "surplus", "vhost", "governed"), 4),
+        **dict.fromkeys(("keys_kept_from", "found_keys", "surplus", "vhost", "policies"), 4),
         "definitions": 5,
         "lanes": versions.DEAD_LETTER_LANES,
     }
@@ -142,12 +142,12 @@ class Queue(QueueMessages):
         "keys",
         "keys_kept_from",
         "last_rejected_ms",
-        "matched",
         "name",
         "number",
-        "owner",
-        "policy",
+        "options",
+        "policies",
         "producers",
+        "source",
         "subscribers",
         "surplus",
         "vhost",
@@ -161,23 +161,23 @@ class Queue(QueueMessages):
         dead_letter_of: str,
         vhost: int = DEFAULT_VHOST,
     ) -> None:
-        config, policy = declared.own
-        super().__init__(policy.max_priority, orders_groups=not dead_letter_of)
+        config, options = declared.own
+        super().__init__(options.max_priority, orders_groups=not dead_letter_of)
         self.number = number  # A queue that is recreated with this name gets a new number (Q-6).
         self.name = name
         self.vhost = vhost
         self.key = queue_key(vhost, name)
         self.declared = declared
-        self.matched = NO_MATCH  # Its policies.
-        self.config = config  # Like `policy`, it has the effective options, which are derived from those two.
+        self.policies = NO_MATCH
+        self.config = config  # Like `options`, it has the effective options, which are derived from those two.
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
-        self.owner: Queue | None = None  # For a dead-letter queue, its source queue while that exists.
+        self.source: Queue | None = None  # For a dead-letter queue, its source queue while that exists.
         self.dead_letters: Queue | None = None  # its dead-letter queue
         self.keys: dict[str, None] = {}  # routing keys bound to it
         self.producers: frozenset[str] | None = None  # None means no restriction (A-5)
         self.consumers: frozenset[str] | None = None
-        self.set_policy(policy)
-        self.subscribers: Subscribers | None = None  # They exist once its policy has tracked consumers.
+        self.set_options(options)
+        self.subscribers: Subscribers | None = None  # They exist once its options have tracked consumers.
         self.keys_kept_from = 0  # Only the log has the routing keys of earlier positions without that mark (D-8).
         self.found_keys: dict[int, tuple[str, bytes]] = {}  # See `RouteDeadLetters`.
         self.surplus: Surplus | None = None
@@ -199,21 +199,21 @@ class Queue(QueueMessages):
         """Return the counters, for reading them only."""
         return self._counters
 
-    def set_policy(self, policy: QueuePolicy) -> None:
-        """Replace the policy. Its fixed fields must be unchanged."""
+    def set_options(self, options: QueuePolicy) -> None:
+        """Replace the effective options. The fixed ones must be unchanged."""
         self.changes()
-        self.policy = policy
-        self.is_plain = policy == DEFAULT_POLICY  # Unmarked messages need no rule but the limits.
-        self.exclude_leased(excludes=policy.limits_exclude_unacked)
+        self.options = options
+        self.is_plain = options == DEFAULT_POLICY  # Unmarked messages need no rule but the limits.
+        self.exclude_leased(excludes=options.limits_exclude_unacked)
 
     @property
     def has_dead_letter_target(self) -> bool:
-        return self.dead_letters is not None or self.policy.routes_dead_letters
+        return self.dead_letters is not None or self.options.routes_dead_letters
 
     @property
     def tracks_consumers(self) -> bool:
         """Return whether consumers must subscribe in the log. Other queues know only the consumers with leases."""
-        return self.policy.single_active_consumer or self.policy.is_temporary or not self.config.size
+        return self.options.single_active_consumer or self.options.is_temporary or not self.config.size
 
     # --- room ---
     def room(self, size_bytes: int) -> int:
@@ -272,7 +272,7 @@ class Queue(QueueMessages):
             name=self.name,
             config=self.config,
             dead_letter_of=self.dead_letter_of,
-            owner=self.owner.name if self.owner is not None else "",
+            source=self.source.name if self.source is not None else "",
             producers=sorted_names(self.producers),
             consumers=sorted_names(self.consumers),
             fresh=self.fresh.capture(capture),
@@ -287,7 +287,7 @@ class Queue(QueueMessages):
             counters=self._counters,
             delayed=self.delayed.capture(capture),
             own_sizes=self.own_sizes.capture(capture),
-            policy=self.policy,
+            policy=self.options,
             levels=tuple(
                 (fresh.capture(capture), returned.capture(capture)) for fresh, returned in self.higher_levels()
             ),
@@ -303,9 +303,11 @@ class Queue(QueueMessages):
         return _encoder.encode(trimmed(page))
 
     def _encode_options(self) -> dict[str, Any]:
-        """Return the fields of the page that `declared` and `matched` fill."""
+        """Return the fields of the page that `declared` and `policies` fill."""
         declared = self.declared
-        fields: dict[str, Any] = {"governed": Governed(*declared.own, *self.matched)} if any(self.matched) else {}
+        fields: dict[str, Any] = (
+            {"policies": AppliedPolicies(*declared.own, *self.policies)} if any(self.policies) else {}
+        )
         if isinstance(declared, Declared):
             return fields | {"definitions": tuple(dict.fromkeys((declared.definition, declared.original)))}
         first = {"declared": declared.first_config, "declared_policy": declared.first_policy}
@@ -314,10 +316,10 @@ class Queue(QueueMessages):
     def dump(self) -> tuple[object, ...]:
         """Return everything as values to compare."""
         saved = self._encode_options().get
-        policies = self.policy, saved("declared_policy")
+        options = self.options, saved("declared_policy")
         return (
             (self.number, self.name, self.config, self.dead_letter_of, self.last_key, self.bytes),
-            self.owner.name if self.owner is not None else "",
+            self.source.name if self.source is not None else "",
             (sorted_names(self.producers), sorted_names(self.consumers)),
             (self.fresh.dump(), list(self.returned), list(self.leased), list(self.parked)),
             self.moves.dump(),
@@ -327,24 +329,24 @@ class Queue(QueueMessages):
             *filter(None, (saved("declared"),)),
             *((list(self.delayed),) if self.delayed.messages else ()),
             *filter(None, (self.own_sizes.dump(),)),
-            *(() if self.is_plain and policies[1] is None else map(_dump_policy, policies)),
+            *(() if self.is_plain and options[1] is None else map(_dump_policy, options)),
             *((fresh.dump(), list(returned)) for fresh, returned in self.higher_levels()),
             *(() if self.marked is None else self.marked.dump()),
             *(() if self.parked.lanes is None else (self.parked.lanes.dump(),)),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
             *filter(None, (saved("declaration"), self.keys_kept_from, list(self.found_keys.items()), self.surplus)),
-            *filter(None, (self.vhost, saved("governed"), saved("definitions"))),
+            *filter(None, (self.vhost, saved("policies"), saved("definitions"))),
         )
 
     @classmethod
     def decode(cls, page: bytes, reader: PageReader) -> tuple["Queue", str]:
-        """Return the queue of a page, and the name of its owner if it is a dead-letter queue."""
+        """Return the queue of a page, and the name of its source if it is a dead-letter queue."""
         saved = _page_decoder.decode(page)
         queue = cls(saved.number, saved.name, _decode_declared(saved), saved.dead_letter_of, saved.vhost)
         queue.config, queue.surplus = saved.config, saved.surplus
-        queue.set_policy(saved.policy)
-        if saved.governed is not None:
-            queue.matched = PolicyMatch(saved.governed.matched_policy, saved.governed.matched_operator_policy)
+        queue.set_options(saved.policy)
+        if saved.policies is not None:
+            queue.policies = PolicyMatch(saved.policies.matched_policy, saved.policies.matched_operator_policy)
         queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
         queue.subscribers = None if saved.subscribers is None else Subscribers.from_page(saved.subscribers)
         queue.producers = None if saved.producers is None else frozenset(saved.producers)
@@ -384,13 +386,13 @@ class Queue(QueueMessages):
             saved.moves,
         ):
             queue._pages.extend(column_from(PAGE_NUMBERS, column))
-        return queue, saved.owner
+        return queue, saved.source
 
 
 def _decode_declared(saved: QueuePage) -> Declared | LegacyOptions:
     if saved.definitions:
         return Declared(saved.definitions[0], saved.definitions[-1])
-    own = saved.governed or saved
+    own = saved.policies or saved
     return LegacyOptions(
         StoredOptions(own.config, own.policy), saved.declaration, saved.declared, saved.declared_policy
     )

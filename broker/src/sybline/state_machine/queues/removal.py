@@ -47,5 +47,5 @@ def park(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     queue.park(span, reason)
     if state.version >= versions.WAIT_LISTS:
         state.waits.wake(queue.number)  # A queue that drops its oldest does not count them while they can move.
-    elif queue.policy.routes_dead_letters:  # No single queue tells it when a binding or room appears.
+    elif queue.options.routes_dead_letters:  # No single queue tells it when a binding or room appears.
         state.unparking[queue.number] = queue

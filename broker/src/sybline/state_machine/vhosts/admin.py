@@ -70,7 +70,7 @@ def clear_deleted(state: State) -> None:
         if queue.number in state.numbers:  # A dead-letter queue may have gone with its source.
             bindings = len(queue.keys) + vhost.exchanges.count_bindings_to(queue.name)
             left -= 1 + bindings // _BINDINGS_PER_QUEUE
-            deletion.delete_with_empty_dead_letters(state, queue.owner or queue)
+            deletion.delete_with_empty_dead_letters(state, queue.source or queue)
     if not vhost.queues:
         del state.vhosts[vhost.number]
         state.busy_vhosts.remove(vhost.number)

@@ -23,23 +23,28 @@ def _from_log(queue: Queue, key: int) -> tuple[str | None, bytes | None]:
 
 def follows_copies(queue: Queue, key: int) -> bool:
     """Return whether a dead letter is also routed by its CC and BCC. A key that was once replaced ends that (R-13)."""
-    if not (has_copies(_from_log(queue, key)[1] or b"") and queue.policy.keeps_routing_keys):
+    if not (has_copies(_from_log(queue, key)[1] or b"") and queue.options.keeps_routing_keys):
         return False
     record = queue.moves.get(key)
-    return record is None or record.facts is None or record.facts.route is None or record.facts.has_copies
+    return (
+        record is None
+        or record.dead_letter_info is None
+        or record.dead_letter_info.route is None
+        or record.dead_letter_info.has_copies
+    )
 
 
 def routing_key(state: State, queue: Queue, key: int) -> str | None:
     """Return the routing key with which a message goes to the dead-letter exchange, or None if only the log has it."""
-    if queue.policy.dead_letter_routing_key or queue.policy.empty_dead_letter_routing_key:
-        return queue.policy.dead_letter_routing_key
+    if queue.options.dead_letter_routing_key or queue.options.empty_dead_letter_routing_key:
+        return queue.options.dead_letter_routing_key
     own = queue.marks_of(key).routing_key
     # END stands for a message that has yet to enter.
     if own is not None or state.version < versions.ORIGINAL_ROUTING_KEYS or key == END:
         return queue.name if own is None else own
     record = queue.moves.get(key) if len(queue.moves) else None
-    if record is not None and record.facts is not None and record.facts.route is not None:
-        return _from_log(queue, key)[0] if record.facts.has_copies else record.facts.route[1]
+    if record is not None and record.dead_letter_info is not None and record.dead_letter_info.route is not None:
+        return _from_log(queue, key)[0] if record.dead_letter_info.has_copies else record.dead_letter_info.route[1]
     if queue.moves.body_position(key) < queue.keys_kept_from:
         return _from_log(queue, key)[0]
     return queue.name
@@ -47,7 +52,7 @@ def routing_key(state: State, queue: Queue, key: int) -> str | None:
 
 def destination(state: State, queue: Queue, key: int) -> tuple[str, str, bytes] | None:
     """Return the arguments of `Vhost.route` for a dead letter, or None if only the log has its key or its headers."""
-    exchange, name = queue.policy.dead_letter_exchange, routing_key(state, queue, key)
+    exchange, name = queue.options.dead_letter_exchange, routing_key(state, queue, key)
     if name is None:
         return None
     _, headers = _from_log(queue, key)
@@ -60,18 +65,18 @@ def destination(state: State, queue: Queue, key: int) -> tuple[str, str, bytes] 
 
 def lane_route(state: State, queue: Queue, key: int) -> LaneRoute | None:
     """Return what tells the route of a dead letter from the others of its queue, or None if only the log has that."""
-    if not queue.policy.routes_dead_letters:
+    if not queue.options.routes_dead_letters:
         return LaneRoute()
     if (found := destination(state, queue, key)) is None:
         return None
     exchange, name, headers = found
     needs_headers = headers or state.vhosts[queue.vhost].exchanges.reads_headers(exchange, name)
-    return LaneRoute(name if queue.policy.keeps_routing_keys else None, headers if needs_headers else None)
+    return LaneRoute(name if queue.options.keeps_routing_keys else None, headers if needs_headers else None)
 
 
 def route_steps(state: State, queue: Queue, key: int) -> int:
     """Return the work of routing a dead letter."""
-    found = destination(state, queue, key) or (queue.policy.dead_letter_exchange, "", b"")
+    found = destination(state, queue, key) or (queue.options.dead_letter_exchange, "", b"")
     return state.vhosts[queue.vhost].route_steps(*found)
 
 
@@ -79,7 +84,7 @@ def targets(state: State, queue: Queue, key: int) -> Sequence[Queue] | None:
     """Return the queues that would get a message as a dead letter now, or None if that depends on its log entry."""
     if queue.dead_letters is not None:
         return (queue.dead_letters,)
-    if not queue.policy.routes_dead_letters:
+    if not queue.options.routes_dead_letters:
         return ()
     if (found := destination(state, queue, key)) is None:
         return None

@@ -45,10 +45,10 @@ def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> 
 # --- parked messages ---
 def room_made(state: State, queue: Queue) -> None:
     """Move parked messages into a dead-letter queue that has room again (D-4)."""
-    owner = queue.owner
-    if owner is not None and owner.parked.messages:
-        unpark(state, owner, limits.MOVES_PER_COMMAND_MAX)
-        watch(state, owner)
+    source = queue.source
+    if source is not None and source.parked.messages:
+        unpark(state, source, limits.MOVES_PER_COMMAND_MAX)
+        watch(state, source)
 
 
 def watch(state: State, queue: Queue) -> None:
@@ -80,7 +80,7 @@ def reroute(state: State, queue: Queue) -> None:
 
 def needs_ticks(state: State, queue: Queue) -> bool:
     """Return whether ticks poll a queue before version 4: its dead letters could move, or wait for an exchange."""
-    return queue.parked.messages > 0 and (queue.policy.routes_dead_letters or has_due(state, queue))
+    return queue.parked.messages > 0 and (queue.options.routes_dead_letters or has_due(state, queue))
 
 
 def has_due(state: State, queue: Queue) -> bool:

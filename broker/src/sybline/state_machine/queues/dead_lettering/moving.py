@@ -51,7 +51,9 @@ def waits_for(state: State, queue: Queue, first: Parked) -> Causes:
     size_bytes = queue.body_bytes(span.key, 1, span.size_bytes)
     if queue.dead_letters is not None:
         return () if overflow.takes_move(state, queue.dead_letters, size_bytes) else (queue.dead_letters.number,)
-    return _plan(state, queue, span.key, size_bytes, _facts(state, queue, span, span.key, first.reason)).waits_for
+    return _plan(
+        state, queue, span.key, size_bytes, _dead_letter_info(state, queue, span, span.key, first.reason)
+    ).waits_for
 
 
 def planning_cost(state: State, queue: Queue, key: int) -> int:
@@ -60,13 +62,13 @@ def planning_cost(state: State, queue: Queue, key: int) -> int:
     return (steps + len(dead_letter_routes.targets(state, queue, key) or ())) // PLANNED_PER_MOVE
 
 
-def _facts(state: State, queue: Queue, span: MessageRange, key: int, reason: str) -> DeadLetterInfo:
+def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, reason: str) -> DeadLetterInfo:
     record = queue.moves.get(key) if len(queue.moves) else None
-    earlier = None if record is None else record.facts
+    earlier = None if record is None else record.dead_letter_info
     deaths = () if earlier is None else add_death(earlier, queue.name, reason, span.last_failed_ms)
     route, has_copies = (None, False) if earlier is None else (earlier.route, earlier.has_copies)
-    if queue.policy.routes_dead_letters:
-        route = queue.policy.dead_letter_exchange, dead_letter_routes.routing_key(state, queue, key) or ""
+    if queue.options.routes_dead_letters:
+        route = queue.options.dead_letter_exchange, dead_letter_routes.routing_key(state, queue, key) or ""
         has_copies = dead_letter_routes.follows_copies(queue, key)
     failures = span.failures, span.first_failed_ms, span.last_failed_ms
     copied_to = () if earlier is None else earlier.copied_through(queue.name)
@@ -84,7 +86,7 @@ def move(state: State, queue: Queue, span: MessageRange, reason: str, messages: 
             moved += 1
         return moved
     for key in range(span.key, span.key + messages):
-        if not move_in(state, queue, target, key, span.size_bytes, _facts(state, queue, span, key, reason)):
+        if not move_in(state, queue, target, key, span.size_bytes, _dead_letter_info(state, queue, span, key, reason)):
             break
         moved += 1
     if moved:
@@ -97,13 +99,16 @@ def move(state: State, queue: Queue, span: MessageRange, reason: str, messages: 
 
 def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str, *, is_parked: bool) -> bool:
     """Dead-letter one message to all queues of its route or to none, and return whether it has left the queue."""
-    facts, size_bytes = _facts(state, queue, span, key, reason), queue.body_bytes(key, 1, span.size_bytes)
-    plan = _plan(state, queue, key, size_bytes, facts)
+    dead_letter_info, size_bytes = (
+        _dead_letter_info(state, queue, span, key, reason),
+        queue.body_bytes(key, 1, span.size_bytes),
+    )
+    plan = _plan(state, queue, key, size_bytes, dead_letter_info)
     if plan.waits_for or any(each.next_key(state.first_free_key) is None for each in plan.takers):
         return False
-    steps, (_, routing_key) = dead_letter_routes.route_steps(state, queue, key), facts.route or ("", "")
+    steps, (_, routing_key) = dead_letter_routes.route_steps(state, queue, key), dead_letter_info.route or ("", "")
     position = queue.moves.body_position(key)
-    marks = queue.marks_of(key)._replace(routing_key=None if facts.has_copies else routing_key)
+    marks = queue.marks_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
     if is_parked:
         queue.take_parked(key, 1)
     message = MessageRange(key, 1, span.size_bytes, 0)
@@ -115,31 +120,31 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
     for target in plan.takers:
         if (
             state.version < versions.SKIPPING_TARGETS_PARK
-            and target.policy.overflow == "skip"
+            and target.options.overflow == "skip"
             and not target.has_room(size_bytes)
         ):
             count(target.counters.refused, overflow.SKIPPED, 1)
         else:
-            _enter(state, target, position, size_bytes, marks, facts)
+            _enter(state, target, position, size_bytes, marks, dead_letter_info)
     for target in plan.skippers:
         count(target.counters.refused, overflow.SKIPPED, 1)
     return True
 
 
-def _plan(state: State, queue: Queue, key: int, size_bytes: int, facts: DeadLetterInfo) -> _Plan:
+def _plan(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo) -> _Plan:
     routed = dead_letter_routes.targets(state, queue, key)
     if routed is None:
         return _Plan((ROUTING_KEYS,))
     if not routed:
-        may_drop = queue.policy.drop_unroutable_dead_letters and queue.policy.routes_dead_letters
+        may_drop = queue.options.drop_unroutable_dead_letters and queue.options.routes_dead_letters
         return _Plan(() if may_drop else (ROUTES,), has_route=False)
     takers, skippers = [], []
     for each in routed:
-        if facts.closes_cycle(each.name):
+        if dead_letter_info.closes_cycle(each.name):
             continue
         if each is queue or _takes(state, each, size_bytes):
             takers.append(each)
-        elif each.policy.may_miss_dead_letters:
+        elif each.options.may_miss_dead_letters:
             skippers.append(each)
         else:
             return _Plan((ROUTES, each.number))
@@ -172,11 +177,11 @@ def _takes(state: State, target: Queue, size_bytes: int) -> bool:
 
 
 def move_in(
-    state: State, source: Queue, target: Queue, key: int, size_bytes: int, facts: DeadLetterInfo | None
+    state: State, source: Queue, target: Queue, key: int, size_bytes: int, dead_letter_info: DeadLetterInfo | None
 ) -> bool:
     """Add a message of the source to the target's tail, or return False if it has no room. The source is unchanged.
 
-    A redriven message has no `facts`, and never makes the target drop another one (D-7). A message that is already in
+    A redriven message has no metadata, and never makes the target drop another one (D-7). A message that is already in
     the target is not duplicated (P-6).
     """
     position = source.moves.body_position(key)
@@ -185,24 +190,29 @@ def move_in(
         return True
     size_bytes, is_redrive = (
         source.body_bytes(key, 1, size_bytes),
-        facts is None and state.version >= versions.REDRIVE_NEVER_DROPS,
+        dead_letter_info is None and state.version >= versions.REDRIVE_NEVER_DROPS,
     )
     fits = target.has_room(size_bytes) if is_redrive else overflow.takes_move(state, target, size_bytes)
     if not fits or target.next_key(state.first_free_key) is None:
         return False
-    _enter(state, target, position, size_bytes, source.marks_of(key), facts)
-    if is_redrive and target.policy.keeps_routing_keys:  # Its dead-letter queue has not kept the key.
+    _enter(state, target, position, size_bytes, source.marks_of(key), dead_letter_info)
+    if is_redrive and target.options.keeps_routing_keys:  # Its dead-letter queue has not kept the key.
         target.keys_kept_from = max(target.keys_kept_from, position + 1)
     return True
 
 
 def _enter(
-    state: State, target: Queue, position: int, size_bytes: int, marks: MessageMarks, facts: DeadLetterInfo | None
+    state: State,
+    target: Queue,
+    position: int,
+    size_bytes: int,
+    marks: MessageMarks,
+    dead_letter_info: DeadLetterInfo | None,
 ) -> None:
     key = target.next_key(state.first_free_key)
     assert key is not None
     # The record comes first, because a full target may drop this very message, and then removes its record too.
-    target.moves.add(key, position, facts, is_copy=target.holds_position(position))
+    target.moves.add(key, position, dead_letter_info, is_copy=target.holds_position(position))
     if marks is UNMARKED and target.is_plain:
         target.enter(key, 1, size_bytes, state.now_ms)
     else:

@@ -55,7 +55,7 @@ def retry(state: State, queue: Queue, budget: int) -> int:
                 break  # This entry has no keys left.
             used += moved
             continue
-        if ROUTING_KEYS in causes or (route.routing_key is None and queue.policy.keeps_routing_keys):
+        if ROUTING_KEYS in causes or (route.routing_key is None and queue.options.keeps_routing_keys):
             # Routes now depend on more than the lane was formed by, so the line sorts its messages again.
             queue.parked.add(Parked(queue.parked.take(span.key, span.count), first.reason))
         else:

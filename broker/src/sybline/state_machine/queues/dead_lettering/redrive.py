@@ -93,7 +93,9 @@ def _redrive_some(state: State, source: Queue, command: Redrive, amount: int) ->
     for span in peeking.waiting_at(source, command.positions):
         if moved == amount:
             break
-        if not source.dead_letter_of and ((record := source.moves.get(span.key)) is None or record.facts is None):
+        if not source.dead_letter_of and (
+            (record := source.moves.get(span.key)) is None or record.dead_letter_info is None
+        ):
             continue  # It is not a dead letter.
         target = state.vhosts[source.vhost].queues.get(_target_name(source, span.key, command.target))
         if target is None or target is source:
@@ -124,9 +126,9 @@ def _target_name(source: Queue, key: int, target: str) -> str:
     if target:
         return target
     origin = source.moves.get(key)
-    if origin is None or origin.facts is None:
+    if origin is None or origin.dead_letter_info is None:
         return source.dead_letter_of  # the message was published to the dead-letter queue
-    return origin.facts.queue
+    return origin.dead_letter_info.queue
 
 
 def _redrive(state: State, source: Queue, target: str, amount: int) -> int:

@@ -45,7 +45,7 @@ def take_turns(state: State) -> None:
 
 
 def _takes_nothing(target: Queue) -> bool:
-    return target.policy.overflow != "drop_oldest" and not target.has_room(0)
+    return target.options.overflow != "drop_oldest" and not target.has_room(0)
 
 
 def poll(state: State, budget: int) -> int:
@@ -66,7 +66,7 @@ def begin_version_4(state: State) -> None:
     state.unparking.clear()
     for queue in state.queues.values():
         is_changed = isinstance(queue.declared, LegacyOptions) and queue.declared.first_policy is not None
-        if queue.policy.keeps_routing_keys and is_changed:
+        if queue.options.keeps_routing_keys and is_changed:
             queue.changes()
             queue.keys_kept_from = state.first_free_key
         if queue.parked.messages:

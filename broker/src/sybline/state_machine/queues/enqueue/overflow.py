@@ -71,7 +71,7 @@ def _leaving(state: State, queue: Queue) -> tuple[int, int]:
     """Return the parked messages and bytes that a queue does not count when it drops, because they are on their way."""
     if state.version < versions.DEFERRED_DROPS:
         return state.overflowed.get(queue, (0, 0))
-    if not queue.parked.messages or queue.policy.overflow != "drop_oldest" or state.waits.is_stuck(queue.number):
+    if not queue.parked.messages or queue.options.overflow != "drop_oldest" or state.waits.is_stuck(queue.number):
         return 0, 0
     return queue.parked.messages, queue.parked_bytes
 
@@ -90,12 +90,12 @@ def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
 
 def accepts(state: State, queue: Queue, load: Load, *, is_move: bool = False) -> bool:
     """Return whether the load fits, or the queue can drop enough for it. A queue that skips never rejects."""
-    if queue.policy.overflow == "skip":
+    if queue.options.overflow == "skip":
         return True
     over, over_bytes = _excess(state, queue, load)
     if over <= 0 and over_bytes <= 0:
         return True
-    if queue.policy.overflow != "drop_oldest" or (drop := _plan_drop(state, queue, load, over, over_bytes)) is None:
+    if queue.options.overflow != "drop_oldest" or (drop := _plan_drop(state, queue, load, over, over_bytes)) is None:
         return False
     if not queue.has_dead_letter_target:
         return True
@@ -109,7 +109,7 @@ def takes_move(state: State, target: Queue, size_bytes: int) -> bool:
     """Return whether a queue has room for a dead letter, or can drop enough for it."""
     if target.has_room(size_bytes):
         return True
-    may_drop = target.policy.overflow == "drop_oldest"
+    may_drop = target.options.overflow == "drop_oldest"
     return may_drop and accepts(state, target, Load(1, size_bytes, size_bytes), is_move=True)
 
 
@@ -165,16 +165,16 @@ def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_b
         return False  # They would have to move at the end of this entry.
     targets = dead_letter_routes.targets(state, queue, key)
     if not targets:
-        return targets is None or key == END or queue.policy.drop_unroutable_dead_letters
+        return targets is None or key == END or queue.options.drop_unroutable_dead_letters
     load = Load(leaving + messages, leaving_bytes + body_bytes)
     return all(max(_excess(state, each, load)) <= 0 for each in targets if _parks_when_full(state, each))
 
 
 def _parks_when_full(state: State, target: Queue) -> bool:
-    policy = target.policy
-    if policy.overflow == "skip":
-        return state.version >= versions.SKIPPING_TARGETS_PARK and not policy.may_miss_dead_letters
-    return policy.overflow == "reject"
+    options = target.options
+    if options.overflow == "skip":
+        return state.version >= versions.SKIPPING_TARGETS_PARK and not options.may_miss_dead_letters
+    return options.overflow == "reject"
 
 
 def _droppable(state: State, queue: Queue) -> Iterator[MessageRange]:
@@ -213,7 +213,7 @@ def store(
     over = over_bytes = 0
     if not queue.config.size and queue.subscribers is not None and queue.subscribers.line:
         marks = marks._replace(ttl_ms=limits.TTL_MS_MIN)  # Its consumers need a commit to lease the messages.
-    elif queue.policy.overflow == "drop_oldest":
+    elif queue.options.overflow == "drop_oldest":
         body_bytes = span.count * span.size_bytes if own_sizes is None else sum(own_sizes)
         over, over_bytes = _excess(state, queue, Load(span.count, body_bytes))
     last_key = queue.last_key
@@ -256,7 +256,7 @@ def _drop_surplus(state: State, queue: Queue, budget: int) -> int:
     assert surplus is not None
     queue.changes()
     queue.surplus = None
-    if queue.policy.overflow != "drop_oldest":
+    if queue.options.overflow != "drop_oldest":
         return 0
     return _drop(state, queue, min(over, surplus.messages), min(over_bytes, surplus.body_bytes), budget)
 

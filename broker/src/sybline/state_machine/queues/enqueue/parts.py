@@ -1,4 +1,4 @@
-"""The runs of a publish with their sizes and marks: how they are read from a command, and stored in queues."""
+"""The runs of a publish with their sizes and options: how they are read from a command, and stored in queues."""
 
 from array import array
 from bisect import bisect_right
@@ -38,7 +38,7 @@ class Part(NamedTuple):
 
     run: EnqueueRun
     own_sizes: "array[int] | None" = None  # The size of each message, unless all are equal.
-    marks: DeliveryOptions = NO_DELIVERY_OPTIONS
+    delivery_options: DeliveryOptions = NO_DELIVERY_OPTIONS
     due_ms: int = 0  # In timer time, or 0 if the messages are ready at once.
     header_bytes: int = 0  # See `MessageMarks`.
 
@@ -69,9 +69,9 @@ def load_of(parts: Iterable[Part]) -> Load:
 def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
     """Return the runs of a frame. Raise ValueError if it is malformed."""
     own_sizes = _read_own_sizes(command)
-    if not command.marks:
+    if not command.delivery_options:
         return list(map(Part, command.runs, own_sizes))
-    return list(map(Part, command.runs, own_sizes, command.marks, _dues_ms(state, command.marks)))
+    return list(map(Part, command.runs, own_sizes, command.delivery_options, _dues_ms(state, command.delivery_options)))
 
 
 def count_headers(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
@@ -87,9 +87,9 @@ def count_headers(parts: list[Part], headers: HeaderColumns, uncounted_bytes: in
     return counted
 
 
-def _dues_ms(state: State, marks: Iterable[DeliveryOptions]) -> Iterator[int]:
+def _dues_ms(state: State, delivery_options: Iterable[DeliveryOptions]) -> Iterator[int]:
     now_ms, to_timer = state.timer_ms, state.calendar.wall_to_timer
-    for each in marks:
+    for each in delivery_options:
         due_ms = now_ms + each.delay_ms if each.delay_ms else each.deliver_at_ms and to_timer(each.deliver_at_ms)
         yield due_ms if due_ms > now_ms else 0
 
@@ -111,12 +111,17 @@ def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
         total += run.count * run.size_bytes if own is None else sum(own)
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX or at != len(sizes):
         raise ValueError("runs and bodies differ")
-    if len(command.exchanges) not in (0, len(command.routing_keys)) or len(command.marks) not in (0, len(found)):
+    if len(command.exchanges) not in (0, len(command.routing_keys)) or len(command.delivery_options) not in (
+        0,
+        len(found),
+    ):
         raise ValueError("malformed columns")
-    for marks in command.marks:
-        is_in_range = 0 <= marks.priority <= limits.PRIORITY_MAX and 0 <= marks.ttl_ms <= limits.TTL_MS_MAX
-        if not (is_in_range and marks.delay_ms >= 0 <= marks.deliver_at_ms):
-            raise ValueError("malformed marks")
+    for delivery_options in command.delivery_options:
+        is_in_range = (
+            0 <= delivery_options.priority <= limits.PRIORITY_MAX and 0 <= delivery_options.ttl_ms <= limits.TTL_MS_MAX
+        )
+        if not (is_in_range and delivery_options.delay_ms >= 0 <= delivery_options.deliver_at_ms):
+            raise ValueError("malformed delivery options")
     return found
 
 
@@ -160,7 +165,7 @@ def store_parts(
     stored: dict[int, int] = {}  # By key number.
     routes: dict[int, tuple[Queue, ...]] = {}  # The budget of a frame has paid for one search of each key (R-7).
     skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.
-    for run, own_sizes, marks, due_ms, header_bytes in parts:
+    for run, own_sizes, delivery_options, due_ms, header_bytes in parts:
         number, messages = run.key_number, run.count
         before = stored.get(number, 0)
         if number in first:
@@ -170,7 +175,7 @@ def store_parts(
             routes[number] = vhost.route(*destinations.of(number)) or ()
         for queue in routes[number] if messages else ():
             taken = messages
-            if queue.policy.overflow == "skip" or is_moved:
+            if queue.options.overflow == "skip" or is_moved:
                 taken = 0 if (number, queue) in skips else min(messages, _room(queue, run.size_bytes, own_sizes))
                 if taken < messages:
                     skips.setdefault((number, queue), before + taken)
@@ -178,10 +183,16 @@ def store_parts(
                 if not taken:
                     continue
             sizes = own_sizes if own_sizes is None or taken == run.count else own_sizes[:taken]
-            if queue.is_plain and marks is NO_DELIVERY_OPTIONS and not header_bytes:
+            if queue.is_plain and delivery_options is NO_DELIVERY_OPTIONS and not header_bytes:
                 queue.enter(position, taken, run.size_bytes, state.now_ms, sizes)
             else:
-                kept = MessageMarks(marks.ttl_ms, marks.priority, group_number(marks.group), keys[number], header_bytes)
+                kept = MessageMarks(
+                    delivery_options.ttl_ms,
+                    delivery_options.priority,
+                    group_number(delivery_options.group),
+                    keys[number],
+                    header_bytes,
+                )
                 if number in destinations.headers and _leaves_keys_to_log(state, queue, destinations.headers[number]):
                     queue.changes()
                     queue.keys_kept_from, kept = position + taken, kept._replace(routing_key=None)
@@ -204,16 +215,23 @@ def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, ta
 
 def _leaves_keys_to_log(state: State, queue: Queue, headers: bytes) -> bool:
     """Return whether a dead letter would need its CC and BCC. Up to 100 keys are too many to keep for each message."""
-    return has_copies(headers) and queue.policy.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
+    return has_copies(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
 
 
 def _schedule_all(state: State, destinations: Destinations, parts: Sequence[Part], position: int) -> bool:
-    """The fast path for delays without other marks, in queues without a policy. If it declines, it changes nothing."""
+    """The fast path for delays without other options, in plain queues. If it declines, it changes nothing."""
     vhost = state.vhost_of(destinations.command.caller)
     routes = {number: vhost.route(*destinations.of(number)) or () for number in {part.run.key_number for part in parts}}
     rows: defaultdict[Queue, list[tuple[int, int, int, int]]] = defaultdict(list)
-    for run, own_sizes, marks, due_ms, header_bytes in parts:
-        if not due_ms or own_sizes is not None or marks.ttl_ms or marks.priority or marks.group or header_bytes:
+    for run, own_sizes, delivery_options, due_ms, header_bytes in parts:
+        if (
+            not due_ms
+            or own_sizes is not None
+            or delivery_options.ttl_ms
+            or delivery_options.priority
+            or delivery_options.group
+            or header_bytes
+        ):
             return False
         for queue in routes[run.key_number]:
             rows[queue].append((position, run.count, due_ms, run.size_bytes))

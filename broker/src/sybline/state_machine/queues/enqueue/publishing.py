@@ -89,7 +89,9 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
             return state.producers.reply_to(user, producer, command.sequence)
         if command.after != last:
             return Rejected(Reason.FRAME_MISSING, values=(last, command.after))
-    has_key = bool(command.idempotency_key and command.marks)  # Marks keep it from members that would ignore it (P-8).
+    has_key = bool(
+        command.idempotency_key and command.delivery_options
+    )  # Marks keep it from members that would ignore it (P-8).
     if has_key and (earlier := reply_to_duplicate(state, command)) is not None:
         return earlier
     vhost = state.vhost_of(command.caller)
@@ -280,7 +282,7 @@ def check_run_count(runs: int) -> Rejected | None:
 def run_cost(queues: Iterable[Queue], *, is_marked: bool) -> int:
     """Estimate the work of storing one run in these queues, in units of PUBLISH_COST_MAX. No rule depends on it."""
     plain = _MARKED_COST if is_marked else 1
-    return sum([plain if each.is_plain else _COST_BY_OVERFLOW[each.policy.overflow] for each in queues])
+    return sum([plain if each.is_plain else _COST_BY_OVERFLOW[each.options.overflow] for each in queues])
 
 
 def reply_to_duplicate(state: State, command: Enqueue) -> AnyReply | None:
@@ -317,7 +319,7 @@ def _no_room(state: State, queue: Queue, load: Load) -> Rejected | None:
     config, (used, used_bytes) = queue.config, queue.usage
     if used + load.messages <= config.size:
         return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, used_bytes, load.body_bytes))
-    if load.messages > config.size and queue.policy.overflow == "reject":
+    if load.messages > config.size and queue.options.overflow == "reject":
         return Rejected(Reason.BATCH_NEVER_FITS, queue.name, (config.size, load.messages))
     return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, used, load.messages))
 

@@ -38,14 +38,14 @@ def store(
 ) -> None:
     """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled."""
     span.entered_s = _entered_s(state)
-    policy = queue.policy
+    options = queue.options
     # A queue without levels keeps the priority if the message may move on to a queue that has them.
-    keeps_priority = policy.max_priority or policy.routes_dead_letters or queue.dead_letter_of
+    keeps_priority = options.max_priority or options.routes_dead_letters or queue.dead_letter_of
     kept = MessageMarks(
         marks.ttl_ms if due_ms else 0,
         marks.priority if keeps_priority else 0,
         marks.group,
-        marks.routing_key if policy.keeps_routing_keys and marks.routing_key != queue.name else None,
+        marks.routing_key if options.keeps_routing_keys and marks.routing_key != queue.name else None,
     )
     if kept != UNMARKED:
         queue.mark_tables().marks.append(span.key, span.count, *kept[:-1])
@@ -57,8 +57,8 @@ def store(
         state.timers.schedules.arm(queue, due_ms)
     else:
         queue.append_ready(span, kept)
-        if marks.ttl_ms or policy.message_ttl_ms:
-            ttl_ms = min(filter(None, (marks.ttl_ms, policy.message_ttl_ms)))
+        if marks.ttl_ms or options.message_ttl_ms:
+            ttl_ms = min(filter(None, (marks.ttl_ms, options.message_ttl_ms)))
             expires_ms = state.timer_ms + max(ttl_ms, limits.TTL_MS_MIN)
             queue.mark_tables().expiries.append(span.key, span.count, expires_ms)
             state.timers.expiries.arm(queue, expires_ms)
@@ -93,7 +93,7 @@ def release_due(state: State) -> None:
 
 def _release(state: State, queue: Queue, budget: int) -> int:
     tables = queue.mark_tables()
-    has_marks = bool(tables.marks.messages or tables.header_sizes.messages or queue.policy.message_ttl_ms)
+    has_marks = bool(tables.marks.messages or tables.header_sizes.messages or queue.options.message_ttl_ms)
     cost = _MARKED_COST if has_marks else 1
     rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
     positions = [position for row in rows for position in range(row[0], row[0] + row[1])]

@@ -172,7 +172,7 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
         The number of withheld messages is bounded, because each poll of that consumer skips all of them.
         """
         has_place = queue.level_of(span.key).returned.messages < limits.RETURNED_AVOIDING_MAX
-        if command.others_polling and has_place and not (delay_ms(span) or queue.policy.retry_delay_ms):
+        if command.others_polling and has_place and not (delay_ms(span) or queue.options.retry_delay_ms):
             span.avoid_until_ms = state.now_ms + limits.AVOID_NACKER_MS
         else:
             span.holder = b""

@@ -121,7 +121,7 @@ def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) ->
         return Leased(())
 
     def change() -> AnyReply:
-        if queue.policy.expires_ms and not is_subscribed:
+        if queue.options.expires_ms and not is_subscribed:
             subscriptions.note_fetch(state, queue)
         ttl.expire_in(state, queue)
         if ttl.has_expired(state, queue):  # Ticks and further lease commands remove the rest.
@@ -315,8 +315,8 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
             spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
     if queue.excludes_leased:  # The leases have made room for parked dead letters (D-4).
         state.waits.wake(queue.number)
-        if queue.owner is not None and state.version < versions.WAIT_LISTS:
-            dead_letters.watch(state, queue.owner)
+        if queue.source is not None and state.version < versions.WAIT_LISTS:
+            dead_letters.watch(state, queue.source)
     return Leased(tuple(_deliveries(queue, spans)))
 
 

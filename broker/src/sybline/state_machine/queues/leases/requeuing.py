@@ -72,21 +72,21 @@ def fail(
 
 def retry(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> None:
     """Requeue messages that have failed, after the given delay or else after the queue's backoff (F-5)."""
-    policy = queue.policy
-    if delay_ms or not policy.retry_delay_ms:
+    options = queue.options
+    if delay_ms or not options.retry_delay_ms:
         requeue_after(state, queue, span, delay_ms)
         return
-    step = -(-span.count // _JITTERED_PARTS_MAX) if policy.retry_jitter_percent else span.count
+    step = -(-span.count // _JITTERED_PARTS_MAX) if options.retry_jitter_percent else span.count
     for key in range(span.key, span.end, step):
         part = _part(span, key, min(key + step, span.end))
-        requeue_after(state, queue, part, backoff_ms(policy, span.failures, key))
+        requeue_after(state, queue, part, backoff_ms(options, span.failures, key))
 
 
-def backoff_ms(policy: QueuePolicy, failures: int, key: int) -> int:
+def backoff_ms(options: QueuePolicy, failures: int, key: int) -> int:
     """Return the delay after this many failed attempts. The jitter comes from the key, so all members agree on it."""
-    delay_ms: int = policy.retry_delay_ms * policy.retry_factor ** min(max(0, failures - 1), _DOUBLINGS_MAX)
+    delay_ms: int = options.retry_delay_ms * options.retry_factor ** min(max(0, failures - 1), _DOUBLINGS_MAX)
     share = (key + (failures << 40)) * _GOLDEN % (1 << 64)
-    return min(delay_ms + (delay_ms * policy.retry_jitter_percent * share >> 64) // 100, policy.retry_delay_max_ms)
+    return min(delay_ms + (delay_ms * options.retry_jitter_percent * share >> 64) // 100, options.retry_delay_max_ms)
 
 
 def requeue_after(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> None:

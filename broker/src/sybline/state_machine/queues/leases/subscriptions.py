@@ -105,7 +105,7 @@ def lapsed_processes(state: State) -> list[bytes]:
 
 def is_locked_for(queue: Queue, caller: Caller) -> bool:
     """Return whether the queue is exclusive to another connection or user (F-11)."""
-    if not queue.policy.exclusive:
+    if not queue.options.exclusive:
         return False
     subscribers = _subscribers(queue)
     return subscribers.declared_by != caller.user or subscribers.connection not in (b"", caller.consumer)
@@ -113,7 +113,7 @@ def is_locked_for(queue: Queue, caller: Caller) -> bool:
 
 def _has_one_subscription(queue: Queue) -> bool:
     """Return whether the queue is exclusive to one subscription, and not to a connection (F-11)."""
-    return queue.policy.exclusive and not _subscribers(queue).connection
+    return queue.options.exclusive and not _subscribers(queue).connection
 
 
 def _subscribers(queue: Queue) -> Subscribers:
@@ -126,7 +126,7 @@ def _end(state: State, consumer: bytes) -> None:
     queue.changes()
     subscribers = _subscribers(queue)
     subscribers.remove(consumer)
-    if not subscribers.line and (queue.policy.auto_delete or _has_one_subscription(queue)):
+    if not subscribers.line and (queue.options.auto_delete or _has_one_subscription(queue)):
         _retire(state, queue, removal.QUEUE_DELETED)
     elif not subscribers.line:
         note_use(state, queue)
@@ -142,23 +142,23 @@ def _retire(state: State, queue: Queue, reason: str) -> None:
 # --- who may lease ---
 def active_consumer(queue: Queue) -> bytes | None:
     """Return the only consumer that may lease now, b"" if none may, or None if the queue has no such rule (F-9)."""
-    if not (queue.policy.single_active_consumer or _has_one_subscription(queue)):
+    if not (queue.options.single_active_consumer or _has_one_subscription(queue)):
         return None
     first = next(iter(_subscribers(queue).line.values()), None)
     if first is None or first.ends_ms:
         return b""
     holding = queue.holdings.get(first.consumer)
     holds_all = queue.leased.messages == (0 if holding is None else holding.messages)
-    return first.consumer if holds_all or not queue.policy.single_active_consumer else b""
+    return first.consumer if holds_all or not queue.options.single_active_consumer else b""
 
 
 def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
     """Return a rejection if the queue serves only consumers with a subscription. Its connection may fetch too."""
     if queue.subscribers is None:
         return None
-    if queue.policy.exclusive and not (login and login == queue.subscribers.connection):
+    if queue.options.exclusive and not (login and login == queue.subscribers.connection):
         return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("exclusive",))
-    if queue.policy.single_active_consumer:
+    if queue.options.single_active_consumer:
         return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("single_active_consumer",))
     return Rejected(Reason.QUEUE_LOCKED, queue.name) if queue.subscribers.has_sole else None
 
@@ -170,7 +170,7 @@ def track(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> N
         queue.changes()
         queue.subscribers = Subscribers(caller.user)
         session = state.sessions.get(caller.consumer)
-        if queue.policy.exclusive and session is not None and session.connection is not None:
+        if queue.options.exclusive and session is not None and session.connection is not None:
             queue.subscribers.connection = caller.consumer
             state.connection_queues.setdefault(caller.consumer, {})[queue.number] = queue
     if queue.subscribers is not None:
@@ -181,9 +181,9 @@ def track(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> N
 
 def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
     """Restart the idle time after which a queue without subscriptions is deleted (F-10, F-11)."""
-    policy, subscribers = queue.policy, _subscribers(queue)
+    options, subscribers = queue.options, _subscribers(queue)
     unclaimed_ms = limits.UNCLAIMED_QUEUE_MS if _has_one_subscription(queue) else 0
-    idle_ms = min(filter(None, (policy.expires_ms, unclaimed_ms)), default=0)
+    idle_ms = min(filter(None, (options.expires_ms, unclaimed_ms)), default=0)
     queue.changes()
     subscribers.idle_until_ms = idle_ms and max(subscribers.idle_until_ms, state.now_ms + idle_ms + grace_ms)
     state.timers.subscribers.arm(queue)
@@ -191,15 +191,15 @@ def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
 
 def note_fetch(state: State, queue: Queue) -> None:
     """Count a fetch as a use, and also the empty ones that follow it without reaching the log."""
-    note_use(state, queue, grace_ms=queue.policy.expires_ms // _UNNOTED_SHARE)
+    note_use(state, queue, grace_ms=queue.options.expires_ms // _UNNOTED_SHARE)
 
 
 def is_fetch_unnoted(queue: Queue, now_ms: int) -> bool:
     """Return whether even an empty fetch must enter the log now, to keep an expiring queue alive."""
-    if not queue.policy.expires_ms:
+    if not queue.options.expires_ms:
         return False
     subscribers = _subscribers(queue)
-    return not subscribers.line and subscribers.idle_until_ms < now_ms + queue.policy.expires_ms
+    return not subscribers.line and subscribers.idle_until_ms < now_ms + queue.options.expires_ms
 
 
 def next_due_ms(state: State) -> int | None:
@@ -223,14 +223,14 @@ def expire(state: State) -> None:
         if _is_in_use(state, queue):
             note_use(state, queue)
         else:
-            _retire(state, queue, removal.QUEUE_EXPIRED if queue.policy.expires_ms else removal.QUEUE_DELETED)
+            _retire(state, queue, removal.QUEUE_EXPIRED if queue.options.expires_ms else removal.QUEUE_DELETED)
 
 
 def _is_in_use(state: State, queue: Queue) -> bool:
     """Return whether a queue whose idle time has passed is still at work, so that the time starts again (F-10)."""
     if state.version < versions.QUEUE_EXPIRY_WAITS:
         return queue.leased.messages > 0
-    if not queue.policy.expires_ms:
+    if not queue.options.expires_ms:
         return False
     if queue.leased.messages:  # A consumer that fetches holds them.
         return True

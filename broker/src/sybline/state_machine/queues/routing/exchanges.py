@@ -403,7 +403,7 @@ class Exchanges:
     def unbind_queue(self, queue: Queue, now_ms: int) -> None:
         """Remove every binding of a queue (Q-4)."""
         for binding in self.bindings_to(queue.name, to_exchange=False):
-            self.unbind(binding, now_ms if queue.policy.is_temporary else None)
+            self.unbind(binding, now_ms if queue.options.is_temporary else None)
 
     def clear_cache(self) -> None:
         """Forget all routes, after a change of what they depend on."""

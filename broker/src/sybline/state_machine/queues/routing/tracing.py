@@ -97,7 +97,7 @@ class _Tracer:
             return
         self._followed.add((hop.name, message))
         yield hop._replace(remark="" if queue.has_room(1) else "full")
-        policy = queue.policy
+        policy = queue.options
         if queue.dead_letters is not None:
             yield from self._queue(Hop(hop.depth + 1, "dead_letters", message.key, queue.dead_letters.name), message)
         elif policy.routes_dead_letters:

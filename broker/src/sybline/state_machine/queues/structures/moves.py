@@ -21,16 +21,16 @@ from sybline.util.binary import KEYS, column_bytes, column_from
 
 CHUNK_RECORDS: Final = 1024
 COPY: Final = 1 << 62  # Above every position.
-_FACT_NUMBERS: Final = "H"  # Two bytes per number.
-_SPARE_FACTS: Final = 32  # Unreferenced metadata is compacted only beyond this many entries.
+_INFO_NUMBERS: Final = "H"  # Two bytes per number.
+_SPARE_INFO: Final = 32  # Unreferenced metadata is compacted only beyond this many entries.
 _NOWHERE: Final = 1 << 64  # subtracted from a number to make a key that no message has
 
 
-class MoveRecord(Struct, frozen=True, gc=False):
-    """One moved message."""
+class MoveRecord(Struct, frozen=True, gc=False, rename={"dead_letter_info": "facts"}):
+    """One moved message. Dumps keep the field name of the first release, so that their digests stay equal."""
 
     position: int
-    facts: DeadLetterInfo | None  # It is None for a redriven message.
+    dead_letter_info: DeadLetterInfo | None  # It is None for a redriven message.
 
 
 class KeyRange(NamedTuple):
@@ -42,12 +42,12 @@ class KeyRange(NamedTuple):
 
 
 class MovesPage(Stored, frozen=True):
-    """Records in key order. `numbers` indexes `facts` from 1, with 0 for a record without metadata."""
+    """Records in key order. `numbers` indexes `dead_letter_info` from 1, with 0 for a record without metadata."""
 
     keys: bytes
     positions: bytes
     numbers: bytes
-    facts: list[DeadLetterInfo]
+    dead_letter_info: list[DeadLetterInfo]
     copies: tuple[tuple[int, int], ...] = ()  # The key of each copy, and the position of its body.
     fields_since: ClassVar = {"copies": 3}
 
@@ -59,24 +59,24 @@ _decoder = msgpack.Decoder(MovesPage)
 class _MoveChunk(Paged):
     """Up to CHUNK_RECORDS records in key order."""
 
-    __slots__ = ("copies", "facts", "keys", "numbers", "positions")
+    __slots__ = ("copies", "dead_letter_info", "keys", "numbers", "positions")
 
     def __init__(self) -> None:
         super().__init__()
         self.keys = array(KEYS)
         self.positions = array(KEYS)
-        self.numbers = array(_FACT_NUMBERS)  # index `facts`
+        self.numbers = array(_INFO_NUMBERS)  # index `dead_letter_info`
         # Consecutive messages with equal metadata share one entry.
-        self.facts: list[DeadLetterInfo | None] = [None]
+        self.dead_letter_info: list[DeadLetterInfo | None] = [None]
         self.copies: dict[int, int] = {}  # See `MovesPage`. In `positions`, a copy has its id.
 
-    def append(self, key: int, position: int, facts: DeadLetterInfo | None) -> None:
+    def append(self, key: int, position: int, dead_letter_info: DeadLetterInfo | None) -> None:
         """Add a record at the end."""
         number = 0
-        if facts is not None:
-            if self.facts[-1] != facts:
-                self.facts.append(facts)
-            number = len(self.facts) - 1
+        if dead_letter_info is not None:
+            if self.dead_letter_info[-1] != dead_letter_info:
+                self.dead_letter_info.append(dead_letter_info)
+            number = len(self.dead_letter_info) - 1
         self.keys.append(key)
         self.positions.append(position)
         self.numbers.append(number)
@@ -89,15 +89,15 @@ class _MoveChunk(Paged):
     def delete(self, places: slice) -> None:
         """Remove records."""
         del self.keys[places], self.positions[places], self.numbers[places]
-        if len(self.facts) > 2 * len(self.keys) + _SPARE_FACTS:
-            self._compact_facts()
+        if len(self.dead_letter_info) > 2 * len(self.keys) + _SPARE_INFO:
+            self._compact_info()
 
-    def _compact_facts(self) -> None:
+    def _compact_info(self) -> None:
         """Drop the metadata that no record references."""
         used = sorted({0, *self.numbers})
         numbers = {old: number for number, old in enumerate(used)}
-        self.facts = [self.facts[old] for old in used]
-        self.numbers = array(_FACT_NUMBERS, map(numbers.__getitem__, self.numbers))
+        self.dead_letter_info = [self.dead_letter_info[old] for old in used]
+        self.numbers = array(_INFO_NUMBERS, map(numbers.__getitem__, self.numbers))
 
     def encode(self, capture: Capture) -> bytes:
         page = MovesPage(
@@ -107,8 +107,10 @@ class _MoveChunk(Paged):
             [],
             tuple(self.copies.items()),
         )
-        facts: Any = [trimmed(facts) for facts in self.facts if facts is not None]
-        return _encoder.encode(trimmed(structs.replace(page, facts=facts)))
+        dead_letter_info: Any = [
+            trimmed(dead_letter_info) for dead_letter_info in self.dead_letter_info if dead_letter_info is not None
+        ]
+        return _encoder.encode(trimmed(structs.replace(page, dead_letter_info=dead_letter_info)))
 
     @classmethod
     def decode(cls, page: bytes) -> "_MoveChunk":
@@ -117,8 +119,8 @@ class _MoveChunk(Paged):
         chunk = cls()
         chunk.keys = column_from(KEYS, stored.keys)
         chunk.positions = column_from(KEYS, stored.positions)
-        chunk.numbers = column_from(_FACT_NUMBERS, stored.numbers)
-        chunk.facts += stored.facts
+        chunk.numbers = column_from(_INFO_NUMBERS, stored.numbers)
+        chunk.dead_letter_info += stored.dead_letter_info
         chunk.copies = dict(stored.copies)
         return chunk
 
@@ -146,17 +148,17 @@ class MoveRecords:
         for chunk in self._chunks:
             yield from chunk.keys
 
-    def add(self, key: int, position: int, facts: DeadLetterInfo | None, *, is_copy: bool = False) -> None:
+    def add(self, key: int, position: int, dead_letter_info: DeadLetterInfo | None, *, is_copy: bool = False) -> None:
         """Record a message that moves in; `key` is above all others."""
         chunk = self._open_chunk(key)
         if is_copy:
             chunk.copies[key] = position
             self._count_copies(position, 1)
             position = key | COPY
-        chunk.append(key, position, facts)
+        chunk.append(key, position, dead_letter_info)
         self._keys_by_position.add(position, key)
         self._records += 1
-        self.dead_letters += facts is not None
+        self.dead_letters += dead_letter_info is not None
 
     def extend(self, key: int, positions: Sequence[int]) -> None:
         """Like `add`, for messages without metadata that get consecutive keys from `key` on."""
@@ -245,7 +247,7 @@ class MoveRecords:
         ]
         self.clear()
         for key, position, origin in records:
-            self.add(key, position, origin.facts, is_copy=origin.position >= COPY)
+            self.add(key, position, origin.dead_letter_info, is_copy=origin.position >= COPY)
 
     def get(self, key: int) -> MoveRecord | None:
         """Return the record of a key, or None if the message was published to this queue."""
@@ -253,12 +255,12 @@ class MoveRecords:
         if at < 0:
             return None
         chunk = self._chunks[number]
-        return MoveRecord(chunk.positions[at], chunk.facts[chunk.numbers[at]])
+        return MoveRecord(chunk.positions[at], chunk.dead_letter_info[chunk.numbers[at]])
 
-    def facts_of(self, position: int) -> DeadLetterInfo | None:
+    def dead_letter_info_of(self, position: int) -> DeadLetterInfo | None:
         """Return the dead-letter metadata of the message at this position, or None if it has none."""
         record = self.get(self.key_of(position))
-        return None if record is None else record.facts
+        return None if record is None else record.dead_letter_info
 
     def key_of(self, position: int) -> int:
         """Return the key of a position in this queue, or a negative number if no message here can have it."""
@@ -329,8 +331,8 @@ class MoveRecords:
         rows: list[object] = []
         for chunk in self._chunks:
             for key, position, number in zip(chunk.keys, chunk.positions, chunk.numbers, strict=True):
-                facts = chunk.facts[number]
-                stored: Any = facts and trimmed(facts)  # Earlier releases dump the same bytes.
+                dead_letter_info = chunk.dead_letter_info[number]
+                stored: Any = dead_letter_info and trimmed(dead_letter_info)  # Earlier releases dump the same bytes.
                 record = MoveRecord(position, stored)
                 rows.append((key, record, chunk.copies[key]) if key in chunk.copies else (key, record))
         return rows
