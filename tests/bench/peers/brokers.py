@@ -55,7 +55,7 @@ class Broker(Protocol):
     async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
         """Start all members with their data in `directory`; return once they serve.
 
-        With `tls`, only the Go programs can publish and consume.
+        With `tls`, the traffic between members is encrypted too, and only the Go programs can publish and consume.
         """
 
     def stop(self) -> None:

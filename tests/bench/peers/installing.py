@@ -13,7 +13,9 @@ BUILT = ROOT / "build" / "bench"  # what depends on this tree
 NATS_SERVER = "2.15.3"
 RABBITMQ, ERLANG = "4.2.5", "27"
 GO_PROGRAM = Path(__file__).parent / "go"
-PROTOCOL = ROOT / "proto" / "sybline" / "v1"
+GO_MODULE = "sybline/bench/peers"
+GO_PACKAGES = {"mq": "sybline", "streams": "sybline", "accounts": "admin", "queues": "admin"}  # by .proto file
+PROTOCOL = ROOT / "proto"
 INSTALL_S = 900.0
 Say = Callable[[str], None]
 
@@ -113,11 +115,12 @@ def build_go_programs(say: Say) -> Path:
     """
     directory = BUILT / "go"
     go = _find("go")
-    protocol = [PROTOCOL / "mq.proto", PROTOCOL / "streams.proto"]
+    protocol = [PROTOCOL / f"sybline/v1/{name}.proto" for name in GO_PACKAGES]
     protoc: list[str | Path] = [sys.executable, "-m", "grpc_tools.protoc", "-I", PROTOCOL, *protocol]
     for plugin in ("go", "go-grpc"):
         protoc += [f"--plugin={directory}/protoc-gen-{plugin}", f"--{plugin}_out={directory}"]
-        protoc += [f"--{plugin}_opt=M{path.name}=./sybline" for path in protocol]
+        protoc += [f"--{plugin}_opt=Msybline/v1/{name}.proto={GO_MODULE}/{each}" for name, each in GO_PACKAGES.items()]
+        protoc += [f"--{plugin}_opt=module={GO_MODULE}"]
     _install(
         "the Go clients",
         directory,

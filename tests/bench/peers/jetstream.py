@@ -26,8 +26,9 @@ CONFIGURATION = """
 server_name: "{name}"
 listen: "127.0.0.1:{port}"
 jetstream {{ store_dir: "{store}"{sync} }}
-cluster {{ name: "bench", listen: "127.0.0.1:{peer_port}", routes: [{routes}] }}
+cluster {{ name: "bench", listen: "127.0.0.1:{peer_port}", routes: [{routes}]{peer_tls} }}
 """
+PEER_TLS = ', tls {{ cert_file: "{0.certificate}", key_file: "{0.key}", ca_file: "{0.ca}" }}'
 
 
 class JetStream:
@@ -55,6 +56,7 @@ class JetStream:
                 store=directory / name,
                 sync=", sync_interval: always" if self.kind == "peer" else "",
                 peer_port=peer_port,
+                peer_tls="" if tls is None else PEER_TLS.format(tls),
                 routes=", ".join(f'"nats://127.0.0.1:{each}"' for each in peer_ports),
             )
             if tls is not None:  # Each client chooses.

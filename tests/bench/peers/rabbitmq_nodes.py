@@ -21,6 +21,9 @@ ssl_options.keyfile = {files.key}
 ssl_options.verify = verify_none
 ssl_options.fail_if_no_peer_cert = false
 """
+PEER_TLS = (
+    '[{{cacertfile, "{0.ca}"}}, {{certfile, "{0.certificate}"}}, {{keyfile, "{0.key}"}}, {{verify, verify_peer}}]'
+)
 MANAGEMENT = """
 management.tcp.ip = 127.0.0.1
 management.tcp.port = {port}
@@ -52,6 +55,10 @@ class RabbitMQNodes(Processes):
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "ERL_EPMD_PORT": str(names_port),
         }
+        if tls is not None and len(self._names) > 1:
+            options, path = PEER_TLS.format(tls), directory / "peer_tls.config"
+            path.write_text(f"[{{server, {options}}}, {{client, {options}}}].\n")
+            self._flags += f" -proto_dist inet_tls -ssl_dist_optfile {path}"
         self.start([self._bin / "epmd"], directory / "epmd.log", environment)
         for name in self._names:
             self._start_node(name, directory, environment, tls)

@@ -36,7 +36,7 @@ class SyblineMembers:
     async def start(self, directory: Path, tls: TlsFiles | None = None) -> None:
         self._tls = tls
         settings = {} if self._commit else {"SYBLINE_GRPC__ENGINE": ENGINE}
-        if tls is not None:  # This also encrypts the traffic between members, which the other brokers do not.
+        if tls is not None:
             settings |= {"TLS_ENABLED": "true", "TLS_CLIENT_AUTH": "none", "TLS_CERT_DIR": str(tls.ca.parent)}
         trust = None if tls is None else Trust(tls.ca.read_bytes())
         self._cluster = Cluster(directory, members=MEMBERS, settings=settings, trust=trust, amqp=self._amqp)

@@ -12,7 +12,6 @@ import (
 )
 
 const (
-	bodyBytes  = 1024
 	backlogMax = 2000 // publishers wait above it, so the rate at saturation is one that consumers keep up with
 	warmUp     = time.Second
 	lastAcks   = 100 * time.Millisecond
@@ -97,7 +96,7 @@ func (t *traffic) connect() []func([]byte) error {
 }
 
 func (t *traffic) produce(publish func([]byte) error) {
-	body := make([]byte, bodyBytes)
+	body := make([]byte, bodyBytesMax)
 	crypto.Read(body)
 	for due := time.Now(); ; {
 		if *rate > 0 { // latency counts from when a message is due, even if its publisher still awaits a confirm
@@ -112,7 +111,7 @@ func (t *traffic) produce(publish func([]byte) error) {
 		if t.ends.Load() {
 			return
 		}
-		t.send(publish, body, due)
+		t.send(publish, body[:randomSize()], due)
 	}
 }
 

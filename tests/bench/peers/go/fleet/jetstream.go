@@ -14,6 +14,7 @@ const (
 )
 
 // jetStreamClient uses a stream that drops what is acked, and one pull consumer that all workers share.
+// JetStream has no dead-lettering.
 type jetStreamClient struct{}
 
 func openJetStream(address string) (*nats.Conn, jetstream.JetStream, error) {
@@ -39,12 +40,14 @@ func (jetStreamClient) declare(address, queue string) error {
 	if _, err := streams.Consumer(ctx, queue, durable); err == nil {
 		return nil
 	}
-	stream, err := streams.CreateStream(ctx, jetstream.StreamConfig{Name: queue, Replicas: 3, Retention: jetstream.WorkQueuePolicy})
+	stream, err := streams.CreateStream(ctx, jetstream.StreamConfig{
+		Name: queue, Replicas: 3, Retention: jetstream.WorkQueuePolicy, MaxAge: messageTTL,
+	})
 	if err != nil {
 		return err
 	}
 	_, err = stream.CreateConsumer(ctx, jetstream.ConsumerConfig{
-		Durable: durable, AckWait: 5 * time.Minute, MaxAckPending: pendingMax, MaxWaiting: pendingMax,
+		Durable: durable, AckWait: 5 * time.Minute, MaxAckPending: pendingMax, MaxWaiting: pendingMax, MaxDeliver: maxAttempts,
 	})
 	return err
 }
@@ -52,7 +55,11 @@ func (jetStreamClient) declare(address, queue string) error {
 func (jetStreamClient) publisher(address, queue string) (func([]byte) error, error) {
 	connection, streams, err := openJetStream(address)
 	return func(body []byte) error {
-		_, err := streams.Publish(context.Background(), queue, body)
+		message := &nats.Msg{Subject: queue, Data: body, Header: nats.Header{}}
+		for name, value := range newHeaders() { // not Nats-Msg-Id, which would also ask for deduplication
+			message.Header.Set(name, value)
+		}
+		_, err := streams.PublishMsg(context.Background(), message)
 		if err != nil {
 			connection.Close()
 		}

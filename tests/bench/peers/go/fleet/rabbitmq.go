@@ -33,7 +33,10 @@ func (rabbitMQClient) declare(address, queue string) error {
 		return err
 	}
 	defer connection.Close()
-	_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+	_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{
+		"x-queue-type": "quorum", "x-dead-letter-exchange": deadLetterExchange,
+		"x-delivery-limit": maxAttempts - 1, "x-message-ttl": messageTTL.Milliseconds(),
+	})
 	return err
 }
 
@@ -45,7 +48,11 @@ func (rabbitMQClient) publisher(address, queue string) (func([]byte) error, erro
 	return func(body []byte) error {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
-		sent, err := channel.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body})
+		id, traceparent := newIDs()
+		sent, err := channel.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{
+			DeliveryMode: amqp.Persistent, Body: body, MessageId: id, ContentType: contentType,
+			Headers: amqp.Table{"traceparent": traceparent, "event": eventType},
+		})
 		if err == nil {
 			var confirmed bool
 			if confirmed, err = sent.WaitContext(ctx); err == nil && !confirmed {

@@ -16,7 +16,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
+	"sybline/bench/peers/admin"
 	"sybline/bench/peers/sybline"
 )
 
@@ -70,10 +72,10 @@ func (c *syblineClient) declare(address, queue string) error {
 		return err
 	}
 	defer connection.Close()
-	info := &sybline.QueueInfo{RoutingKey: queue, Name: queue, Size: queueSize, RetryLimit: 1000}
-	if _, err = sybline.NewMQEndpointsClient(connection).CreateQueue(c.session, info); status.Code(err) == codes.AlreadyExists {
-		return nil
-	}
+	_, err = admin.NewQueuesClient(connection).DeclareQueue(c.session, &admin.DeclareQueueRequest{Name: queue, Options: &admin.QueueOptions{
+		MaxMessages: proto.Uint64(queueSize), DeadLetterExchange: proto.String(deadLetterExchange),
+		MaxAttempts: proto.Uint32(maxAttempts), MessageTtlMs: proto.Uint64(uint64(messageTTL.Milliseconds())),
+	}})
 	return err
 }
 
@@ -95,6 +97,7 @@ func (c *syblineClient) publisher(address, queue string) (func([]byte) error, er
 		sequence++
 		_ = stream.Send(&sybline.PublishRequest{ // Recv returns the reason of a failure
 			Producer: producer, Sequence: sequence, RoutingKeys: []string{queue}, Sizes: []uint32{uint32(len(body))}, Bodies: body,
+			Headers: []*sybline.Headers{{Texts: newHeaders()}},
 		})
 		response, err := stream.Recv()
 		if err == nil && (len(response.Refusals) > 0 || response.Confirmed != sequence) {
