@@ -14,7 +14,7 @@ from sybline.replication.raft.replicator import Replicator
 from sybline.state_machine import batches
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.pages import Paged
-from sybline.state_machine.queues.enqueue import publishing
+from sybline.state_machine.queues.enqueue import appending, publishing
 from sybline.storage import files, snapshot
 from sybline.storage.checkpoints import checkpoint
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
@@ -239,12 +239,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a batch checks the sequence of each frame",
-        off(batches._Appender, "add", "type(command) is EnqueueFrame and command.producer", "False"),
+        off(appending.Appender, "add", "and frame.producer", "and False"),
         BROKER,
     ),
     Mutation(
         "each publish of a batch has positions of its own",
-        off(batches, "decide_enqueue_batch", "number += abs(count)", "pass"),
+        off(batches, "decide_enqueue_batch", "position += abs(count)", "pass"),
         BROKER,
     ),
     Mutation(

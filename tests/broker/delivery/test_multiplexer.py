@@ -20,6 +20,7 @@ from sybline.state_machine.commands import (
     DeleteQueue,
     DeliveryOptions,
     Enqueue,
+    EnqueueBatch,
     EnqueueFrame,
     EnqueueRun,
     LeaseMessages,
@@ -27,7 +28,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.headers import shared_headers
-from sybline.state_machine.replies import Enqueued, Reason, Rejected
+from sybline.state_machine.replies import Enqueued, Reason, Rejected, Replies
 from tests.support.multiplexers import Scene
 from tests.support.replicas import batch, frame
 from tests.support.waiting import HANG_S, wait_for
@@ -61,6 +62,21 @@ async def test_the_publishes_leases_and_acks_of_all_queues_take_two_entries() ->
         for each in workers:
             each.ack(each.received[-1:])
     assert scene.log.machine.queue("q").counters.settled == 10
+
+
+async def test_a_batch_is_sorted_by_destination_but_keeps_the_order_and_the_outcomes_of_each_caller() -> None:
+    def add(command, *, deadline_s):
+        reply = asyncio.get_running_loop().create_future()
+        reply.set_result(Replies(tuple(each.bodies for each in command.commands)))
+        return reply
+
+    publishes, outcomes = batcher.Batcher(EnqueueBatch), []
+    for name in (b"1q", b"2r", b"3q", b"2q", b"4r", b"5q"):  # The caller and the routing key.
+        command = batch(Caller("root", name[:1]), (name[1:].decode(), name))
+        publishes.add(command, lambda outcome, name=name: outcomes.append((name, outcome)), 30.0, 1)
+    publishes.flush(add, EnqueueBatch.since)
+    publishes.complete_applied()
+    assert outcomes == [(name, name) for name in (b"1q", b"3q", b"5q", b"2r", b"2q", b"4r")]
 
 
 async def test_a_rejected_publish_gets_its_own_outcome() -> None:

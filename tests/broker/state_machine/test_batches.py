@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.state_machine import batches
+from sybline.state_machine import batches, versions
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import (
     Ack,
@@ -44,6 +44,12 @@ def replicas() -> Replicas:
     return replicas
 
 
+@pytest.fixture
+def separate_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep states comparable byte by byte. `test_appending.py` compares joined publishes message by message."""
+    monkeypatch.setattr(versions, "JOINED_PUBLISHES", versions.KNOWN + 1)
+
+
 def stream_of(login: Caller, name: str, process: bytes = PROCESS) -> Caller:
     return Caller(login.user, name.encode().ljust(8) + process)
 
@@ -57,6 +63,7 @@ def count_overflow(machine: StateMachine) -> int:
 
 
 @pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 13))])
+@pytest.mark.usefixtures("separate_runs")
 def test_a_batch_has_the_effect_and_the_replies_of_its_commands_one_by_one(seed: int) -> None:
     batched, single = StateMachine(), StateMachine()
     for numbered, command in build_log(seed, 600):
@@ -78,11 +85,12 @@ def test_a_batch_has_the_effect_and_the_replies_of_its_commands_one_by_one(seed:
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 9))])
+@pytest.mark.usefixtures("separate_runs")
 def test_the_fast_paths_have_the_effect_and_the_replies_of_the_general_rules(seed: int) -> None:
     fast, general = StateMachine(), StateMachine()
     for meta, command in build_log(seed, 600):
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(batches, "_plain_count", lambda _command: 0)
+            patch.setattr(batches, "count_appendable", lambda _command: 0)
             patch.setattr(acks, "_find_all_leased", lambda _queue, _command: None)
             expected = general.apply(meta, command)
         assert fast.apply(meta, command) == expected, f"seed {seed}, entry {meta.index}"

@@ -38,9 +38,26 @@ class _Batch:
         self.deadline_s = deadline_s
         self.weight = self.bytes = 0
 
+    def sort_by_destination(self) -> None:
+        """Make publishes to one destination neighbours, so that they share a run. Each caller's keep their order."""
+        destinations: dict[object, int] = {}
+        ranks = [
+            destinations.setdefault(
+                (each.caller.principal, each.routing_keys, getattr(each, "exchanges", None)), len(destinations)
+            )
+            for each in self.commands
+        ]
+        if not 1 < len(destinations) < len(ranks):
+            return
+        latest: dict[bytes, int] = {}
+        for at, each in enumerate(self.commands):
+            ranks[at] = latest[each.caller.consumer] = max(ranks[at], latest.get(each.caller.consumer, 0))
+        order = sorted(range(len(ranks)), key=ranks.__getitem__)
+        self.commands, self.callbacks = [self.commands[at] for at in order], [self.callbacks[at] for at in order]
+
 
 class Batcher:
-    """Collects commands of one kind until the next flush. Those with the same deadline keep their order."""
+    """Collects commands of one kind until the next flush. Those of a caller with one deadline keep their order."""
 
     def __init__(self, kind: type[EnqueueBatch | ConsumerBatch]) -> None:
         self._kind = kind
@@ -68,6 +85,8 @@ class Batcher:
         self._open.clear()
         for batch in batches:
             if len(batch.commands) > 1 and version >= self._kind.since:
+                if self._kind is EnqueueBatch:
+                    batch.sort_by_destination()
                 self._propose(add, self._kind(tuple(batch.commands)), batch.deadline_s, batch.callbacks)
             else:
                 for command, on_outcome in zip(batch.commands, batch.callbacks, strict=True):

@@ -7,14 +7,22 @@ for estimates. `OwnSizes` keeps these columns for a queue, at 4 bytes per messag
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 from typing import Final
 
 from msgspec import msgpack
 
-from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.util.binary import NUMBERS, column_bytes, column_from
+from sybline import limits
+from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 OWN_SIZES: Final = 1 << 31  # Larger than any body size.
+_MIXED_RUNS_MIN: Final = 4  # From this many sizes on, small messages become one run with a column of sizes.
+_MIXED_BYTES_MAX: Final = 8 * limits.KIB
+_MIXED_COUNT_MAX: Final = 400  # A longer run is not worth four bytes for each message. No tick releases a longer one.
+_RUNS_PER_PAGE: Final = 64
+_decoder = msgpack.Decoder(list[tuple[int, bytes]])
 
 
 def has_own_sizes(size_bytes: int) -> bool:
@@ -27,84 +35,127 @@ def average_size(size_bytes: int) -> int:
     return size_bytes & (OWN_SIZES - 1)
 
 
-_RUNS_PER_PAGE: Final = 64
-_decoder = msgpack.Decoder(list[tuple[int, bytes]])
+def join_sizes(runs: Iterable[tuple[int, int]]) -> "Iterator[tuple[int, int, array[int] | None]]":
+    """Join consecutive (count, size) runs, and yield the count, size and own sizes of each result.
+
+    One run is far cheaper to lease and ack than one for each message. But memory is reserved by the average size of a
+    run, so large bodies stay apart. So do empty ones, which readers would take for removed messages.
+    """
+    equal: list[tuple[int, int]] = []
+    for run in runs:
+        equal.append((equal.pop()[0] + run[0], run[1]) if equal and equal[-1][1] == run[1] else run)
+    for may_mix, group in groupby(equal, lambda run: 0 < run[1] <= _MIXED_BYTES_MAX and run[0] <= _MIXED_COUNT_MAX):
+        same = list(group)
+        if may_mix and len(same) >= _MIXED_RUNS_MIN:
+            sizes = array(NUMBERS, [size for count, size in same for _ in range(count)])
+            yield len(sizes), OWN_SIZES | sum(sizes) // len(sizes), sizes
+        else:
+            for count, size in same:
+                yield count, size, None
 
 
-def _encode(rows: "dict[int, array[int]]") -> bytes:
-    return msgpack.encode([(key, column_bytes(sizes)) for key, sizes in rows.items()])
+class _Chunk(Paged):
+    """The columns of neighbouring runs."""
 
+    __slots__ = ("columns", "keys", "left")
 
-def _decode(page: bytes) -> "Iterator[tuple[int, array[int]]]":
-    for key, sizes in _decoder.decode(page):
-        yield key, column_from(NUMBERS, sizes)
+    def __init__(self) -> None:
+        super().__init__()
+        self.keys = array(KEYS)  # Of each run's first message.
+        self.columns: list[array[int]] = []
+        self.left = array(NUMBERS)  # How many messages of each run are in the queue. It is not checkpointed.
+
+    def append(self, key: int, sizes: "array[int]") -> None:
+        self.changes()
+        self.keys.append(key)
+        self.columns.append(sizes)
+        self.left.append(len(sizes))
+
+    def encode(self, capture: Capture) -> bytes:
+        return msgpack.encode(list(zip(self.keys, map(column_bytes, self.columns), strict=True)))
 
 
 class OwnSizes:
     """A column of sizes for each run, by the key of its first message, until all messages of the run have left."""
 
-    __slots__ = ("_firsts", "_left", "_runs")
+    __slots__ = ("_chunks", "_firsts")
 
     def __init__(self) -> None:
-        self._runs: Table[int, array[int]] = Table(_RUNS_PER_PAGE, _encode)
-        self._firsts: list[int] = []  # ascending
-        self._left: dict[int, int] = {}  # The number of messages left in each run.
+        self._chunks: list[_Chunk] = []
+        self._firsts: list[int] = []  # For each chunk, a key at or below its runs, and above those of earlier chunks.
 
     def add(self, key: int, sizes: "array[int]") -> None:
         """Add a run at the end. Queues may share the column, which never changes."""
-        self._runs.put(key, sizes)
-        self._firsts.append(key)
-        self._left[key] = len(sizes)
+        if not self._chunks or len(self._chunks[-1].keys) >= _RUNS_PER_PAGE:
+            self._chunks.append(_Chunk())
+            self._firsts.append(key)
+        self._chunks[-1].append(key, sizes)
+
+    def _find(self, key: int, messages: int) -> "tuple[_Chunk, int, array[int]]":
+        """Return the chunk and the place of the run that has a key, and the sizes of those messages that it has."""
+        chunk = self._chunks[bisect_right(self._firsts, key) - 1]
+        at = bisect_right(chunk.keys, key) - 1
+        start = key - chunk.keys[at]
+        sizes = chunk.columns[at][start : start + messages]
+        assert sizes or not messages, "the message has a size here"
+        return chunk, at, sizes
 
     def of(self, key: int, messages: int) -> "array[int]":
         """Return the sizes of messages with consecutive keys."""
-        found = array(NUMBERS)
-        for first, start, stop in self._parts(key, messages):
-            found += self._runs[first][start:stop]
+        found = self._find(key, messages)[2]
+        while len(found) < messages:
+            found += self._find(key + len(found), messages - len(found))[2]
         return found
 
-    def leave(self, key: int, messages: int) -> None:
-        """Remove messages. A run's column is dropped with its last message."""
-        for first, start, stop in list(self._parts(key, messages)):
-            self._left[first] -= stop - start
-            if not self._left[first]:
-                self._drop(first)
+    def leave(self, key: int, messages: int) -> int:
+        """Remove messages and return their bytes. A run's column is dropped with its last message."""
+        end, body_bytes = key + messages, 0
+        while key < end:
+            chunk, at, sizes = self._find(key, end - key)
+            key, body_bytes = key + len(sizes), body_bytes + sum(sizes)
+            chunk.left[at] -= len(sizes)
+            if not chunk.left[at]:
+                self._drop(chunk, at)
+        return body_bytes
+
+    def _drop(self, chunk: _Chunk, at: int) -> None:
+        chunk.changes()
+        if len(chunk.keys) == 1:
+            number = bisect_right(self._firsts, chunk.keys[0]) - 1
+            del self._chunks[number], self._firsts[number]
+        del chunk.keys[at], chunk.columns[at], chunk.left[at]
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
         """Remove all messages but those of the (key, count) ranges given."""
-        left: dict[int, int] = {}
-        for key, messages in kept:
-            for first, start, stop in self._parts(key, messages):
-                left[first] = left.get(first, 0) + stop - start
-        if left:
-            for first in [first for first in self._firsts if first not in left]:
-                self._runs.remove(first)
-        else:
-            self._runs.clear()
-        self._left, self._firsts = left, sorted(left)
-
-    def _drop(self, first: int) -> None:
-        self._runs.remove(first)
-        del self._left[first], self._firsts[bisect_right(self._firsts, first) - 1]
-
-    def _parts(self, key: int, messages: int) -> Iterator[tuple[int, int, int]]:
-        """Yield which runs have the messages: the key of each, and the range in its column."""
-        at, end = bisect_right(self._firsts, key) - 1, key + messages
-        while key < end:
-            first = self._firsts[at]
-            stop = min(end, first + len(self._runs[first]))
-            yield first, key - first, stop - first
-            key, at = stop, at + 1
+        for chunk in self._chunks:
+            chunk.left = array(NUMBERS, (0,)) * len(chunk.keys)
+        for first, messages in kept:
+            key, end = first, first + messages
+            while key < end:
+                chunk, at, sizes = self._find(key, end - key)
+                chunk.left[at] += len(sizes)
+                key += len(sizes)
+        self._chunks = [chunk for chunk in self._chunks if any(chunk.left)]
+        self._firsts = [chunk.keys[0] for chunk in self._chunks]
+        for chunk in self._chunks:
+            while 0 in chunk.left:
+                self._drop(chunk, chunk.left.index(0))
 
     def capture(self, capture: Capture) -> bytes:
         """Include all columns and return the numbers of their pages."""
-        return self._runs.capture(capture)
+        return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty object from pages. `keep_only` has to follow, with all messages that have sizes here."""
-        self._runs.load(pages, reader, _decode)
-        self._firsts = list(self._runs)
+        for number in column_from(PAGE_NUMBERS, pages):
+            chunk = _Chunk()
+            for key, sizes in _decoder.decode(reader.read(number)):
+                chunk.append(key, column_from(NUMBERS, sizes))
+            reader.adopt(chunk, number)
+            self._chunks.append(chunk)
+            self._firsts.append(chunk.keys[0])
 
     def dump(self) -> list[tuple[int, bytes, int]]:
         """Return everything as values to compare."""
-        return [(first, column_bytes(self._runs[first]), self._left[first]) for first in self._firsts]
+        rows = (zip(each.keys, map(column_bytes, each.columns), each.left, strict=True) for each in self._chunks)
+        return [row for of_chunk in rows for row in of_chunk]

@@ -30,6 +30,7 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
 from sybline.util.binary import NUMBERS, column_from
 
 
@@ -41,6 +42,11 @@ class Part(NamedTuple):
     delivery_options: DeliveryOptions = NO_DELIVERY_OPTIONS
     due_ms: int = 0  # In timer time, or 0 if the messages are ready at once.
     header_bytes: int = 0  # See `MessageMarks`.
+
+    def head(self, messages: int) -> "Part":
+        """Return its first messages."""
+        run = EnqueueRun(self.run.key_number, messages, self.run.size_bytes)
+        return self._replace(run=run, own_sizes=self.own_sizes and self.own_sizes[:messages])
 
     def sizes(self) -> Iterator[tuple[int, int]]:
         """Yield the messages as (count, size) pairs."""
@@ -72,6 +78,13 @@ def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
     if not command.delivery_options:
         return list(map(Part, command.runs, own_sizes))
     return list(map(Part, command.runs, own_sizes, command.delivery_options, _dues_ms(state, command.delivery_options)))
+
+
+def uncounted_header_bytes(state: State, vhost: Vhost) -> int | None:
+    """Return the size above which headers count toward the bytes of a virtual host, or None if none do (V-4)."""
+    if vhost.settings.max_bytes is None or state.version < versions.COUNTED_HEADERS:
+        return None
+    return 0 if vhost.max_share else limits.UNCOUNTED_HEADERS_BYTES_MAX
 
 
 def count_headers(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
@@ -116,13 +129,15 @@ def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
         len(found),
     ):
         raise ValueError("malformed columns")
-    for delivery_options in command.delivery_options:
-        is_in_range = (
-            0 <= delivery_options.priority <= limits.PRIORITY_MAX and 0 <= delivery_options.ttl_ms <= limits.TTL_MS_MAX
-        )
-        if not (is_in_range and delivery_options.delay_ms >= 0 <= delivery_options.deliver_at_ms):
-            raise ValueError("malformed delivery options")
+    if not all(map(are_options_valid, command.delivery_options)):
+        raise ValueError("malformed delivery options")
     return found
+
+
+def are_options_valid(options: DeliveryOptions) -> bool:
+    """Return whether all values are in their ranges."""
+    is_in_range = 0 <= options.priority <= limits.PRIORITY_MAX and 0 <= options.ttl_ms <= limits.TTL_MS_MAX
+    return is_in_range and options.delay_ms >= 0 <= options.deliver_at_ms
 
 
 def check_runs(command: Enqueue) -> None:

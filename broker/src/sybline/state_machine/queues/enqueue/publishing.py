@@ -8,13 +8,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine import versions
 from sybline.state_machine.access import authenticate, authorise, authorise_publish, forbidden, grants_of, may_produce
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
 from sybline.state_machine.header_values import read_copies
 from sybline.state_machine.meta import Decision, Effect, Meta
 from sybline.state_machine.queues.enqueue import overflow
+from sybline.state_machine.queues.enqueue.filling import fill
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
 from sybline.state_machine.queues.enqueue.parts import (
     Part,
@@ -23,6 +23,7 @@ from sybline.state_machine.queues.enqueue.parts import (
     frame_parts,
     load_of,
     store_parts,
+    uncounted_header_bytes,
 )
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.destinations import Destinations, find_destinations
@@ -95,8 +96,8 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
     if has_key and (earlier := reply_to_duplicate(state, command)) is not None:
         return earlier
     vhost = state.vhost_of(command.caller)
-    if vhost.settings.max_bytes is not None and state.version >= versions.COUNTED_HEADERS:
-        parts = count_headers(parts, command.headers, 0 if vhost.max_share else limits.UNCOUNTED_HEADERS_BYTES_MAX)
+    if (uncounted_bytes := uncounted_header_bytes(state, vhost)) is not None:
+        parts = count_headers(parts, command.headers, uncounted_bytes)
     destinations = find_destinations(vhost, command)
     rejections = _reject_keys(state, destinations, parts)
 
@@ -166,7 +167,7 @@ def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
         if any(_no_room(state, queue, each) for queue, each in added.items()):
             added = {queue: loads.get(queue, NO_LOAD) for queue in queues}
-            if (rejection := _fill(state, of_key, added)) is not None:
+            if (rejection := fill(state, of_key, added)) is not None:
                 rejections[number] = rejection
         loads.update(added)
     return rejections
@@ -195,34 +196,6 @@ def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
             rejected = Rejected(Reason.DELAY_TOO_LONG, values=(delay_ms, limits.DELAY_MS_MAX))
             return KeyRejected(part.run.key_number, rejected, sum(each.run.count for each in parts))
     return None
-
-
-def _fill(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
-    """Add as many leading messages of a key to the loads as all its queues accept, and reject the rest."""
-    stored = 0
-    for part in parts:
-        is_scheduled = part.due_ms > 0
-        for messages, size_bytes in part.sizes():
-            room = {
-                queue: overflow.fitting(state, queue, load, messages, size_bytes, is_scheduled=is_scheduled)
-                for queue, load in loads.items()
-            }
-            fits = min(room.values())
-            for queue in loads:
-                loads[queue] += Load.of(fits, fits * size_bytes, size_bytes, is_scheduled=is_scheduled)
-            stored += fits
-            if fits < messages:
-                queue = min(room, key=room.__getitem__)
-                return KeyRejected(part.run.key_number, _full(queue, loads[queue], size_bytes), stored)
-    return None
-
-
-def _full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
-    """Return why the queue cannot take one more message besides the load."""
-    config, (used, used_bytes) = queue.config, queue.usage
-    if used + load.messages >= config.size:
-        return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, used + load.messages, 1))
-    return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, used_bytes + load.body_bytes, size_bytes))
 
 
 def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[int, KeyRejected]) -> None:

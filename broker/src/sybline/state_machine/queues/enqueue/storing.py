@@ -14,18 +14,15 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import Row
-from sybline.state_machine.queues.structures.marks import UNMARKED, MessageMarks
+from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.queues.structures.messages import SECOND_MAX
 from sybline.state_machine.queues.structures.ranges import MessageRange
-from sybline.state_machine.sizes import OWN_SIZES
+from sybline.state_machine.sizes import OWN_SIZES, join_sizes
 from sybline.state_machine.state import State
-from sybline.util.binary import NUMBERS
 
 RELEASED_PER_TICK_MAX: Final = 400  # Each message takes 20 to 60 us, and a tick cannot be interrupted.
 _MARKED_COST: Final = 2  # A message with marks or a TTL counts as this many, and so does each queue.
-_MIXED_RUNS_MIN: Final = 4  # From this many sizes on, small due messages become one run with a column of sizes.
-_MIXED_BYTES_MAX: Final = 8 * limits.KIB
-_count, _size_bytes = itemgetter(1), itemgetter(3)  # Of a row of the schedule.
+_run = itemgetter(1, 3)  # The count and the size in a row of the schedule.
 
 
 def store(
@@ -40,15 +37,12 @@ def store(
     span.entered_s = _entered_s(state)
     options = queue.options
     # A queue without levels keeps the priority if the message may move on to a queue that has them.
-    keeps_priority = options.max_priority or options.routes_dead_letters or queue.dead_letter_of
-    kept = MessageMarks(
-        marks.ttl_ms if due_ms else 0,
-        marks.priority if keeps_priority else 0,
-        marks.group,
-        marks.routing_key if options.keeps_routing_keys and marks.routing_key != queue.name else None,
-    )
-    if kept != UNMARKED:
-        queue.mark_tables().marks.append(span.key, span.count, *kept[:-1])
+    keeps_priority = marks.priority and (options.max_priority or options.routes_dead_letters or queue.dead_letter_of)
+    priority = marks.priority if keeps_priority else 0
+    routing_key = marks.routing_key if marks.routing_key != queue.name and options.keeps_routing_keys else None
+    kept_ttl_ms = marks.ttl_ms if due_ms else 0
+    if kept_ttl_ms or priority or marks.group or routing_key is not None:
+        queue.mark_tables().marks.append(span.key, span.count, kept_ttl_ms, priority, marks.group, routing_key)
     if marks.header_bytes:
         queue.mark_tables().header_sizes.append(span.key, span.count, marks.header_bytes)
         queue.shared.bytes += span.count * marks.header_bytes
@@ -56,9 +50,9 @@ def store(
         queue.mark_tables().schedule.append(span.key, span.count, due_ms, span.size_bytes, span.entered_s)
         state.timers.schedules.arm(queue, due_ms)
     else:
-        queue.append_ready(span, kept)
+        queue.append_ready(span, marks)
         if marks.ttl_ms or options.message_ttl_ms:
-            ttl_ms = min(filter(None, (marks.ttl_ms, options.message_ttl_ms)))
+            ttl_ms = min(marks.ttl_ms or options.message_ttl_ms, options.message_ttl_ms or marks.ttl_ms)
             expires_ms = state.timer_ms + max(ttl_ms, limits.TTL_MS_MIN)
             queue.mark_tables().expiries.append(span.key, span.count, expires_ms)
             state.timers.expiries.arm(queue, expires_ms)
@@ -108,9 +102,8 @@ def _release(state: State, queue: Queue, budget: int) -> int:
 def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
     """Append rows that were taken from the schedule, with consecutive keys from `key` on."""
     entered_s = _entered_s(state)
-    for kind, group in groupby(rows, _size_class):
-        same = list(group)
-        if has_marks or kind >= OWN_SIZES:
+    for is_separate, same in groupby(rows, lambda row: has_marks or row[3] >= OWN_SIZES):
+        if is_separate:
             for position, messages, _, size_bytes, _ in same:
                 own_sizes = queue.own_sizes.of(position, messages) if size_bytes >= OWN_SIZES else None
                 marks = queue.marks_of(position)
@@ -118,22 +111,9 @@ def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_ma
                 store(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)
                 key += messages
             continue
-        runs = [(sum(map(_count, run)), size_bytes) for size_bytes, run in groupby(same, _size_bytes)]
-        if len(runs) >= _MIXED_RUNS_MIN:  # One run is far cheaper to lease and ack than one for each message.
-            sizes = array(NUMBERS, [size_bytes for messages, size_bytes in runs for _ in range(messages)])
-            queue.own_sizes.add(key, sizes)
-            runs = [(len(sizes), OWN_SIZES | sum(sizes) // len(sizes))]
-        for messages, size_bytes in runs:
+        for messages, size_bytes, sizes in join_sizes(map(_run, same)):
+            if sizes is not None:
+                queue.own_sizes.add(key, sizes)
             queue.fresh.append(key, messages, size_bytes, entered_s)
             key += messages
     queue.last_key = key - 1
-
-
-def _size_class(row: Row) -> int:
-    """Return the same number for rows that may share a run.
-
-    Memory is reserved by the average size of a run, so large bodies stay apart. So do empty ones, which readers would
-    take for removed messages.
-    """
-    size_bytes: int = row[3]
-    return 1 if 0 < size_bytes <= _MIXED_BYTES_MAX else size_bytes

@@ -135,7 +135,7 @@ class QueueMessages(Paged):
     @property
     def ready(self) -> int:
         """Messages that a consumer may be given."""
-        if self.marked is None:  # Only a marked message has a priority.
+        if not self.max_priority:
             return self.fresh.messages + self.returned.messages
         return sum([fresh.messages + returned.messages for fresh, returned in self.levels])
 
@@ -153,7 +153,7 @@ class QueueMessages(Paged):
         busy = self.leased.messages + self.delayed.messages + self.parked.spans.messages
         if self.marked is None:
             return busy + self.fresh.messages + self.returned.messages
-        return busy + self.ready + self.scheduled + self.blocked
+        return busy + self.ready + self.marked.schedule.messages + self.marked.blocked.messages
 
     @property
     def usage(self) -> tuple[int, int]:
@@ -254,7 +254,7 @@ class QueueMessages(Paged):
         """Account for messages that were added to a list with keys above all others."""
         if own_sizes is not None:
             self.own_sizes.add(key, own_sizes)
-        self.add_bytes(self.body_bytes(key, messages, size_bytes))
+        self.add_bytes(messages * size_bytes if own_sizes is None else sum(own_sizes))
         self.last_key = key + messages - 1
 
     def add_bytes(self, change: int) -> None:
@@ -374,9 +374,7 @@ class QueueMessages(Paged):
     def leave(self, key: int, messages: int, size_bytes: int) -> None:
         """Remove messages that were taken out of their state. Rules call `removal.remove`, which counts them."""
         self.changes()
-        self.add_bytes(-self.body_bytes(key, messages, size_bytes))
-        if size_bytes >= OWN_SIZES:
-            self.own_sizes.leave(key, messages)
+        self.add_bytes(-(self.own_sizes.leave(key, messages) if size_bytes >= OWN_SIZES else messages * size_bytes))
         self.moves.forget(key, messages)
         if self.marked is not None:
             self.leave_groups(key, messages)

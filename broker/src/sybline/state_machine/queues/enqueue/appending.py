@@ -1,0 +1,162 @@
+"""The fast path of publishes: those of one run, which all their queues have room for (ADR-0031).
+
+It only accepts. Whatever it declines goes to the rules of `publishing.py`, which decide every rejection, skip and drop.
+"""
+
+from collections.abc import Sequence
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from sybline import limits
+from sybline.state_machine import versions
+from sybline.state_machine.access import authenticate, has_session
+from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame
+from sybline.state_machine.header_values import COPIES_MARK
+from sybline.state_machine.queues.enqueue import storing
+from sybline.state_machine.queues.enqueue.parts import are_options_valid, uncounted_header_bytes
+from sybline.state_machine.queues.enqueue.publishing import action_of, check_key
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.groups import group_number
+from sybline.state_machine.queues.structures.marks import MessageMarks
+from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.sizes import join_sizes
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
+
+_COPIES_BYTE: Final = COPIES_MARK[0]
+_NO_LIMIT: Final = 1 << 64
+_RouteKey: TypeAlias = tuple[object, ...]
+
+
+def count_appendable(command: Enqueue) -> int:
+    """Return the number of messages if the publish is one well-formed run that is ready at once, or else 0."""
+    if len(command.runs) != 1 or len(command.routing_keys) != 1 or command.idempotency_key:
+        return 0
+    if type(command) is EnqueueFrame:
+        if command.sizes or len(command.exchanges) > 1:
+            return 0
+        for options in command.delivery_options:
+            if len(command.delivery_options) > 1 or options.delay_ms or options.deliver_at_ms or not are_options_valid(options):
+                return 0
+        for stored in command.headers.sets:
+            if stored and stored[0] == _COPIES_BYTE:  # `has_copies`, without a call per message.
+                return 0
+    elif type(command) is not Enqueue:
+        return 0
+    run = command.runs[0]
+    is_whole = 0 < run.size_bytes <= limits.BODY_BYTES_MAX and run.count * run.size_bytes == len(command.bodies)
+    return run.count if is_whole and not run.key_number else 0
+
+
+class _Route(Struct, frozen=True, gc=False):
+    """A destination that a user may publish to."""
+
+    user: str
+    scope: str  # Of the user's producers.
+    vhost: Vhost
+    routing_key: str
+    queues: Sequence[Queue]
+    uncounted_header_bytes: int | None
+
+
+def _find_route(state: State, command: Enqueue) -> _Route | None:
+    """Return None if the publish is rejected, or if its route depends on its headers."""
+    caller, (exchange, key) = command.caller, command.destination(0)
+    if check_key(state, caller, key, action_of(command), exchange) is not None:
+        return None
+    vhost = state.vhost_of(caller)
+    if vhost.exchanges.reads_headers(exchange, key):
+        return None
+    scope, queues = state.accounts.scope_of(caller), vhost.route(exchange, key) or ()
+    return _Route(caller.user, scope, vhost, key, queues, uncounted_header_bytes(state, vhost))
+
+
+class Appender:
+    """Collects consecutive publishes of an entry with the same route and options, and stores them together."""
+
+    __slots__ = ("_header_bytes", "_options", "_position", "_room", "_route", "_routes", "_runs", "_state")
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        # Publishes change neither permissions nor bindings, so an entry checks each user and destination once.
+        self._routes: dict[_RouteKey, _Route | None] = {}
+        # The collected publishes: the count and size of each, and what they share.
+        self._runs: list[tuple[int, int]] = []
+        self._route: _Route | None = None
+        self._options = NO_DELIVERY_OPTIONS
+        self._position = self._header_bytes = 0
+        self._room = 0, 0, 0  # What is left of `_find_room`.
+
+    def add(self, command: Enqueue, position: int) -> bool:
+        """Accept a publish that `count_appendable` has counted, or return False and change nothing."""
+        state, caller, run = self._state, command.caller, command.runs[0]
+        frame = command if type(command) is EnqueueFrame else None
+        key = (caller.principal, command.routing_keys, frame and frame.exchanges, command.batch)
+        route = self._routes.get(key) or self._add_route(key, command)
+        if route is None or not has_session(state, caller, route.user):
+            return False
+        options, header_bytes = NO_DELIVERY_OPTIONS, 0
+        if frame is not None:
+            if frame.delivery_options:
+                options = frame.delivery_options[0]
+            if route.uncounted_header_bytes is not None and (sets := frame.headers.sets):
+                if len(sets) > 1:
+                    return False
+                header_bytes = len(sets[0]) if len(sets[0]) > route.uncounted_header_bytes else 0
+        if route is not self._route or options != self._options or header_bytes != self._header_bytes:
+            self.flush()
+            self._route, self._options, self._header_bytes = route, options, header_bytes
+            self._position, self._room = position, _find_room(route)
+        count, size, (messages, body_bytes, quota_bytes) = run.count, run.size_bytes, self._room
+        room = messages - count, body_bytes - count * size, quota_bytes - count * (size + header_bytes)
+        if min(room) < 0:
+            return False
+        if (
+            frame is not None
+            and frame.producer
+            and not state.producers.advance(route.scope, frame.producer, frame.after, frame.sequence, state.now_ms)
+        ):
+            return False
+        self._room = room
+        self._runs.append((count, size))
+        state.sessions.use(caller.consumer, state.now_ms)
+        return True
+
+    def _add_route(self, key: _RouteKey, command: Enqueue) -> _Route | None:
+        if key in self._routes or authenticate(self._state, command.caller) is not None:
+            return None
+        route = self._routes[key] = _find_route(self._state, command)
+        return route
+
+    def flush(self) -> None:
+        """Store the collected publishes. Call it before anything else reads or changes the queues."""
+        state, route, position, options = self._state, self._route, self._position, self._options
+        self._route = None
+        if route is None or not self._runs:
+            return
+        runs, self._runs = self._runs, []
+        group = group_number(options.group)
+        marks = MessageMarks(options.ttl_ms, options.priority, group, route.routing_key, self._header_bytes)
+        is_unmarked = options is NO_DELIVERY_OPTIONS and not self._header_bytes
+        joins = state.version >= versions.JOINED_PUBLISHES and len(runs) > 1
+        for count, size_bytes, own_sizes in join_sizes(runs) if joins else [(*run, None) for run in runs]:
+            for queue in route.queues:
+                if queue.is_plain and is_unmarked:
+                    queue.enter(position, count, size_bytes, state.now_ms, own_sizes)
+                else:
+                    storing.store(state, queue, MessageRange(position, count, size_bytes, 0), own_sizes, marks)
+                queue.counters.published += count
+            position += count
+
+
+def _find_room(route: _Route) -> tuple[int, int, int]:
+    """Return the messages and the body bytes that each queue takes, and its part of the virtual host's free bytes."""
+    messages = body_bytes = _NO_LIMIT
+    for queue in route.queues:
+        config = queue.config
+        messages = min(messages, config.size - queue.total + queue.excluded)
+        if config.max_bytes:
+            body_bytes = min(body_bytes, config.max_bytes - queue.bytes + queue.excluded_bytes)
+    most = route.vhost.settings.max_bytes
+    return messages, body_bytes, _NO_LIMIT if most is None else (most - route.vhost.stored.bytes) // len(route.queues)

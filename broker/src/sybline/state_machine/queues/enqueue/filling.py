@@ -1,0 +1,91 @@
+"""How many leading messages of a routing key are stored if its queues have no room for all (T-1, F-7)."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+
+from sybline.state_machine import versions
+from sybline.state_machine.queues.enqueue import overflow
+from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
+from sybline.state_machine.queues.enqueue.parts import Part, load_of
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.replies import KeyRejected, Reason, Rejected
+from sybline.state_machine.state import State
+
+
+def fill(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
+    """Add as many leading messages of a key to the loads as all its queues accept, and reject the rest."""
+    if state.version < versions.BISECTED_OVERFLOW:
+        return _fill_by_size(state, parts, loads)
+    prefixes = _Prefixes(parts)
+    stored, full = _find_cut(state, prefixes, loads)
+    if full is None:
+        return None  # There are no messages.
+    added = prefixes.load(stored)
+    for queue in loads:
+        loads[queue] += added
+    size_bytes = prefixes.load(stored + 1).body_bytes - added.body_bytes
+    return KeyRejected(parts[0].run.key_number, _full(full, loads[full], size_bytes), stored)
+
+
+class _Prefixes:
+    """The load of any number of leading messages."""
+
+    def __init__(self, parts: Sequence[Part]) -> None:
+        self._parts = parts
+        self._before = list(accumulate((load_of((part,)) for part in parts), initial=NO_LOAD))
+        self._firsts = [load.messages for load in self._before]
+        self.messages = self._firsts[-1]
+
+    def load(self, messages: int) -> Load:
+        at = bisect_right(self._firsts, messages) - 1
+        rest = messages - self._firsts[at]
+        return self._before[at] + load_of((self._parts[at].head(rest),)) if rest else self._before[at]
+
+
+def _find_cut(state: State, prefixes: _Prefixes, loads: dict[Queue, Load]) -> tuple[int, Queue | None]:
+    """Return a number of messages that all queues accept, and a queue that rejects the next one."""
+
+    def most_for(queue: Queue, too_many: int) -> int:
+        def rejects(messages: int) -> bool:
+            return not overflow.accepts(state, queue, loads[queue] + prefixes.load(messages))
+
+        return bisect_left(range(1, too_many), True, key=rejects)
+
+    stored, checked, full = prefixes.messages, 0, None
+    added = prefixes.load(stored)
+    while stored != checked:  # A queue that drops may reject fewer messages than it has accepted, so all check again.
+        checked = stored
+        for queue, load in loads.items():
+            if stored and not overflow.accepts(state, queue, load + added):
+                stored, full = most_for(queue, stored), queue
+                added = prefixes.load(stored)
+    return stored, full
+
+
+def _fill_by_size(state: State, parts: Iterable[Part], loads: dict[Queue, Load]) -> KeyRejected | None:
+    """Like `fill`, before version 5. Every queue decides again at each change of size."""
+    stored = 0
+    for part in parts:
+        is_scheduled = part.due_ms > 0
+        for messages, size_bytes in part.sizes():
+            room = {
+                queue: overflow.fitting(state, queue, load, messages, size_bytes, is_scheduled=is_scheduled)
+                for queue, load in loads.items()
+            }
+            fits = min(room.values())
+            for queue in loads:
+                loads[queue] += Load.of(fits, fits * size_bytes, size_bytes, is_scheduled=is_scheduled)
+            stored += fits
+            if fits < messages:
+                queue = min(room, key=room.__getitem__)
+                return KeyRejected(part.run.key_number, _full(queue, loads[queue], size_bytes), stored)
+    return None
+
+
+def _full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
+    """Return why the queue cannot take one more message besides the load."""
+    config, (used, used_bytes) = queue.config, queue.usage
+    if used + load.messages >= config.size:
+        return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, used + load.messages, 1))
+    return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, used_bytes + load.body_bytes, size_bytes))
