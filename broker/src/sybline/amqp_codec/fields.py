@@ -36,20 +36,26 @@ def take(data: bytes, at: int, size: int) -> bytes:
     """Return exactly `size` bytes from an offset on."""
     taken = data[at : at + size]
     if len(taken) < size:
-        raise MalformedData(f"a field of {size} bytes extends beyond the end of its frame or table")
+        raise _beyond_end(size)
     return taken
 
 
 def take_sized(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
     """Return the bytes that follow a length of 1 or 4 bytes, and the offset after them."""
     start = at + length_bytes
-    size = int.from_bytes(take(data, at, length_bytes))
-    return take(data, start, size), start + size
+    end = start + int.from_bytes(data[at:start])
+    if end > len(data):
+        raise _beyond_end(length_bytes if start > len(data) else end - start)
+    return data[start:end], end
+
+
+def _beyond_end(size: int) -> MalformedData:
+    return MalformedData(f"a field of {size} bytes extends beyond the end of its frame or table")
 
 
 def decode_name(data: bytes) -> str:
     """Decode a short string. Bytes that are not UTF-8 become surrogates, so that `encode_name` restores them."""
-    return data.decode(errors="surrogateescape")
+    return data.decode("utf-8", "surrogateescape")
 
 
 def decode_table(data: bytes, depth: int = 1) -> FieldTable:
@@ -74,7 +80,9 @@ def split_table(data: bytes) -> dict[str, bytes]:
 
 
 def _decode_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
-    code, at = take(data, at, 1)[0], at + 1
+    if at >= len(data):
+        raise _beyond_end(1)
+    code, at = data[at], at + 1
     if code == _STRING:
         raw, at = take_sized(data, at, 4)
         try:

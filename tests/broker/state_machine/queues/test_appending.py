@@ -114,7 +114,7 @@ class Twins:
 
 
 @pytest.mark.parametrize("version", [versions.JOINED_PUBLISHES - 1, versions.KNOWN])
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, delivery_options=pytest.mark.slow) for seed in range(2, 40))])
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
 def test_joined_publishes_fare_as_separate_ones_do(seed: int, version: int) -> None:
     rng, replicas = random.Random(seed), Replicas(version=version)
     declare_at_random(replicas, rng)

@@ -12,7 +12,13 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from sybline import limits
-from sybline.api.streams.publish_options import RowOptions, has_options, read_destinations, read_options
+from sybline.api.streams.publish_options import (
+    RowOptions,
+    destination_error,
+    has_options,
+    read_destinations,
+    read_options,
+)
 from sybline.delivery.publish_batch import build_batch
 from sybline.service.errors import CallError, strip_traceback
 from sybline.service.validation import check_body_size, check_known_fields, invalid
@@ -23,8 +29,9 @@ from sybline.v1 import streams_pb2 as pb
 _key_number = attrgetter("key_number")
 _NO_OPTIONS: Final = RowOptions([], {})
 _FIELDS: Final = pb.PublishRequest.DESCRIPTOR.fields_by_name
-_KEYS, _SIZES, _COUNTS = _FIELDS["routing_keys"], _FIELDS["sizes"], _FIELDS["counts"]
-_SINGLE_FIELDS: Final = frozenset((_KEYS, _SIZES, _COUNTS, _FIELDS["producer"], _FIELDS["sequence"], _FIELDS["bodies"]))
+_SINGLE_COLUMNS: Final = ("routing_keys", "destinations", "sizes", "counts", "headers", "header_numbers")
+_KEYS, _DESTINATIONS, _SIZES, _COUNTS, _HEADERS, _NUMBERS = (_FIELDS[name] for name in _SINGLE_COLUMNS)
+_SINGLE_FIELDS: Final = frozenset(_FIELDS[name] for name in (*_SINGLE_COLUMNS, "producer", "sequence", "bodies"))
 ROUTING_KEYS_MAX: Final = 1_000  # Per frame. Members keep one rejection per key for the latest frames.
 
 
@@ -69,10 +76,8 @@ def read_frame(
         CallError: the columns are inconsistent, or a field is unknown.
     """
     check_known_fields(request, "frame")
-    if (key := _key_of_single_message(request, len(bodies), body_bytes_max)) is not None:
-        rows = [EnqueueRun(0, 1, len(bodies))]
-        command = build_batch(caller, (key,), rows, bodies, numbering=(request.producer, first - 1, first))
-        return FrameContent(command, rows, [])
+    if (single := _read_single_message(request, bodies, first, caller, body_bytes_max)) is not None:
+        return FrameContent(single, [*single.runs], [])
     has_headers = request.headers or request.header_numbers
     exchanges: tuple[str, ...] = ()
     if request.destinations or has_options(request):
@@ -114,19 +119,44 @@ def read_frame(
     return FrameContent(command, rows, rejected)
 
 
-def _key_of_single_message(request: pb.PublishRequest, size: int, body_bytes_max: int) -> str | None:
-    """Return the routing key if the frame is that of a client that publishes one plain message and waits.
+def _read_single_message(
+    request: pb.PublishRequest, bodies: memoryview, first: int, caller: Caller, body_bytes_max: int
+) -> EnqueueFrame | None:
+    """Return the command if the frame has one valid message without options, as that of a client that waits has.
 
     It needs none of the column checks. Listing the fields that are set is faster than testing each of the others.
     """
     fields: dict[object, Any] = dict(request.ListFields())
-    if not (0 < size <= body_bytes_max and fields.keys() <= _SINGLE_FIELDS):
+    size, sizes, counts = len(bodies), fields.get(_SIZES, ()), fields.get(_COUNTS, (1,))
+    if not (len(sizes) == len(counts) == counts[0] == 1 and 0 < size == sizes[0] and fields.keys() <= _SINGLE_FIELDS):
         return None
-    keys, sizes, counts = fields.get(_KEYS, ()), fields.get(_SIZES, ()), fields.get(_COUNTS, (1,))
-    if not (len(keys) == len(sizes) == len(counts) == 1 and sizes[0] == size and counts[0] == 1):
+    keys = fields.get(_KEYS, ())
+    exchanges: tuple[str, ...] = ()
+    if _DESTINATIONS in fields:
+        keys, exchanges = split_destinations(destinations := read_destinations(request))
+        if destination_error(*destinations[0]) or len(destinations[0][1]) > limits.QUEUE_NAME_BYTES_MAX:
+            return None
+    if len(keys) != 1 or len(key := keys[0]) > limits.QUEUE_NAME_BYTES_MAX:
         return None
-    key: str = keys[0]
-    return key if len(key) <= limits.QUEUE_NAME_BYTES_MAX else None
+    stored = _read_single_set(fields) if _HEADERS in fields or _NUMBERS in fields else b""
+    if stored is None or size + len(stored) > body_bytes_max:
+        return None
+    rows, numbering = (EnqueueRun(0, 1, size),), (request.producer, first - 1, first)
+    return build_batch(caller, (key,), rows, bodies, exchanges=exchanges, headers=(stored,), numbering=numbering)
+
+
+def _read_single_set(fields: Mapping[object, Any]) -> bytes | None:
+    """Return the headers of a frame's only message, or None if the column checks will reject them."""
+    sets, numbers = fields.get(_HEADERS, ()), fields.get(_NUMBERS, (0,))
+    if not (len(numbers) == 1 and numbers[0] < len(sets) <= limits.HEADER_SETS_MAX):
+        return None
+    headers: pb.Headers = sets[numbers[0]]
+    stored = headers.SerializeToString()
+    try:
+        _check_headers(headers, len(stored))
+    except CallError:
+        return None
+    return stored
 
 
 def _check_keys(keys: Sequence[str], exchanges: Sequence[str], field: str) -> None:

@@ -55,7 +55,7 @@ def read_options(
     Raises:
         CallError: the frame has too many rows, or a column has another length than the others.
     """
-    invalid_keys = {number: error for number, each in enumerate(destinations) if (error := _destination_error(*each))}
+    invalid_keys = {number: error for number, each in enumerate(destinations) if (error := destination_error(*each))}
     errors = {at: invalid_keys[key] for at, key in enumerate(key_numbers) if key in invalid_keys}
     if not has_options(request):
         return RowOptions([], errors)
@@ -79,7 +79,7 @@ def _read_delivery_options(request: pb.PublishRequest, rows: int) -> list[Delive
     return list(map(DeliveryOptions, *columns))
 
 
-def _destination_error(routing_key: str, exchange: str) -> CallError | None:
+def destination_error(routing_key: str, exchange: str) -> CallError | None:
     """Return the error of a malformed key, which a fanout or topic exchange would route all the same."""
     try:
         if exchange:

@@ -80,6 +80,8 @@ def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> 
     """Return the delay, the TTL and the priority of a message."""
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_delay_header()
+    if DELAY not in headers and "expiration" not in properties and "priority" not in properties:
+        return NO_DELIVERY_OPTIONS
     delivery_options = DeliveryOptions(
         delay_ms=_read_delay_ms(headers),
         ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,

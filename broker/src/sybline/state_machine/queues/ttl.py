@@ -16,8 +16,7 @@ EXPIRED_PER_ENTRY_MAX: Final = 300  # A unit is a range, or a message that costs
 
 def has_expired(state: State, queue: Queue) -> bool:
     """Return whether the queue may have expired messages among its ready ones."""
-    due_ms = queue.expiry_due_ms()
-    return due_ms is not None and due_ms <= state.timer_ms
+    return queue.marked is not None and queue.marked.expiries.first_due(state.timer_ms) is not None
 
 
 def expire_due(state: State) -> None:

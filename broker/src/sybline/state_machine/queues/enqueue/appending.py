@@ -37,7 +37,12 @@ def count_appendable(command: Enqueue) -> int:
         if command.sizes or len(command.exchanges) > 1:
             return 0
         for options in command.delivery_options:
-            if len(command.delivery_options) > 1 or options.delay_ms or options.deliver_at_ms or not are_options_valid(options):
+            if (
+                len(command.delivery_options) > 1
+                or options.delay_ms
+                or options.deliver_at_ms
+                or not are_options_valid(options)
+            ):
                 return 0
         for stored in command.headers.sets:
             if stored and stored[0] == _COPIES_BYTE:  # `has_copies`, without a call per message.

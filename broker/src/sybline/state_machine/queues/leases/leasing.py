@@ -73,13 +73,14 @@ class _Capacity:
 
     def take_own(self, count: int, sizes: "array[int]") -> int:
         """Like `take`, for messages of different sizes. `sizes` has as many as the message limit allows."""
-        ends = list(accumulate(size + _OVERHEAD_MAX for size in sizes))
-        fits = bisect_right(ends, self.bytes)
-        if not self.taken and not fits:
-            fits = 1
+        fits, needed = len(sizes), sum(sizes) + len(sizes) * _OVERHEAD_MAX
+        if needed > self.bytes:
+            ends = list(accumulate((size + _OVERHEAD_MAX for size in sizes), initial=0))
+            fits = max(bisect_right(ends, self.bytes) - 1, 0 if self.taken else 1)
+            needed = ends[fits]
         self.taken += fits
         self.messages -= fits
-        self.bytes -= ends[fits - 1] if fits else 0
+        self.bytes -= needed
         self.is_full = fits < count or self.messages == 0
         return fits
 

@@ -37,7 +37,7 @@ class _Chunk(Paged):
 
     def cut_out(self, at: int, key: int, end: int) -> None:
         """Remove the messages in [key, end) from the row at `at`."""
-        keys, counts = self.columns[:2]
+        keys, counts = self.columns[0], self.columns[1]
         first, last = keys[at], keys[at] + counts[at]
         if first < key and end < last:
             for column in self.columns:
@@ -111,10 +111,11 @@ class KeyTable:
         while key < end and (place := self._find(key)) is not None:
             number, at = place
             chunk = self._chunks[number]
-            keys, counts = chunk.columns[:2]
-            if keys[at] >= end:
+            keys = chunk.columns[0]
+            if (first := keys[at]) >= end:
                 return
-            start, key = max(key, keys[at]), min(end, keys[at] + counts[at])
+            last = first + chunk.columns[1][at]
+            start, key = first if first > key else key, last if last < end else end
             self.owner.changes()
             chunk.changes()
             chunk.cut_out(at, start, key)
@@ -138,8 +139,9 @@ class KeyTable:
         """Return the chunk and the place of the first row that ends above the key."""
         if not self._chunks:
             return None
-        number = max(0, bisect_right(self._firsts, key) - 1)
-        keys, counts = self._chunks[number].columns[:2]
+        number = bisect_right(self._firsts, key, 1) - 1
+        columns = self._chunks[number].columns
+        keys, counts = columns[0], columns[1]
         at = bisect_right(keys, key)
         if at and key < keys[at - 1] + counts[at - 1]:
             return number, at - 1
@@ -245,7 +247,8 @@ class Timetable(KeyTable):
 
     def first_due(self, now_ms: int) -> Row | None:
         """Return the first row by (time, key), unless its time is after `now_ms`."""
-        chunk = self._earliest_chunk()
+        # No row is earlier than the top of the heap. So a lease need not scan the chunk from which acks remove rows.
+        chunk = self._earliest_chunk() if self._heap and self._heap[0][0] <= now_ms else None
         if chunk is None or chunk.armed > now_ms:
             return None
         at = chunk.columns[2].index(chunk.armed)

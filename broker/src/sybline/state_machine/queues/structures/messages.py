@@ -264,7 +264,7 @@ class QueueMessages(Paged):
 
     def append_ready(self, span: MessageRange, marks: MessageMarks) -> None:
         """Append messages to their level, or behind the earlier messages of their group."""
-        priority = min(marks.priority, self.max_priority)
+        priority = marks.priority and min(marks.priority, self.max_priority)
         level = self.level(priority) if priority else self.levels[0]
         if not (marks.group and self.orders_groups):
             level.fresh.append(span.key, span.count, span.size_bytes, span.entered_s)
@@ -377,7 +377,8 @@ class QueueMessages(Paged):
         self.add_bytes(-(self.own_sizes.leave(key, messages) if size_bytes >= OWN_SIZES else messages * size_bytes))
         self.moves.forget(key, messages)
         if self.marked is not None:
-            self.leave_groups(key, messages)
+            if self.marked.marks.messages:
+                self.leave_groups(key, messages)
             self.marked.forget(key, key + messages)
             if self.marked.header_sizes.messages:
                 self.shared.bytes -= self.marked.header_bytes(key, key + messages)
