@@ -141,6 +141,13 @@ async def test_a_consistent_hash_exchange_sends_each_value_to_one_queue(amqp, ar
 
 
 # --- CC and BCC ---
+async def test_cc_is_an_array_or_empty(amqp):
+    for value in (0, False, "q"):
+        assert await publish(await confirming(amqp, "q"), "q", headers={"CC": value}) == "channel.close"
+    for value in (None, "", []):
+        assert await publish(await confirming(amqp, "q"), "q", headers={"CC": value}) == "basic.ack"
+
+
 async def test_cc_and_bcc_add_routing_keys_and_consumers_never_see_bcc(amqp):
     channel = await confirming(amqp, "a", "b", "c")
     await publish(channel, "a", headers={"CC": ["b", "a", "missing"], "BCC": ["c"]})

@@ -42,8 +42,8 @@ def check_copies(state_version: int, headers: FieldTable) -> bool:
             raise precondition_failed("the headers CC and BCC need all members to be upgraded")
         return False
     for name in COPY_HEADERS:
-        # Release 0.3.0 accepts any empty value.
-        if headers.get(name) and not isinstance(headers[name], list):
+        # Programs of earlier releases may send an empty value for no keys.
+        if headers.get(name) not in (None, "", b"", {}) and not isinstance(headers[name], list):
             raise precondition_failed(f"invalid message: the header {name} must be an array of routing keys")
     keys = list_copies(to_json({name: headers.get(name) for name in COPY_HEADERS}))
     if len(keys) > limits.COPY_KEYS_MAX or any(len(key.encode()) > limits.QUEUE_NAME_BYTES_MAX for key in keys):
