@@ -18,10 +18,11 @@ COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
 
+# An existing environment keeps its Python. Another one would leave it with a mixture of both.
 define create_venv
 @$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
   || { echo "Sybline needs Python 3.11 or newer; $$($(PYTHON) --version) is too old. Set PYTHON=…"; exit 1; }
-@$(PYTHON) -m venv $(1)
+@[ -x $(1)/bin/python -a -x $(1)/bin/pip ] || $(PYTHON) -m venv $(1)
 endef
 
 # $(call install,installer,requirements): into .venv, and the project itself. Packages without a wheel are built with the hashed tools.
