@@ -4,6 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.membership.configuration import Remove
+from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import Append, AppendReply, RaftMessage, decode
 from tests.simulation.stage import MEMBERS, Stage
 from tests.simulation.tags import TAG
@@ -297,3 +298,15 @@ def test_a_change_of_members_is_answered_also_if_the_next_one_comes_between_its_
     assert commit_asks_for_a_tick(stage)
     assert stage.change(1, Remove(4))
     assert made == [first]
+
+
+def test_an_urgent_proposal_ends_the_linger_of_one_batch() -> None:
+    commit = GroupCommit(1.0, iter(range(100)).__next__)  # The event loop is always busy.
+    for now_s in (0.0, 0.5):
+        commit.on_flush(10, now_s, in_flight=0)
+        commit.on_proposal(in_flight=1)
+        assert commit.should_linger(now_s + 0.1, in_flight=1)
+        commit.on_proposal(in_flight=1, is_urgent=True)
+        assert not commit.is_lingering
+        assert not commit.should_linger(now_s + 0.2, in_flight=1)
+        commit.end()

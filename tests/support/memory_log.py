@@ -112,7 +112,7 @@ class MemoryLog(MemoryMembership):
         """Register a source of commands."""
         self._sources.append(source)
 
-    def request_flush(self) -> None:
+    def request_flush(self, *, is_urgent: bool = False) -> None:
         """Propose the commands of the sources in the next iteration of the event loop."""
         for source in self._sources:
             asyncio.get_running_loop().call_soon(source.flush, self.begin)

@@ -79,6 +79,28 @@ async def test_a_batch_is_sorted_by_destination_but_keeps_the_order_and_the_outc
     assert outcomes == [(name, name) for name in (b"1q", b"3q", b"5q", b"2r", b"2q", b"4r")]
 
 
+@pytest.mark.parametrize(("prefetch", "backlog", "urgent"), [(1, 2, 1), (1, 0, 0), (2, 4, 0)])
+async def test_with_prefetch_1_acks_and_the_next_leases_share_an_entry_that_does_not_linger(
+    monkeypatch: pytest.MonkeyPatch, prefetch: int, backlog: int, urgent: int
+) -> None:
+    scene = Scene()
+    await asyncio.gather(*(scene.publish() for _ in range(2 * prefetch + backlog)))
+    workers = [await scene.consume(prefetch) for _ in range(2)]
+    await until(lambda: all(len(each.received) == prefetch for each in workers), "both have their messages")
+    scene.kinds()
+    requests, request_flush = [], scene.log.request_flush
+    monkeypatch.setattr(
+        scene.log, "request_flush", lambda is_urgent=False: requests.append(is_urgent) or request_flush()
+    )
+    for worker, expected in zip(workers, (0, urgent), strict=True):
+        worker.ack(worker.received)
+        worker.consumer.add_credit(prefetch)
+        assert sum(requests) == expected
+    await until(lambda: all(each.consumer.is_settled for each in workers), "the acks are committed")
+    assert scene.kinds() == ["ConsumerBatch"]
+    assert sum(len(each.received) for each in workers) == 2 * prefetch + backlog
+
+
 async def test_a_rejected_publish_gets_its_own_outcome() -> None:
     scene = Scene()
     before, rejected, after = await asyncio.gather(scene.publish(), scene.publish("nowhere"), scene.publish())

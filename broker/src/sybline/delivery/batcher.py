@@ -103,6 +103,10 @@ class Batcher:
         self._in_flight[reply] = callbacks
         reply.add_done_callback(self._complete)
 
+    @property
+    def has_in_flight(self) -> bool:
+        return bool(self._in_flight)
+
     def complete_applied(self) -> None:
         """Pass on the replies that have just arrived. Their futures would do so only in the next loop iteration."""
         while self._in_flight and (reply := next(iter(self._in_flight))).done():

@@ -143,6 +143,8 @@ class Consumer:
         if self.credit_bytes is not None:
             self.credit_bytes += body_bytes
         self.offer()
+        if self.credit == 1 and self._acked and not self.unacked:  # With prefetch 1, it idles until the commit.
+            self._multiplexer.flush_if_stalled(self.key)
 
     def share_credit(self, shared: SharedCredit) -> None:
         """Keep to a limit together with other consumers, until it is closed."""

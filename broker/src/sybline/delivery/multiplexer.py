@@ -188,6 +188,14 @@ class Multiplexer:
         if self._deferred:
             self.request_flush()
 
+    def flush_if_stalled(self, queue: QueueKey) -> None:
+        """Commit without lingering if no further ack can come from a queue's consumers before their next leases.
+
+        It does so only while no commands of consumers are in flight, so it adds at most one commit for each round trip.
+        """
+        if self.scheduler.is_stalled(queue) and not (self._commands.has_in_flight or self._is_flushing):
+            self._log.request_flush(is_urgent=True)
+
     def request_flush(self) -> None:
         """Have the log call `flush` soon."""
         if not self._is_flushing:

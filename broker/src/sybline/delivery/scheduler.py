@@ -138,6 +138,11 @@ class LeaseScheduler:
         demand = self._demands.get(queue)
         return 0 if demand is None else len(demand.takers)
 
+    def is_stalled(self, queue: QueueKey) -> bool:
+        """Return whether a queue has messages for the next flush, and all its consumers here wait for them."""
+        demand = self._demands.get(queue)
+        return demand is not None and len(demand.takers) >= demand.consumers and queue in self._due
+
     def count_consumer(self, queue: QueueKey, change: int) -> None:
         """Count a consumer that opens (1) or closes (-1)."""
         demand = self._demand_for(queue)

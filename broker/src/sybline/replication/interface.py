@@ -166,8 +166,11 @@ class ReplicatedLog(Protocol):
     def add_command_source(self, source: CommandSource) -> None:
         """Register a source of commands."""
 
-    def request_flush(self) -> None:
-        """Announce one caller's command that a source will add. `CommandSource.flush` is called soon, never inline."""
+    def request_flush(self, *, is_urgent: bool = False) -> None:
+        """Announce one caller's command that a source will add. `CommandSource.flush` is called soon, never inline.
+
+        With `is_urgent`, this member does not linger for further commands.
+        """
 
     def payload(self, index: int) -> bytes:
         """Return the command bytes of a log entry that is applied and still live.

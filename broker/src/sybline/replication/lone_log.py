@@ -75,7 +75,7 @@ class LoneLog:
         """Register a source of commands."""
         self._sources.append(source)
 
-    def request_flush(self) -> None:
+    def request_flush(self, *, is_urgent: bool = False) -> None:
         """Apply the commands of the sources in the next iteration of the event loop."""
         for source in self._sources:
             asyncio.get_running_loop().call_soon(source.flush, self.begin)

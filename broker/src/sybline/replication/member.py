@@ -245,11 +245,11 @@ class Member(ReplicatedLog):
         """Register a source of commands; see `ReplicatedLog`."""
         self._command_sources.append(source)
 
-    def request_flush(self) -> None:
+    def request_flush(self, *, is_urgent: bool = False) -> None:
         """Announce a command that a source will add; see `ReplicatedLog`."""
         engine = self._engine
         if engine is not None and not (engine.is_removed or engine.is_stopped):
-            engine.request_flush()
+            engine.request_flush(is_urgent=is_urgent)
             return
         for source in self._command_sources:  # No turn would commit the commands, so `begin` fails them.
             asyncio.get_running_loop().call_soon(source.flush, self.begin)

@@ -230,9 +230,9 @@ class LeaderRoute:
         self.expect_proposal()
         return True
 
-    def expect_proposal(self) -> None:
+    def expect_proposal(self, *, is_urgent: bool = False) -> None:
         """Count a caller for group commit. Its command is pending now, or `before_forward` will propose it."""
-        self._group_commit.on_proposal(in_flight=0)
+        self._group_commit.on_proposal(in_flight=0, is_urgent=is_urgent)
 
     @property
     def is_lingering(self) -> bool:

@@ -8,6 +8,8 @@ Proposals therefore linger only if both conditions hold (ADR-0013):
 - More proposals are likely to arrive. Fewer are pending than there were callers recently, and each caller sends its
   next command after its reply. On the leader it is also enough that the last batch is not committed yet.
 - The event loop has been busy at least half of the time: since the last flush, and then between two checks.
+
+An urgent proposal ends the linger (ADR-0031).
 """
 
 import math
@@ -55,12 +57,14 @@ class GroupCommit:
         """Return when the next tick is needed, or inf if no proposals are lingering."""
         return min(self._ends_s, self._check_s) if self.is_lingering else math.inf
 
-    def on_proposal(self, *, in_flight: int) -> None:
+    def on_proposal(self, *, in_flight: int, is_urgent: bool = False) -> None:
         """Count a new proposal. `in_flight` is the number of commands in flight ahead of it."""
         self.waiting += 1
         if in_flight:
             self._arrived_in_flight += 1
-        if not self._expects_more(in_flight):
+        if is_urgent:
+            self.is_lingering, self._ends_s = False, -math.inf
+        elif not self._expects_more(in_flight):
             self.is_lingering = False  # all expected callers have proposed
 
     def _expects_more(self, in_flight: int) -> bool:

@@ -293,9 +293,9 @@ class RaftNode(RaftCore):
             self.expect_proposal()
             self.queue_command(payload, lambda _result, error: rejected(_obstacle_of(error)))
 
-    def expect_proposal(self) -> None:
+    def expect_proposal(self, *, is_urgent: bool = False) -> None:
         """Count a caller for group commit. Its command is queued now, or `before_append` will propose it."""
-        self.group_commit.on_proposal(in_flight=self._uncommitted)
+        self.group_commit.on_proposal(in_flight=self._uncommitted, is_urgent=is_urgent)
 
     @property
     def is_lingering(self) -> bool:
