@@ -92,6 +92,12 @@ RESERVE_PERCENT: Final = 25
 QUEUES_MAX: Final = 10_000  # The most queues in a cluster.
 QUEUE_MESSAGES_DEFAULT: Final = 100_000  # The default message limit of a queue.
 QUEUE_NUMBER_MAX: Final = (1 << 32) - 1  # The largest value of a queue's message limit and attempt limit.
+STREAM_MESSAGES_MAX: Final = 100_000_000  # The most messages that one stream retains. Beyond it, it rejects publishes.
+READERS_PER_STREAM_MAX: Final = 1_000  # The most named readers of one stream.
+NAMED_READERS_MAX: Final = 50_000  # The most named readers of all streams.
+STREAM_FILTERS_MAX: Final = 256  # The most filter values of one reader.
+RETENTION_MS_MIN: Final = 1_000  # The shortest `retention_ms` of a stream.
+RETENTION_MS_MAX: Final = 100 * 365 * 86_400_000  # The longest `retention_ms` of a stream.
 QUEUE_BYTES_MAX: Final = (1 << 63) - 1  # The largest value of a queue's byte limit.
 BINDINGS_MAX: Final = 100_000  # The most bindings in a cluster.
 BINDING_VARIANTS_MAX: Final = 1_000  # The most AMQP bindings that differ only in their arguments.
@@ -312,6 +318,7 @@ DISK_OVERHEAD_BYTES: Final = CHECKPOINT_LOG_BYTES + LOG_MARGIN_BYTES + DEAD_BYTE
 # The default low watermark of free disk space. The smaller of this and the ratio applies (Z-5).
 DISK_LOW_MARK_BYTES_DEFAULT: Final = 1024 * MIB
 DISK_LOW_MARK_RATIO_DEFAULT: Final = 0.05  # The default low watermark as a fraction of the disk.
+STREAMS_HELD_FACTOR: Final = 3  # Streams stop growing when less than this multiple of the disk watermark is free.
 DISK_RECOVERED_FACTOR: Final = 1.1  # The disk alarm clears when this multiple of the watermark is free.
 # The lowest disk watermark, because the log needs a segment and its reserve.
 DISK_LOW_MARK_BYTES_MIN: Final = 2 * SEGMENT_BYTES

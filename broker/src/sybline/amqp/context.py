@@ -41,6 +41,7 @@ class AmqpContext:
         self.api_context, self.gate = services.api_context, services.gate
         self.bodies, self.directory, self.activity = services.bodies, services.directory, services.activity
         self.machine = services.api_context.machine
+        self.streams = services.streams
         self.version = version
         self.lane = Lane()
         self.channels = VhostCounts("channels", self.machine)

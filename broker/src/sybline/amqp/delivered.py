@@ -5,10 +5,11 @@ from typing import Final
 
 from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.context import Client
+from sybline.amqp.streams import split_at_offset
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.fields import encode_name
-from sybline.amqp_codec.frames import append_deliveries
+from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
 from sybline.delivery.rows import Rows
 from sybline.service.amqp_model.messages import amend_properties, delivered_properties, shown_exchange
@@ -27,6 +28,7 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         head, tail = _GET_OK, min(client.machine().ready_messages(owner.consumer.key) or 0, _COUNT_MAX).to_bytes(4)
     chunks: list[bytes | memoryview] = []
     sets, frame_bytes_max = list(map(delivered_properties, read.headers)), client.wire.frame_bytes_max
+    uses_leases = owner.consumer.uses_leases
     for row in read.rows:
         first, count, label, earlier = row.position, row.count, row.label, row.delivery.acquired_count - 1
         route, properties = (label.exchange, label.routing_key), sets[read.headers[row.headers]]
@@ -43,7 +45,13 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         )
         numbers = range(tags.last + 1, tags.last + 1 + count)
         tags.last += count
-        append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)
+        if uses_leases:
+            append_deliveries(chunks, channel, (head, numbers, rest), properties, row.bodies, frame_bytes_max)
+        else:
+            (before, after), size = split_at_offset(properties), row.size
+            for at, tag in enumerate(numbers):
+                with_offset, body = before + (first + at).to_bytes(8) + after, row.bodies[at * size : (at + 1) * size]
+                append_message(chunks, channel, head + tag.to_bytes(8) + rest, with_offset, body, frame_bytes_max)
         if owner.no_ack:
             owner.note("ack", first, count)
         else:

@@ -10,6 +10,7 @@ from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client
 from sybline.amqp.locks import outwait_consumers
+from sybline.amqp.streams import read_options
 from sybline.amqp_codec import methods
 from sybline.delivery.consumer_reports import ConsumeOptions
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
@@ -92,6 +93,15 @@ class ReceivingMethods:
             raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
         await client.catch_up()
         self._check_access(queue)
+        subject = client.describe("queue", queue)
+        if self._context.streams.is_stream(client.login, queue):
+            options = read_options(subject, method, self._consumers.prefetch)
+            owner = self._new_consumer(queue, tag, no_ack=False, timeout_ms=timeout_ms)
+            on_change = partial(self._consumers.on_change, owner)
+            owner.consumer = await self._context.streams.open(client.login, queue, options, on_change)
+            return owner
+        with checking_arguments(subject):
+            arguments.check_queue_consumer(method.arguments)
         await outwait_consumers(client, key, is_exclusive=method.exclusive)
         is_in_use = method.exclusive and await self._context.directory.count_streams(client.new_call(), key)
         self._check_access(queue)  # An auto-delete queue may have gone with its consumers.

@@ -116,6 +116,7 @@ class ApiServer:
         self._tasks = [
             supervise(engine.wait_stopped(), name="client API", die=self._die),
             supervise(services.directory.keep_reporting(), name="consumer reports", die=self._die),
+            supervise(services.streams.guard_disk(), name="disk guard of streams", die=self._die),
             supervise(services.activity.keep_reporting(), name="activity reports", die=self._die),
             supervise(
                 supply_routing_keys(self.api_context.log, self.api_context.machine),

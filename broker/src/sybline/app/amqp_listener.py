@@ -39,7 +39,7 @@ def build_amqp_server(
 
     context = AmqpContext(
         api.services,
-        version=version("sybline"),
+        version=settings.amqp.server_version or version("sybline"),
         needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
         ack_timeout_s=settings.amqp.consumer_timeout_s,
     )

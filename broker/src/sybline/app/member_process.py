@@ -350,6 +350,7 @@ class MemberProcess:
             stored_sessions=self._stored_sessions,
             open_snapshot=self._member.open_snapshot,
             body_bytes_max=settings.limits.body_bytes_max,
+            disk_headroom=lambda: self._member.resources.disk_headroom,
             in_flight=InFlight(memory_budget(settings.limits)),
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(

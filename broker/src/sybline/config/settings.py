@@ -330,6 +330,11 @@ class AmqpSection(Section):
 
     enabled: values.Flag = Field(default=False, description="Serve RabbitMQ clients on `listen.amqp_port`.")
     virtual_host: values.VirtualHost = Field(default="/", description="Name of the default virtual host.")
+    server_version: values.ServerVersion = Field(
+        default="",
+        description="The `version` that the handshake announces instead of Sybline's own, such as `3.13.0`, for "
+        "programs that require a release of RabbitMQ.",
+    )
     max_connections: values.AmqpConnections = Field(
         default=limits.AMQP_CONNECTIONS_DEFAULT, description="Maximum open AMQP connections of this member."
     )

@@ -184,6 +184,9 @@ AckTimeout: TypeAlias = Annotated[
     Field(ge=0, le=limits.TTL_MS_MAX / 1000),
     Allowed(f"seconds up to {limits.TTL_MS_MAX // 1000}, or 0 for no timeout"),
 ]
+ServerVersion: TypeAlias = Annotated[
+    str, StringConstraints(pattern=r"^([0-9]{1,4}(\.[0-9]{1,4}){2})?$"), Allowed("three numbers, such as 3.13.0")
+]
 VirtualHost: TypeAlias = Annotated[
     str, StringConstraints(pattern=r"^[!-~]{1,255}$"), Allowed("1 to 255 printable ASCII characters without spaces")
 ]

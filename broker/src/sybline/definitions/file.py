@@ -40,7 +40,7 @@ from sybline.queue_options import (
     QueueOptions,
 )
 from sybline.queue_options.setting_names import documented_setting, stored_setting
-from sybline.state_machine.declared.arguments import QUEUE_TYPES
+from sybline.state_machine.declared.arguments import DEFAULT_TYPES, QUEUE_TYPES
 from sybline.state_machine.declared.policy_keys import APPLY_TO
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
@@ -329,7 +329,7 @@ _VHOST_LIMITS: Final[_Schema] = {
 _VHOST: Final[_Schema] = {
     "description": _Entry.as_text,
     "tags": _Entry.as_names,
-    "default_queue_type": lambda entry: entry.as_choice(QUEUE_TYPES),
+    "default_queue_type": lambda entry: entry.as_choice(DEFAULT_TYPES),
     "limits": lambda entry: _read_fields(entry, _VHOST_LIMITS),
 }
 _VERDICTS: Final[_Schema] = {"allow": _Entry.as_names, "deny": _Entry.as_names}

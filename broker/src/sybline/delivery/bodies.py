@@ -8,7 +8,7 @@ import asyncio
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
@@ -23,6 +23,7 @@ from sybline.state_machine.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.labels import LabelRows
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.names import QueueKey, name_of
+from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.sizes import has_own_sizes
@@ -166,7 +167,7 @@ class BodyReader:
         """
         if memory is not None and (size := body_bytes_of(deliveries)) > LARGE_BYTES:
             memory.on_sent((await self._memory.reserve(memory.holder, size, within_s=memory.within_s)).release)
-        deliveries, dead_letter_info = self._machine().dead_letters(queue, deliveries)
+        deliveries, dead_letter_info = self._describe(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
         async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
             for row in entry.rows(part):
@@ -179,7 +180,7 @@ class BodyReader:
         """Like `read`, for a callback. Return None if that needs a reservation, the disk or several responses."""
         if body_bytes_of(deliveries) > LARGE_BYTES:
             return None
-        deliveries, dead_letter_info = self._machine().dead_letters(queue, deliveries)
+        deliveries, dead_letter_info = self._describe(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
         for part in self._locate(queue, deliveries):
             entry = self._cached(queue, part)
@@ -188,6 +189,11 @@ class BodyReader:
             if entry is None or not all(map(rows.add, entry.rows(part))):
                 return None
         return rows
+
+    def _describe(
+        self, queue: QueueKey, deliveries: Sequence[Delivery]
+    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
+        return self._machine().dead_letters(queue, deliveries)
 
     def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
         """Find the bodies of deliveries. An id is the position of its body, except that of a copy (D-10)."""

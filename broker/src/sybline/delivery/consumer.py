@@ -96,6 +96,8 @@ class _Pace:
 class Consumer:
     """An open consumer. `Consumers.open` creates it."""
 
+    uses_leases = True  # The reader of a stream does not.
+
     def __init__(
         self,
         multiplexer: Multiplexer,

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from sybline import limits
 from sybline.auth.tokens import hash_token, new_consumer, new_token
@@ -36,6 +36,7 @@ from sybline.state_machine.names import principal_of
 from sybline.state_machine.read_accounts import Credential
 from sybline.state_machine.replies import Done, Rejected
 
+_C = TypeVar("_C", bound=Consumer)
 RENEW_S: Final = 4.0
 _FOREVER_MS: Final = limits.TTL_MS_MAX  # The session of a connection ends with its renewals instead.
 
@@ -94,6 +95,15 @@ class Consumers:
             ConsumerIdentity(queue, login, self._new_caller(login.principal), False, is_poller=True), on_change
         )
 
+    def open_reader(self, login: Caller, queue: str, on_change: Callable[[], None], build: Callable[..., _C]) -> _C:
+        """Return a reader of a stream, which `build` makes from the arguments of a consumer. Close it like one."""
+        identity = ConsumerIdentity(queue, login, self._new_caller(login.principal), False)
+        reader = build(self._multiplexer, self._machine, self._clock, identity, on_change)
+        self._open[identity.holder.consumer] = reader
+        self.counts.add(login.vhost, 1)
+        self._start_renewing()
+        return reader
+
     def _new_caller(self, principal: str) -> Caller:
         return Caller(principal, new_consumer()[len(self._process) :] + self._process)
 
@@ -149,7 +159,8 @@ class Consumers:
         """End a consumer and requeue its messages. With `is_broken`, they are treated like expired leases (N-5)."""
         del self._open[consumer.holder.consumer]
         if not consumer.is_poller:
-            self._multiplexer.scheduler.count_consumer(consumer.key, -1)
+            if consumer.uses_leases:
+                self._multiplexer.scheduler.count_consumer(consumer.key, -1)
             self.counts.add(consumer.login.vhost, -1)
         if not consumer.is_subscribed:
             consumer.close(on_closed, is_broken=is_broken)

@@ -7,7 +7,7 @@ and `POLICY_FIELDS`, which the state machine stores as a `QueuePolicy`.
 The command line imports this package at every start, so it must not import protobuf.
 """
 
-from sybline.queue_options.combinations import check_combination, check_dead_letter_queue
+from sybline.queue_options.combinations import check_combination, check_dead_letter_queue, check_stream
 from sybline.queue_options.fill import count_messages, fill_ratios
 from sybline.queue_options.kinds import Duration, Flag, InvalidOption, Limit, Name, Number, OneOf, QueueField
 from sybline.queue_options.options import DEFAULTS, FIELDS, LIMITS, POLICY_FIELDS, QueueKeywords, QueueOptions
@@ -29,6 +29,7 @@ __all__ = [
     "QueueOptions",
     "check_combination",
     "check_dead_letter_queue",
+    "check_stream",
     "count_messages",
     "fill_ratios",
 ]

@@ -1,8 +1,14 @@
 """The rules that involve more than one option of a queue."""
 
+from typing import Final
+
+from sybline import limits
 from sybline.queue_options.kinds import InvalidOption
 from sybline.queue_options.options import DEFAULTS, FIELDS, QueueOptions
 from sybline.util.durations import write_duration
+
+RETENTION_OPTIONS: Final = ("retention_ms", "retention_bytes")
+STREAM_OPTIONS: Final = (*RETENTION_OPTIONS, "max_messages", "max_bytes")
 
 
 def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
@@ -50,3 +56,20 @@ def check_dead_letter_queue(options: QueueOptions) -> None:
             raise InvalidOption(
                 each.name, f"{each.name} cannot be set on a dead-letter queue, which has only {allowed}"
             )
+
+
+def check_stream(options: QueueOptions, *, is_stream: bool) -> None:
+    """Check that a stream has only the options of streams, and that no other queue has a retention.
+
+    Raises:
+        InvalidOption: one is set that has no meaning there.
+    """
+    for name, value in options.specified().items():
+        if value == getattr(DEFAULTS, name):
+            continue
+        if is_stream and name not in STREAM_OPTIONS:
+            raise InvalidOption(name, f"{name} cannot be set on a stream, which has only {', '.join(STREAM_OPTIONS)}")
+        if not is_stream and name in RETENTION_OPTIONS:
+            raise InvalidOption(name, f"{name} can be set only on a queue of the type stream")
+    if is_stream and limits.STREAM_MESSAGES_MAX < (options.max_messages or 0) < limits.QUEUE_NUMBER_MAX:
+        raise InvalidOption("max_messages", f"max_messages of a stream must be at most {limits.STREAM_MESSAGES_MAX}")

@@ -185,6 +185,23 @@ class QueueOptions:
             description="delete the queue and its messages after this long without a consumer, fetch or declaration",
         )
     )
+    retention_ms: int | None = _option(
+        Duration(
+            minimum=limits.RETENTION_MS_MIN,
+            maximum=limits.RETENTION_MS_MAX,
+            zero="no limit by age",
+            label="Retention",
+            description="streams only: delete the messages that are older than this",
+        )
+    )
+    retention_bytes: int | None = _option(
+        Number(
+            maximum=limits.QUEUE_BYTES_MAX,
+            zero="no limit by size",
+            label="Retention bytes",
+            description="streams only: keep this many bytes of the newest bodies, and delete older messages",
+        )
+    )
 
     def __repr__(self) -> str:
         return f"QueueOptions({', '.join(f'{name}={value!r}' for name, value in self.specified().items())})"
@@ -351,6 +368,8 @@ class QueueKeywords(TypedDict, total=False):
     exclusive: bool | None
     auto_delete: bool | None
     expires_ms: int | timedelta | str | None
+    retention_ms: int | timedelta | str | None
+    retention_bytes: int | None
 
 
 FIELDS: Final[tuple[QueueField, ...]] = tuple(

@@ -6,6 +6,7 @@ memory alarm blocks publishes. Too many open files only cause a warning.
 
 import asyncio
 import gc
+import math
 import shutil
 import time
 from collections.abc import Callable, Mapping
@@ -53,6 +54,11 @@ class ResourceUse:
     memory_used_bytes: int = 0
     memory_high_mark_bytes: int = 0  # 0 if the memory alarm is disabled
     short_of: frozenset[str] = frozenset()  # names of resources
+
+    @property
+    def disk_headroom(self) -> float:
+        """Return the free disk space as a multiple of the low watermark."""
+        return self.disk_free_bytes / self.disk_low_mark_bytes if self.disk_low_mark_bytes else math.inf
 
 
 def measure(directory: Path, with_mapped_files: bool = True) -> Measured:

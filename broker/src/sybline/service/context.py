@@ -1,5 +1,6 @@
 """The objects that the API needs from the rest of the member. `app` builds them once."""
 
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
@@ -124,6 +125,7 @@ class ApiContext:
     has_shared_address: Callable[[], bool] = lambda: False
     stored_sessions: "StoredSessions | None" = None  # None if all sessions are in the log
     open_snapshot: Callable[[], Awaitable[PinnedSnapshot]] | None = None  # for backups; None without a disk
+    disk_headroom: Callable[[], float] = lambda: math.inf  # The free disk space, as a multiple of the low watermark.
     has_audit_log: bool = True  # false for in-memory clusters
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT
     # Larger requests are read up to this size, so that they can be rejected with a reason.

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from msgspec import structs
 
 from sybline import limits
-from sybline.queue_options import InvalidOption, QueueOptions, check_combination, check_dead_letter_queue
+from sybline.queue_options import InvalidOption, QueueOptions, check_combination, check_dead_letter_queue, check_stream
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.validation import check_dead_letter_target
@@ -91,7 +91,7 @@ class QueueDeclarations:
     def _build(self, name: str, key: str, own: StoredOptions, definition: QueueDefinition | None) -> DeclareQueue:
         policy = None if own.policy == DEFAULT_POLICY else own.policy  # Members of release 0.2.0 accept only None.
         command = DeclareQueue(self._caller, name, key, policy=policy, **structs.asdict(own.config))
-        if definition is None or self._has_definitions:
+        if definition is None or self._has_definitions or definition.type == arguments.STREAM:
             return structs.replace(command, definition=definition)
         return structs.replace(command, declaration=write_legacy_declaration(definition))
 
@@ -147,6 +147,7 @@ class QueueDeclarations:
         """Return a command with all options of the queue, which is rejected if another one changes them first."""
         if _is_dead_letter_queue(queue):
             check_dead_letter_queue(options)
+        check_stream(options, is_stream=queue.stream is not None)
         own = queue.declared.own
         wanted = options.with_defaults(QueueOptions(**own.by_name())).fit_backoff(options)
         for name in (name for name in FIXED_FIELDS if getattr(wanted, name) != getattr(own.policy, name)):
@@ -218,6 +219,8 @@ def compare_arguments(queue: QueueStats, request: QueueRequest) -> Difference | 
 def _compare_arguments(has: QueueDefinition, request: QueueRequest, translated: QueueOptions) -> Iterator[Difference]:
     own = derive_own(has).by_name()
     received: dict[str, Any] = {"auto_delete": bool(request.options.auto_delete)}
+    if not has.type and request.queue_type == arguments.STREAM:
+        return iter([Difference(arguments.QUEUE_TYPE, arguments.STREAM, "quorum")])
     if not has.type:  # It has no arguments. Its options beyond those of the request are like a policy in RabbitMQ.
         implied = {"limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key"}
         implied |= set() if "x-overflow" in request.arguments else {"overflow"}
@@ -225,6 +228,7 @@ def _compare_arguments(has: QueueDefinition, request: QueueRequest, translated: 
         return _compare(named | received, own)
     if not request.options.exclusive:  # That one ends with its connection either way.
         received = {"durable": request.durable} | received
-    received |= {name: request.arguments.get(name) for name in arguments.COMPARED_ARGUMENTS}
+    compared = arguments.STREAM_ARGUMENTS if has.type == arguments.STREAM else arguments.COMPARED_ARGUMENTS
+    received |= {name: request.arguments.get(name) for name in compared}
     current = has.table | {"durable": has.durable, "auto_delete": own["auto_delete"], arguments.QUEUE_TYPE: has.type}
     return _compare(received | {arguments.QUEUE_TYPE: request.queue_type}, current)

@@ -363,6 +363,12 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.VHOST_FULL: _vhost_full,
     Reason.INVALID_BINDING: _invalid_binding,
     Reason.ROUTES_CHANGED: _routes_changed,
+    Reason.NOT_A_STREAM: _text("FAILED_PRECONDITION", "queue {0} is not a stream"),
+    Reason.NOT_FOR_STREAMS: _naming_option("{0} is a stream, which does not support {1}"),
+    Reason.READER_FENCED: _text(
+        "FAILED_PRECONDITION", "reader {1} of stream {0} was replaced by another instance, reset or deleted"
+    ),
+    Reason.READER_NOT_FOUND: _text("NOT_FOUND", "stream {0} has no reader {1}"),
     Reason.LIMIT: _limit,
     Reason.REPLY_FORGOTTEN: lambda _: outcome_unknown(),
     Reason.INTERNAL: _internal,

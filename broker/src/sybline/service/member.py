@@ -7,6 +7,7 @@ from sybline.service.consumers import ConsumerDirectory
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
 from sybline.service.permissions import PermissionOperations
+from sybline.service.streams import StreamOperations
 from sybline.service.waiters import LongCalls
 
 
@@ -26,6 +27,7 @@ class MemberServices:
             in_flight=api_context.in_flight,
             cache_bytes_max=api_context.in_flight.budget.body_cache_bytes,
         )
+        self.streams = StreamOperations(api_context, self.gate)
         self.directory = ConsumerDirectory(api_context)
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
         self.long_calls = LongCalls(api_context.machine)

@@ -20,8 +20,8 @@ from sybline.service.validation import (
 from sybline.service.visibility import sees_policies
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeletePolicy, DeleteVhost, Policy, PutPolicy, PutVhost, VhostSettings
-from sybline.state_machine.declared.arguments import QUEUE_TYPES
-from sybline.state_machine.declared.policy_keys import ALTERNATE
+from sybline.state_machine.declared.arguments import DEFAULT_TYPES, read_max_age_ms
+from sybline.state_machine.declared.policy_keys import ALTERNATE, MAX_AGE
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.state_machine.vhosts.policies import compile_policy
@@ -49,7 +49,7 @@ class VhostOperations:
         """Create a virtual host, or replace its settings."""
         check_vhost_name(name, field="name")
         check_notes((settings.description, *settings.tags), what="description with the tags", field="description")
-        if settings.default_queue_type not in ("", *QUEUE_TYPES):
+        if settings.default_queue_type not in ("", *DEFAULT_TYPES):
             text = "default_queue_type must be classic or quorum, not {}"
             raise invalid("default_queue_type", text, settings.default_queue_type)
         if max_share is not None and not 1 <= max_share <= 100:
@@ -82,6 +82,7 @@ class VhostOperations:
         await self._admit_policy(call, is_operator=policy.is_operator)
         try:
             definition = compile_policy(policy, self._machine().version).definition
+            read_max_age_ms(definition.get(MAX_AGE), MAX_AGE)
         except ValueError as error:
             raise invalid("policy", "policy {}: {}", policy.name, Word(" ".join(str(error).split()))) from error
         for key in ("dead-letter-exchange", ALTERNATE):

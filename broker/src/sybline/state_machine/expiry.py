@@ -16,6 +16,7 @@ from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.leases import leasing, requeuing, subscriptions
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import retention
 from sybline.state_machine.vhosts import admin as vhosts
 from sybline.state_machine.vhosts import policy_admin
 
@@ -50,6 +51,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
                 subscriptions.expire(state)
                 ttl.expire_due(state)
             storing.release_due(state)
+            retention.trim_due(state)
         for step in steps:
             if left <= 0:
                 break
@@ -76,7 +78,7 @@ def _dues(state: State) -> Iterator[int]:
         yield lease[0]
     if unparking.is_due(state) or state.busy_vhosts:
         yield state.now_ms
-    for timers in (state.timers.delays, state.timers.schedules, state.timers.expiries):
+    for timers in (state.timers.delays, state.timers.schedules, state.timers.expiries, state.timers.trims):
         if (due_ms := timers.next_due_ms()) is not None:
             yield due_ms - state.calendar.timer_offset_ms
     if (due_ms := subscriptions.next_due_ms(state)) is not None:

@@ -56,7 +56,7 @@ def _check_lists(queue: Queue) -> None:
         below = max((span.end for spans in queue.range_sets for span in spans), default=0)
         assert below <= first, "what has a history comes before what has none"
     ranges = sorted((span.key, span.end) for span in queue.ranges())
-    assert sum(stop - start for start, stop in ranges) == queue.total
+    assert sum(stop - start for start, stop in ranges) == queue.total - queue.retained
     for (_, stop), (start, _) in pairwise(ranges):
         assert stop <= start, "no message is in two places"
     assert not ranges or ranges[-1][1] - 1 <= queue.last_key
@@ -96,7 +96,7 @@ def _key(span: MessageRange) -> int:
 def _check_sums(queue: Queue) -> None:
     """Counters and bytes equal what they count (B-3)."""
     body_bytes = sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in queue.ranges())
-    assert body_bytes == queue.bytes, "bytes are exact"
+    assert body_bytes + queue.retained_bytes == queue.bytes, "bytes are exact"
     assert queue.parked_bytes == sum(queue.body_bytes(s.key, s.count, s.size_bytes) for s in queue.parked.spans)
     excluded = list(queue.leased) if queue.options.limits_exclude_unacked else []
     assert queue.excluded == sum(span.count for span in excluded)
@@ -105,6 +105,11 @@ def _check_sums(queue: Queue) -> None:
     counters = queue.counted
     came = counters.published + counters.moved_in
     left = counters.settled + counters.redriven + sum(counters.dead_lettered.values()) + sum(counters.removed.values())
+    if (history := queue.history) is not None:
+        history.check_invariants()
+        assert queue.retained == history.next_offset - history.first_offset == queue.total - queue.scheduled
+        assert queue.retained_bytes == sum(each.summary.body_bytes for each in history.segments)
+        left += history.first_offset
     assert came == left + queue.total, "every message is accounted for (G-3)"
 
 

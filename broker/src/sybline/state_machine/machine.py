@@ -14,7 +14,7 @@ from sybline.state_machine.accounts import lease_sessions, login, permission_adm
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.losses import Loss
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.pages import Capture, PageReader
+from sybline.state_machine.pages import Capture, PageReader, ReadPage
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
@@ -26,6 +26,8 @@ from sybline.state_machine.read_accounts import AccountReads
 from sybline.state_machine.read_subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import rules as streams
+from sybline.state_machine.streams.reads import StreamReads
 from sybline.state_machine.vhosts import admin as vhosts
 from sybline.state_machine.vhosts import policy_admin
 
@@ -103,6 +105,12 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteExchange: exchange_admin.decide_delete_exchange,
     commands.AddBinding: exchange_admin.decide_add_binding,
     commands.RemoveBinding: exchange_admin.decide_remove_binding,
+    commands.OpenReader: streams.decide_open_reader,
+    commands.StoreOffset: streams.decide_store_offset,
+    commands.ResetReader: streams.decide_reset_reader,
+    commands.DeleteReader: streams.decide_delete_reader,
+    commands.Replay: streams.decide_replay,
+    commands.HoldStreams: streams.decide_hold_streams,
     commands.PutVhost: vhosts.decide_put_vhost,
     commands.DeleteVhost: vhosts.decide_delete_vhost,
     commands.SetClaim: vhosts.decide_set_claim,
@@ -136,7 +144,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
 }
 
 
-class StateMachine(StateReads, AccountReads, SubscriptionReads):
+class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads):
     """A deterministic function of the committed log."""
 
     def __init__(self) -> None:
@@ -180,12 +188,13 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads):
         """Return the state as of the last applied entry as bytes to compare: equal states give equal bytes."""
         return checkpoint.dump(self._state)
 
-    def begin_capture(self, first_page: int) -> Capture:
+    def begin_capture(self, first_page: int, read_later: ReadPage | None = None) -> Capture:
         """Return the state as of the last applied entry as pages, to be collected while the state goes on changing.
 
-        New pages get numbers from `first_page` on. End a capture before the next one begins.
+        New pages get numbers from `first_page` on. End a capture before the next one begins. With `read_later`,
+        the old indexes of streams leave memory once they are saved.
         """
-        return checkpoint.begin_capture(self._state, first_page)
+        return checkpoint.begin_capture(self._state, first_page, read_later)
 
     @classmethod
     def load_checkpoint(cls, root: bytes, reader: PageReader) -> "StateMachine":

@@ -11,12 +11,13 @@ A `Table` is a dict whose rows are divided into such parts.
 from array import array
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from sybline.util.binary import column_bytes, column_from
 
 NUMBERS: Final = "Q"
 _PAGE_COST_BYTES: Final = 4096
+ReadPage: TypeAlias = Callable[[int], bytes]  # Returns a page of the newest checkpoint, by its number.
 
 
 class Page(NamedTuple):
@@ -46,6 +47,9 @@ class Paged:
         """Return the bytes of the page, and add the parts that it references to the capture."""
         raise AssertionError(f"{type(self).__name__} has no page")
 
+    def on_saved(self, read_page: ReadPage) -> None:
+        """Learn that its page is durable. A part that apply never reads may leave memory."""
+
 
 def _cost(page: Page) -> int:
     """Return the cost of a page in a slice. Even a small page takes time."""
@@ -55,7 +59,8 @@ def _cost(page: Page) -> int:
 class Capture:
     """The state as of one moment, while it is written to disk."""
 
-    def __init__(self, first_page: int) -> None:
+    def __init__(self, first_page: int, read_later: ReadPage | None = None) -> None:
+        self._read_later = read_later
         self.next_page = first_page  # above the number of every page
         self._first_page = first_page
         self._root = b""
@@ -128,19 +133,24 @@ class Capture:
                 part.capture = None
             if not saved and self._first_page <= part.page < self.next_page:
                 part.page = 0
+            elif part.page and self._read_later is not None:
+                part.on_saved(self._read_later)
 
 
 class PageReader:
     """The pages of a checkpoint."""
 
-    def __init__(self, read: Callable[[int], bytes], *, is_kept: bool) -> None:
+    def __init__(self, read: Callable[[int], bytes], *, is_kept: bool, read_later: ReadPage | None = None) -> None:
         """With `is_kept`, the pages stay on disk under their numbers, so the next checkpoint may reference them."""
         self.read = read
+        self.read_later = read_later if is_kept else None  # Unlike `read`, it works after the load too.
         self._is_kept = is_kept
 
     def adopt(self, part: Paged, number: int) -> None:
         """Record that the part matches this page."""
         part.page = number if self._is_kept else 0
+        if self.read_later is not None:
+            part.on_saved(self.read_later)
 
 
 # --- tables ---

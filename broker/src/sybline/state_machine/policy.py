@@ -42,6 +42,8 @@ class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     limits_exclude_unacked: bool = False
     drop_unroutable_dead_letters: bool = False
     empty_dead_letter_routing_key: bool = False  # From state version 4 on.
+    retention_ms: int = 0  # Only a stream has these two.
+    retention_bytes: int = 0
 
     @property
     def routes_dead_letters(self) -> bool:

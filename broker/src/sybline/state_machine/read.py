@@ -32,7 +32,18 @@ from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Delivery, Moved, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.history import History
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
+
+
+class StreamStats(Struct, frozen=True):
+    """What only a stream has. Retention has deleted `first_offset` messages."""
+
+    first_offset: int
+    next_offset: int
+    first_ms: int | None  # When its oldest message entered, in timer time.
+    readers: int  # The named ones.
+    is_held: bool  # It may not grow, because disk space is low.
 
 
 class QueueStats(Struct, frozen=True):
@@ -65,6 +76,8 @@ class QueueStats(Struct, frozen=True):
     dead_letters_held: int = 0  # the messages, in any state, that it has received as dead letters
     vhost: int = DEFAULT_VHOST
     policies: PolicyMatch = NO_MATCH
+    retained: int = 0  # The messages of a stream. They are not `ready`, because they are no backlog.
+    stream: StreamStats | None = None
 
     @property
     def key(self) -> QueueKey:
@@ -392,8 +405,15 @@ def _stats(queue: Queue) -> QueueStats:
         excluded_bytes=queue.excluded_bytes,
         dead_letters_held=queue.moves.dead_letters,
         vhost=queue.vhost,
+        retained=queue.retained,
+        stream=None if queue.history is None else _stream_stats(queue.history),
         policies=queue.policies,
     )
+
+
+def _stream_stats(history: History) -> StreamStats:
+    first_ms = history.segments[0].summary.first_ms if history.segments else None
+    return StreamStats(history.first_offset, history.next_offset, first_ms, len(history.readers), bool(history.held_at))
 
 
 def _oldest_ms(queue: Queue) -> int | None:

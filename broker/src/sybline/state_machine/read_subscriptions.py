@@ -7,7 +7,7 @@ from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.names import QueueKey
 from sybline.state_machine.queues.leases import subscriptions
-from sybline.state_machine.replies import Rejected
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 
 
@@ -19,6 +19,8 @@ class SubscriptionReads:
     def check_fetch(self, queue: QueueKey, login: bytes = b"") -> Rejected | None:
         """Return a rejection if the queue exists and serves only consumers with a subscription (F-9, F-11, F-13)."""
         found = self._state.queues.get(queue)
+        if found is not None and found.history is not None:
+            return Rejected(Reason.NOT_FOR_STREAMS, found.name, ("this call; read it from an offset instead",))
         return None if found is None else subscriptions.check_fetch(found, login)
 
     def tracks_consumers(self, queue: QueueKey) -> bool:

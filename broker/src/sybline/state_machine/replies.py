@@ -75,6 +75,11 @@ class Reason(StrEnum):
     VHOST_FULL = "vhost_full"  # (values: max bytes, bytes in its queues, asked)
     INVALID_BINDING = "invalid_binding"  # (exchange; values: why)
     ROUTES_CHANGED = "routes_changed"  # (exchange) the member did not know that the route depends on headers
+    # streams, from state version 5 on
+    NOT_A_STREAM = "not_a_stream"  # (queue)
+    NOT_FOR_STREAMS = "not_for_streams"  # (stream; values: what it does not support, in words)
+    READER_FENCED = "reader_fenced"  # (stream; values: reader) it was replaced, reset or deleted
+    READER_NOT_FOUND = "reader_not_found"  # (stream; values: reader)
     # bounds
     LIMIT = "limit"  # (limit's name in words; values: the limit)
     # request numbers (P-9)

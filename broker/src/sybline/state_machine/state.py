@@ -113,6 +113,7 @@ class State:
         "route_caches",
         "sessions",
         "settings",
+        "streams",
         "subscribed",
         "subscribed_at",
         "subscribing",
@@ -149,6 +150,7 @@ class State:
         self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
         self.numbers: dict[int, Queue] = {}
+        self.streams: dict[int, Queue] = {}  # The queues that are streams, by number.
         self.holders: dict[bytes, dict[int, Queue]] = {}  # consumer -> queues with a holding of it
         self.holdings = 0
         self.dues = Dues()
@@ -212,6 +214,8 @@ class State:
         """Add a new or loaded queue to the tables."""
         vhost = self.vhosts[queue.vhost]
         vhost.queues[queue.name] = self.queues[queue.key] = self.numbers[queue.number] = queue
+        if queue.history is not None:
+            self.streams[queue.number] = queue
         queue.shared = vhost.stored
         vhost.stored.bytes += queue.bytes + queue.count_header_bytes()
 
@@ -249,4 +253,5 @@ class State:
         queue.shared.bytes -= queue.bytes  # Before version 4, what it has just dropped may still be in it.
         queue.shared = ByteCount()
         queue.disown_lists()
+        self.streams.pop(queue.number, None)
         self.unparking.pop(queue.number, None)

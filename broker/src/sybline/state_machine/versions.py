@@ -76,6 +76,7 @@ MOVED_MESSAGES: Final = 5  # A message from another broker enters one queue, and
 QUEUE_DEFINITIONS: Final = 5  # A queue stores what was declared, and its options are derived from that (V-6).
 PCRE_PATTERNS: Final = 5  # The pattern of a new or changed policy means what it does in RabbitMQ (V-5).
 EVALUATED_PERMISSIONS: Final = 5  # Users have RabbitMQ's expressions, and all tags take effect.
+STREAMS: Final = 5  # A queue can be a stream (ADR-0032).
 REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending sessions (U-7).
 
 

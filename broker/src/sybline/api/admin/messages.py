@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sybline import limits
+from sybline.api.admin.streams import StreamAdministration
 from sybline.api.convert import read_session_id
 from sybline.api.delivery_columns import show_dead_letter
 from sybline.delivery.bodies import BodyReader
@@ -46,7 +47,8 @@ _SCANNED_AT_ONCE: Final = 10_000  # Messages to scan before yielding to the even
 class MessageAdministration:
     """The methods about messages."""
 
-    def __init__(self, api_context: ApiContext, gate: Gate, bodies: BodyReader) -> None:
+    def __init__(self, api_context: ApiContext, gate: Gate, bodies: BodyReader, streams: StreamAdministration) -> None:
+        self._streams = streams
         self._log = api_context.log
         self._machine = api_context.machine
         self._api_context = api_context
@@ -65,8 +67,10 @@ class MessageAdministration:
         await self._gate.catch_up(call)
         self._gate.check(call, Action.PEEK_QUEUE, (request.name,))
         key = call.caller.key(request.name)
-        if self._machine().queue(key) is None:
+        if (queue := self._machine().queue(key)) is None:
             raise queue_not_found(request.name)
+        if queue.stream is not None or request.start:
+            return await self._streams.peek(call, request, request.page_size or _PEEK_PAGE_SIZE)
         if request.id:
             messages = self._machine().peek_one(key, request.id, holder)
         else:

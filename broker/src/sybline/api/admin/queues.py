@@ -89,6 +89,14 @@ class QueueAdministration:
         shown = show_queue(stats, access, self._log.now_ms())
         if any(stats.policies):
             shown.option_sources.update(machine.option_sources(key))
+        if (stream := stats.stream) is not None:
+            shown.stream.messages, shown.stream.readers, shown.stream.held = (
+                stats.retained,
+                stream.readers,
+                stream.is_held,
+            )
+            shown.stream.first_offset, shown.stream.next_offset = stream.first_offset, stream.next_offset
+            shown.stream.first_ms = 0 if stream.first_ms is None else machine.calendar.timer_to_wall(stream.first_ms)
         if (owner := machine.queue_owner(key)) is not None:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown

@@ -12,6 +12,7 @@ from sybline.api.admin.owned import OwnerMethods
 from sybline.api.admin.permissions import PermissionMethods
 from sybline.api.admin.queues import QueueAdministration
 from sybline.api.admin.settings import SettingsAdministration
+from sybline.api.admin.streams import StreamAdministration
 from sybline.api.admin.vhosts import VhostAdministration
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.service.credentials import Credentials
@@ -33,9 +34,11 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
     accounts = AccountMethods(gate, credentials)
     settings = SettingsAdministration(api_context, gate)
     owned = OwnerMethods(api_context, gate, credentials)
+    streams = StreamAdministration(services)
     queues = _queue_methods(
         QueueAdministration(api_context, gate, services.directory),
-        MessageAdministration(api_context, gate, services.bodies),
+        MessageAdministration(api_context, gate, services.bodies, streams),
+        streams,
         owned,
     )
     activity = services.activity
@@ -60,7 +63,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
 
 
 def _queue_methods(
-    queues: QueueAdministration, messages: MessageAdministration, owned: OwnerMethods
+    queues: QueueAdministration, messages: MessageAdministration, streams: StreamAdministration, owned: OwnerMethods
 ) -> Iterator[Method[Any]]:
     pb = queues_pb2
     yield Method("ListQueues", pb.ListQueuesRequest.FromString, queues.list_queues)
@@ -77,6 +80,10 @@ def _queue_methods(
     yield Method("PurgeQueue", pb.PurgeQueueRequest.FromString, messages.purge_queue)
     yield Method("PeekMessages", pb.PeekMessagesRequest.FromString, messages.peek_messages)
     yield Method("RedriveMessages", pb.RedriveMessagesRequest.FromString, messages.redrive_messages)
+    yield Method("ReplayStream", pb.ReplayStreamRequest.FromString, streams.replay_stream)
+    yield Method("ListReaders", pb.ListReadersRequest.FromString, streams.list_readers)
+    yield Method("ResetReader", pb.ResetReaderRequest.FromString, streams.reset_reader)
+    yield Method("DeleteReader", pb.DeleteReaderRequest.FromString, streams.delete_reader)
     yield Method("SetQueueOwner", pb.SetQueueOwnerRequest.FromString, owned.set_queue_owner)
     yield Method("DeleteOwnedQueue", pb.DeleteOwnedQueueRequest.FromString, owned.delete_owned_queue)
 

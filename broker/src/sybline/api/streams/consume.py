@@ -18,11 +18,13 @@ from sybline import limits
 from sybline.api.delivery_columns import fill_response
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.preauth import read_request
+from sybline.api.stream_reads import read_options
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.bodies import DISK_S, MemoryRequest
+from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.rows import Rows
+from sybline.delivery.streams.reader import Reader
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
@@ -30,7 +32,7 @@ from sybline.service.validation import check_known_fields, check_queue_name, che
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Discard, Nack, PositionRange
-from sybline.state_machine.replies import Delivery, Rejected
+from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.large_field import LargeField
 from sybline.util.tasks import Wakeup, note_outcome
 from sybline.v1 import streams_pb2 as pb
@@ -51,7 +53,9 @@ class ConsumeStream:
     def __init__(self, services: MemberServices, call: Call) -> None:
         self._api_context = services.api_context
         self._gate = services.gate
-        self._bodies = services.bodies
+        self._bodies: BodyReader | Reader = services.bodies
+        self._streams = services.streams
+        self._missed: int | None = None  # What the client knows of `Reader.missed`.
         self._consumers = services.gate.consumers
         self._directory = services.directory
         self._call = call
@@ -86,9 +90,7 @@ class ConsumeStream:
         check_queue_name(first.queue, field="queue")
         check_subscription(first.subscription)
         await self._gate.admit(self._call, Action.GET_MESSAGES, (first.queue,))
-        consumer = await self._consumers.open(self._call.caller, first.queue, self._on_change, first.subscription)
-        if isinstance(consumer, Rejected):
-            raise rejection_error(consumer)
+        consumer = await self._open(first)
         consumer.priority = first.priority
         self._consumer = consumer
         consumer.credit_bytes = 0 if first.credit_bytes else None
@@ -115,6 +117,21 @@ class ConsumeStream:
         # Requeue the messages before the client sees the end. The wait is bounded, because nothing commits while the
         # whole cluster shuts down.
         await asyncio.wait((closed,), timeout=_CLOSE_S)
+
+    async def _open(self, first: pb.ConsumeRequest) -> Consumer:
+        caller, options = self._call.caller, read_options(first.stream)
+        if first.HasField("stream"):
+            await self._gate.catch_up(self._call)
+        else:
+            consumer = await self._consumers.open(caller, first.queue, self._on_change, first.subscription)
+            if not isinstance(consumer, Rejected):
+                return consumer
+            if consumer.reason is not Reason.NOT_FOR_STREAMS:
+                raise rejection_error(consumer)
+        if first.priority:
+            raise invalid("priority", "a reader of a stream has no priority, because each gets every message")
+        self._bodies = await self._streams.open(caller, first.queue, options, self._on_change, first.subscription)
+        return self._bodies
 
     async def _check_connection(self) -> None:
         """Distinguish a clean half-close from a broken connection.
@@ -151,7 +168,7 @@ class ConsumeStream:
     def _handle_request(self, request: pb.ConsumeRequest) -> None:
         consumer = self._consumer
         self._requests += 1
-        done = _ranges(request.done)
+        done = _ranges(request.done, consumer)
         messages = sum([each.count for each in done])
         others: list[Nack | Discard] = []
         if request.HasField("returned") or request.HasField("rejected"):
@@ -229,6 +246,8 @@ class ConsumeStream:
     def _is_answer_due(self) -> bool:
         """Return whether committed acks need a response of their own now. It costs as much as a delivery."""
         consumer = self._consumer
+        if isinstance(consumer, Reader) and consumer.missed != self._missed:
+            return True
         if consumer.settled_tag == self._answered:
             return False
         is_awaited = self._awaited > self._answered or self._is_half_closed or consumer.failure is not None
@@ -249,10 +268,14 @@ class ConsumeStream:
         """Return a response that confirms the acks and nacks committed since the last one."""
         consumer = self._consumer
         self._is_keepalive_due = False
-        if consumer.settled_tag == self._answered:
-            return pb.ConsumeResponse()
-        self._answered, self._held_until_s = consumer.settled_tag, 0.0
-        return pb.ConsumeResponse(answered=self._answered, answered_too_late=consumer.too_late)
+        response = pb.ConsumeResponse()
+        if consumer.settled_tag != self._answered:
+            self._answered, self._held_until_s = consumer.settled_tag, 0.0
+            response.answered, response.answered_too_late = self._answered, consumer.too_late
+        if isinstance(consumer, Reader) and consumer.missed != self._missed:
+            self._missed = response.stream.missed = consumer.missed
+            response.stream.start_offset = consumer.start_offset
+        return response
 
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:
         """Send the next lease, or return the work that is left of it."""
@@ -296,15 +319,15 @@ def _parse(raw: bytes) -> pb.ConsumeRequest:
 def _read_failures(request: pb.ConsumeRequest, consumer: Consumer) -> list[Nack | Discard]:
     """Return the commands for the nacked and the rejected messages of a request."""
     commands: list[Nack | Discard] = []
-    if returned := _ranges(request.returned):
+    if returned := _ranges(request.returned, consumer):
         delays_ms = _delays_ms(request, returned)
         commands.append(Nack(consumer.holder, consumer.queue, returned, batch=True, delays_ms=delays_ms))
-    if rejected := _ranges(request.rejected):
+    if rejected := _ranges(request.rejected, consumer):
         commands.append(Discard(consumer.holder, consumer.queue, rejected))
     return commands
 
 
-def _ranges(ranges: pb.MessageRanges) -> tuple[PositionRange, ...]:
+def _ranges(ranges: pb.MessageRanges, consumer: Consumer) -> tuple[PositionRange, ...]:
     ids = ranges.ids
     if not ids:
         return ()
@@ -320,7 +343,7 @@ def _ranges(ranges: pb.MessageRanges) -> tuple[PositionRange, ...]:
     ranges_ = sorted(map(PositionRange, ids, counts), key=_position)
     if any(one.position + one.count > next_.position for one, next_ in pairwise(ranges_)):
         raise invalid("ranges", "a message is answered twice")
-    for one in ranges_:
+    for one in ranges_ if consumer.uses_leases else ():
         if one.position % limits.BATCH_MESSAGES_MAX + one.count > limits.BATCH_MESSAGES_MAX:
             text = "no queue has {} messages with ids from {} on"
             raise invalid("ranges", text, one.count, one.position)

@@ -1,6 +1,7 @@
 """The service sybline.v1.Messaging: what streams publish and deliver, with one call per request. REST uses it."""
 
 import hashlib
+from functools import partial
 from typing import Any, Final
 
 from msgspec import structs
@@ -10,6 +11,7 @@ from sybline.api.convert import MessageIds
 from sybline.api.delivery_columns import show_dead_letter
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.fetching import Fetcher
+from sybline.api.stream_reads import StreamFetch
 from sybline.api.streams.publish_frame import read_frame
 from sybline.delivery.consumer import LEASE_BYTES
 from sybline.delivery.rows import Rows
@@ -49,6 +51,7 @@ class _Messaging:
     def __init__(self, services: MemberServices) -> None:
         self._api_context = services.api_context
         self._gate = services.gate
+        self._services = services
         self._ids = MessageIds(services.api_context.cluster_id)
         self._fetcher = Fetcher(services, self._encode, lease_bytes=LEASE_BYTES)
 
@@ -91,15 +94,18 @@ class _Messaging:
         if request.max_messages > limits.FETCHED_MESSAGES_MAX:
             text = "max_messages must be from 1 to {}, not {}"
             raise invalid("max_messages", text, limits.FETCHED_MESSAGES_MAX, request.max_messages)
+        if request.HasField("stream") or request.cursor:
+            return await StreamFetch(self._services, call, request).serve(partial(self._encode, has_offsets=True))
         return await self._fetcher.fetch(call, request.queue, request.max_messages or 1)
 
-    def _encode(self, read: Rows) -> bytes:
+    def _encode(self, read: Rows, *, has_offsets: bool = False) -> bytes:
         response, to_wall = pb.FetchMessagesResponse(), wall_time(self._api_context)
         for row in read.rows:
             size, label, dead_letter_info = row.size, row.label, read.dead_letter_info.get(row.delivery.position)
             for number in range(row.count):
                 response.messages.add(
-                    id=self._ids.encode(row.position + number),
+                    id=None if has_offsets else self._ids.encode(row.position + number),
+                    offset=row.position + number if has_offsets else None,
                     body=bytes(row.bodies[number * size : (number + 1) * size]),
                     headers=read_header_set(row.headers),
                     routing_key=label.routing_key,

@@ -14,7 +14,7 @@ from sybline.definitions.model import (
 )
 from sybline.definitions.rabbitmq.export import RabbitVhost
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
-from sybline.state_machine.declared.arguments import QUEUE_TYPES
+from sybline.state_machine.declared.arguments import DEFAULT_TYPES
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.routing.exchanges import Binding
@@ -46,7 +46,7 @@ def read_named(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definiti
 
 def _add_policies(found: Definitions, names: VhostReads, queue: str) -> None:
     """Add the policies that may explain the options of a queue that needs a repair."""
-    for kind in QUEUE_TYPES:
+    for kind in DEFAULT_TYPES:
         for section, policy in zip(POLICY_SECTIONS, names.queue_policies(queue, kind), strict=True):
             if policy is not None:
                 defined = define_policy(policy.pattern, json.loads(policy.definition), policy.apply_to, policy.priority)

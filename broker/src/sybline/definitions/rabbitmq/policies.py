@@ -29,7 +29,7 @@ from sybline.state_machine.declared.policy_keys import ALTERNATE, CONSUMER_TIMEO
 from sybline.state_machine.patterns.matcher import NamePattern, compile_pattern
 from sybline.state_machine.vhosts.policies import CompiledPolicy, Policies, compile_policy
 
-_KNOWN_KEYS: Final = INERT_KEYS | {*QUEUE_KEYS, CONSUMER_TIMEOUT, ALTERNATE}
+_KNOWN_KEYS: Final = INERT_KEYS | {*QUEUE_KEYS, policy_keys.MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE}
 
 
 def _explain_unknown(key: str) -> str:

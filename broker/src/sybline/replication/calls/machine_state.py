@@ -16,7 +16,7 @@ from sybline.state_machine.checkpoint import UnknownCheckpoint, check_readable
 from sybline.state_machine.commands import RaiseVersion
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.pages import PageReader
+from sybline.state_machine.pages import PageReader, ReadPage
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.replies import AnyReply
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
@@ -46,8 +46,14 @@ def check_stored_state(root: bytes) -> None:
 class MachineState(ReplicatedState):
     """The state of this member, made of a state machine."""
 
-    def __init__(self, *, factory: type[StateMachine], replied: Replied, counters: Counters) -> None:
-        """`replied`, which is `Engine._replied`, is called for every applied entry, in the order of the log."""
+    def __init__(
+        self, *, factory: type[StateMachine], replied: Replied, counters: Counters, read_page: ReadPage | None = None
+    ) -> None:
+        """`replied`, which is `Engine._replied`, is called for every applied entry, in the order of the log.
+
+        Without `read_page`, the indexes of streams stay in memory.
+        """
+        self._read_page = read_page
         self._factory = factory
         self._replied = replied
         self._counters = counters
@@ -91,7 +97,7 @@ class MachineState(ReplicatedState):
     def begin_capture(self, first_page: int) -> StateCapture:
         """Return the state as of the last applied entry, as a capture for a checkpoint."""
         self._saved_version = self.machine.version
-        return self.machine.begin_capture(first_page)
+        return self.machine.begin_capture(first_page, self._read_page)
 
     def restore(self, saved: SavedState) -> None:
         """Replace the state by the one in a checkpoint.
@@ -100,7 +106,7 @@ class MachineState(ReplicatedState):
             FailStop: this version does not know the format of the checkpoint.
         """
         with _known_format():
-            reader = PageReader(saved.page, is_kept=saved.is_kept)
+            reader = PageReader(saved.page, is_kept=saved.is_kept, read_later=self._read_page)
             self.machine = self._factory.load_checkpoint(saved.root, reader)
             self._saved_version = self.machine.version
 

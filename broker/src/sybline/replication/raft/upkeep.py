@@ -121,11 +121,16 @@ class Upkeep:
         survey = self._survey
         assert survey is not None
         live = self._state.live_bodies(survey.position, survey.end, runs_max)
+        retained_bytes = survey.record_bytes + live.retained[0] * RECORD_COST_BYTES + live.retained[1]
+        # A file that a stream fills stays as it is, so its other runs need not be listed.
+        is_filled = live.retained[0] and live.positions and not self._store.is_movable(survey.file, retained_bytes)
         survey.record_bytes += live.body_bytes + len(live.positions) * RECORD_COST_BYTES
         survey.positions += live.positions
         survey.counts += live.counts
         survey.position = live.end
-        if live.end >= survey.end:
+        if is_filled:
+            survey.record_bytes = max(survey.record_bytes, retained_bytes)
+        if is_filled or live.end >= survey.end:
             self._survey = None
             self._note(survey)
         return max(len(live.positions), live.queues)

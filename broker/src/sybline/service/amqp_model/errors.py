@@ -115,6 +115,8 @@ def _rejection_error(rejected: Rejected, virtual_host: str) -> AmqpError:
         case Reason.FETCH_NOT_ALLOWED:
             text = f"queue {subject} has the option {rejected.values[0]}; use basic.consume instead of basic.get"
             return AmqpError(ReplyCode.RESOURCE_LOCKED, text)
+        case Reason.NOT_FOR_STREAMS:
+            return AmqpError(ReplyCode.NOT_IMPLEMENTED, f"stream queue {subject} does not support {rejected.values[0]}")
         case Reason.QUEUE_NOT_EMPTY:
             return precondition_failed(f"queue {subject} not empty")
     return to_amqp_error(rejection_error(rejected), virtual_host)

@@ -59,6 +59,8 @@ class QueueMethods:
             return methods.QueueDeclareOk(method.queue, 0, 1)
         if method.queue or method.passive:
             reply = await self._declare_named(self.resolve(method.queue), method)
+        elif method.arguments.get(arguments.QUEUE_TYPE) == arguments.STREAM:
+            raise precondition_failed("a stream cannot be server-named; give it a name")
         else:
             reply = methods.QueueDeclareOk(random_name(limits.SERVER_NAMED_PREFIX), 0, 0)
             self._check_expressions(reply.queue, method, is_new=True)
@@ -83,7 +85,7 @@ class QueueMethods:
                 queue = self._find(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
-                return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready, consumers)
+                return methods.QueueDeclareOk(name, 0 if queue is None else queue.ready + queue.retained, consumers)
             if await self._create(name, method):
                 return methods.QueueDeclareOk(name, 0, 0)
 
@@ -211,7 +213,6 @@ class QueueMethods:
         client, name = self._client, self.resolve(method.queue)
         if await self._check_own(Action.DELETE_QUEUE, name) and method.if_unused:
             raise precondition_failed(f"{client.describe('queue', name)} in use")
-        ready = self._machine().ready_messages(client.login.key(name))
-        if ready is not None:
+        if (queue := self._find(name)) is not None:
             await client.execute(commands.DeleteQueue(client.login, name, method.if_empty))
-        return methods.QueueDeleteOk(ready or 0)
+        return methods.QueueDeleteOk(0 if queue is None else queue.ready - queue.blocked + queue.retained)

@@ -17,6 +17,7 @@ from sybline.state_machine.commands.exchanges import *
 from sybline.state_machine.commands.messages import *
 from sybline.state_machine.commands.queues import *
 from sybline.state_machine.commands.sessions import *
+from sybline.state_machine.commands.streams import *
 from sybline.state_machine.commands.vhosts import *
 
 AnyCommand: TypeAlias = (
@@ -28,4 +29,5 @@ AnyCommand: TypeAlias = (
     | BatchCommand
     | ClusterCommand
     | VhostCommand
+    | StreamCommand
 )

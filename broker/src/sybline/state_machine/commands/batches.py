@@ -17,6 +17,7 @@ from sybline.state_machine.commands.messages import (
     Unsubscribe,
 )
 from sybline.state_machine.commands.sessions import CloseSession
+from sybline.state_machine.commands.streams import StoreOffset
 
 
 class EnqueueBatch(Command, frozen=True, tag=9):
@@ -40,6 +41,7 @@ ConsumerCommand: TypeAlias = (
     | AnnouncePriority
     | Subscribe
     | Unsubscribe
+    | StoreOffset
 )
 
 

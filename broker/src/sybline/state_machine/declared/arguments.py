@@ -4,6 +4,7 @@ The listener and the import of RabbitMQ's definitions both use it. An unknown ar
 known one that changes delivery is either translated or rejected.
 """
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from math import ceil, isfinite
 from typing import Any, Final, TypeVar
@@ -17,7 +18,11 @@ _T = TypeVar("_T", str, bool)
 CONSUMER_TIMEOUT: Final = "x-consumer-timeout"
 DELAY: Final = "x-delay"  # A header of messages.
 QUEUE_TYPE: Final = "x-queue-type"
-QUEUE_TYPES: Final = ("classic", "quorum")
+STREAM: Final = "stream"
+DEFAULT_TYPES: Final = ("classic", "quorum")  # What the default type of a virtual host can be.
+QUEUE_TYPES: Final = (*DEFAULT_TYPES, STREAM)
+MAX_AGE: Final = "x-max-age"
+_AGE_UNITS_S: Final = {"s": 1, "m": 60, "h": 3_600, "D": 86_400, "M": 30 * 86_400, "Y": 365 * 86_400}
 # The arguments that a redeclaration must repeat.
 COMPARED_ARGUMENTS: Final = (
     QUEUE_TYPE,
@@ -34,10 +39,11 @@ COMPARED_ARGUMENTS: Final = (
     "x-delivery-limit",
 )
 EFFECTIVE_ARGUMENTS: Final = (*COMPARED_ARGUMENTS, CONSUMER_TIMEOUT)
+STREAM_ARGUMENTS: Final = (QUEUE_TYPE, MAX_AGE, "x-max-length-bytes")  # Those that a stream compares instead.
 OVERFLOWS: Final = {"drop-head": "drop_oldest", "reject-publish": "skip"}
-_NO_STREAMS: Final = "streams are not supported; bind one queue for each reader to a fanout exchange"
+_NO_STREAM: Final = "the queue is not a stream"
 # What would change delivery and has no equivalent. Elsewhere, the same names mean nothing to RabbitMQ either.
-_UNSUPPORTED_OF_CONSUMERS: Final = {"x-stream-offset": _NO_STREAMS}
+_UNSUPPORTED_OF_CONSUMERS: Final = {"x-stream-offset": _NO_STREAM, "x-stream-reader": _NO_STREAM}
 _UNSUPPORTED_OF_DECLARATIONS: Final = {
     "x-message-deduplication": "deduplication by header is not supported; deduplicate in the consumer",
     "x-delayed-retry-type": "it is not supported; set the queue's retry_delay_ms with `sybline queues`",
@@ -72,13 +78,13 @@ def _check_supported(arguments: Mapping[str, object], unsupported: Mapping[str, 
             raise _invalid(name, advice)
 
 
-def consumer_priority(arguments: Mapping[str, object]) -> int:
-    """Return the priority in the arguments of a consumer.
-
-    Raises:
-        ValueError: it is invalid, or another argument is not supported. The text says what to do instead.
-    """
+def check_queue_consumer(arguments: Mapping[str, object]) -> None:
+    """Raise ValueError if the consumer of an ordinary queue has an argument for streams."""
     _check_supported(arguments, _UNSUPPORTED_OF_CONSUMERS)
+
+
+def consumer_priority(arguments: Mapping[str, object]) -> int:
+    """Return the priority in the arguments of a consumer. Raise ValueError if it is invalid."""
     return _read_number(arguments, "x-priority", -(1 << 63), (1 << 63) - 1) or 0
 
 
@@ -109,7 +115,9 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
     consumer_timeout_ms(arguments)
     queue_type = _read(arguments, QUEUE_TYPE, str)
     if queue_type not in (None, *QUEUE_TYPES):
-        raise _invalid(QUEUE_TYPE, _NO_STREAMS if queue_type == "stream" else "it must be classic or quorum")
+        raise _invalid(QUEUE_TYPE, "it must be classic, quorum or stream")
+    if queue_type == STREAM:
+        return _stream_options(arguments)
     ttl_ms = _read_number(arguments, "x-message-ttl", 0, limits.TTL_MS_MAX)
     expires_ms = _read_number(arguments, "x-expires", 1, limits.TTL_MS_MAX)
     redeliveries = _read_number(arguments, "x-delivery-limit", -1, limits.QUEUE_NUMBER_MAX - 1)
@@ -121,6 +129,39 @@ def queue_options(arguments: Mapping[str, object]) -> QueueOptions:
         single_active_consumer=_read(arguments, "x-single-active-consumer", bool),
         **_read_limits(arguments),
         **_read_dead_letter_target(arguments),
+    )
+
+
+def with_type(arguments: Mapping[str, object], queue_type: str) -> Mapping[str, object]:
+    """Return the arguments to translate for a queue of a type. They mean something else for a stream."""
+    return {**arguments, QUEUE_TYPE: STREAM} if queue_type == STREAM else arguments
+
+
+def parse_age_ms(value: object) -> int | None:
+    """Return an age as RabbitMQ writes it, such as `7D`, or None if the value is not one."""
+    found = re.fullmatch("([0-9]{1,15})([smhDMY])", value) if isinstance(value, str) else None
+    return None if found is None else min(int(found[1]) * _AGE_UNITS_S[found[2]] * 1000, limits.RETENTION_MS_MAX)
+
+
+def read_max_age_ms(value: object, name: str = MAX_AGE) -> int | None:
+    """Return the age in an argument or a policy key, if there is one. Raise ValueError if it is invalid."""
+    if not (age_ms := parse_age_ms(value)) and value is not None:
+        raise _invalid(name, f"it must be a positive number and one of the units s, m, h, D, M or Y, not {value!r:.40}")
+    return age_ms
+
+
+def _stream_options(arguments: Mapping[str, object]) -> QueueOptions:
+    for name in (*COMPARED_ARGUMENTS, "x-queue-mode", "x-max-in-memory-length", "x-max-in-memory-bytes"):
+        if name not in STREAM_ARGUMENTS and arguments.get(name) is not None:
+            raise _invalid(name, f"a stream does not support it; its retention is {MAX_AGE} and x-max-length-bytes")
+    # These three tune how RabbitMQ stores a stream.
+    _read_number(arguments, "x-stream-max-segment-size-bytes", 0, limits.QUEUE_BYTES_MAX)
+    _read_number(arguments, "x-stream-filter-size-bytes", 16, 255)
+    _read_number(arguments, "x-initial-cluster-size", 1, limits.QUEUE_NUMBER_MAX)
+    body_bytes = _read_number(arguments, "x-max-length-bytes", 0, limits.QUEUE_BYTES_MAX)
+    return QueueOptions(
+        retention_ms=read_max_age_ms(arguments.get(MAX_AGE)),
+        retention_bytes=None if body_bytes is None else max(1, body_bytes),
     )
 
 

@@ -10,20 +10,21 @@ from sybline.state_machine.declared import arguments
 Definition: TypeAlias = Mapping[str, Any]
 EXCHANGE: Final = "exchange"  # A kind of object, beside the types of queues.
 ALTERNATE: Final = "alternate-exchange"
+MAX_AGE: Final = "max-age"
 CONSUMER_TIMEOUT: Final = "consumer-timeout"
 # Of two values of a limit, the lower one applies. Each of these keys has an argument of the same name after `x-`.
 LIMIT_KEYS: Final = ("message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit")
 QUEUE_KEYS: Final = (*LIMIT_KEYS, "overflow", "dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy")
 APPLY_TO: Final = {
-    "all": (EXCHANGE, "classic", "quorum"),
-    "queues": ("classic", "quorum"),
+    "all": (EXCHANGE, "classic", "quorum", "stream"),
+    "queues": ("classic", "quorum", "stream"),
     "classic_queues": ("classic",),
     "quorum_queues": ("quorum",),
-    "streams": (),
+    "streams": ("stream",),
     "exchanges": (EXCHANGE,),
 }
 _STREAM_KEYS: Final = frozenset(
-    {"max-age", "stream-max-segment-size-bytes", "stream-filter-size-bytes", "initial-cluster-size"}
+    {MAX_AGE, "stream-max-segment-size-bytes", "stream-filter-size-bytes", "initial-cluster-size"}
 )
 _MIRROR_KEYS: Final = frozenset(
     {"ha-mode", "ha-params", "ha-sync-mode", "ha-sync-batch-size", "ha-promote-on-shutdown", "ha-promote-on-failure"}
@@ -31,14 +32,15 @@ _MIRROR_KEYS: Final = frozenset(
 _QUORUM_KEYS: Final = frozenset({"max-in-memory-length", "max-in-memory-bytes", "target-group-size"})
 _STORAGE_KEYS: Final = frozenset({"queue-mode", "queue-version", "queue-master-locator", "queue-leader-locator"})
 # These tune how RabbitMQ stores a queue. They are kept without effect, because every queue is on disk on all members.
-INERT_KEYS: Final = _STREAM_KEYS | _MIRROR_KEYS | _QUORUM_KEYS | _STORAGE_KEYS
-_KEYS: Final = (*QUEUE_KEYS, CONSUMER_TIMEOUT, ALTERNATE)
+INERT_KEYS: Final = (_STREAM_KEYS - {MAX_AGE}) | _MIRROR_KEYS | _QUORUM_KEYS | _STORAGE_KEYS
+_KEYS: Final = (*QUEUE_KEYS, MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE)
 _OPERATOR_KEYS: Final = (*LIMIT_KEYS, "overflow")
 _INERT_OPERATOR_KEYS: Final = _MIRROR_KEYS | _QUORUM_KEYS | {"queue-version"}
 # As in RabbitMQ, a policy with one of these keys does not match such a queue at all, so one of a lower priority may.
 _FOREIGN_KEYS: Final = {
     EXCHANGE: frozenset[str](),
     "classic": _STREAM_KEYS | _QUORUM_KEYS | {"delivery-limit", "dead-letter-strategy"},
+    "stream": _QUORUM_KEYS | _MIRROR_KEYS | {"queue-mode", *QUEUE_KEYS} - {"max-length-bytes"},
     "quorum": _STREAM_KEYS | _MIRROR_KEYS | {"queue-mode", "queue-master-locator"},
 }
 

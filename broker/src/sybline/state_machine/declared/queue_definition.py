@@ -28,10 +28,15 @@ class QueueType(NamedTuple):
     skips_are_rejections: bool = True  # `skip` stands for `reject-publish`, so a full queue is a problem.
     has_cluster_limits: bool = False  # The cluster's settings give the limits that a declaration leaves out.
 
+    @property
+    def is_stream(self) -> bool:
+        return self.kind == arguments.STREAM
+
 
 TYPES: Final[Mapping[str, QueueType]] = {
     "classic": QueueType("classic"),
     "quorum": QueueType("quorum", prefers_rejecting_policy=True),
+    arguments.STREAM: QueueType(arguments.STREAM),
     "": QueueType(
         "quorum",
         overflows={"drop-head": "drop_oldest", "reject-publish": "reject"},
@@ -70,7 +75,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
 
     def with_defaults(self, defaults: Options) -> "QueueDefinition":
         """Return the definition with these defaults for the limits that it leaves open."""
-        given = translate(self.arguments).keys() | dict(self.options)
+        given = translate(self.arguments, self.type).keys() | dict(self.options)
         kept = ((name, value) for name, value in defaults.items() if name not in given and value != BUILT_IN[name])
         return structs.replace(self, defaults=tuple(sorted(kept)))
 
@@ -79,7 +84,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
 
         One that only repeats what the rest implies is left out, so an export with all options reads back unchanged.
         """
-        options, implied = {**dict(self.options), **changes}, {**BUILT_IN, **translate(self.arguments)}
+        options, implied = {**dict(self.options), **changes}, {**BUILT_IN, **translate(self.arguments, self.type)}
         kept = [(name, value) for name, value in options.items() if name not in _CHOICES and value != implied[name]]
         defaults = tuple(each for each in self.defaults if each[0] not in options)
         implied = _combine(structs.replace(self, options=tuple(kept), defaults=defaults), {})
@@ -130,13 +135,13 @@ def derive_own(definition: QueueDefinition) -> StoredOptions:
 
 
 @lru_cache(maxsize=256)
-def translate(stored: bytes) -> Options:
+def translate(stored: bytes, queue_type: str) -> Options:
     """Return the options that stored arguments stand for.
 
     Raises:
         ValueError: one is invalid.
     """
-    return arguments.queue_options(read_arguments(stored)).specified()
+    return arguments.queue_options(arguments.with_type(read_arguments(stored), queue_type)).specified()
 
 
 def derive_options(definition: QueueDefinition, policy: policy_keys.Definition) -> dict[str, Any]:
@@ -153,7 +158,9 @@ def derive_options(definition: QueueDefinition, policy: policy_keys.Definition) 
 
 def _combine(definition: QueueDefinition, policy: policy_keys.Definition) -> dict[str, Any]:
     explicit = dict(definition.options)
-    given = {**translate(definition.arguments), **explicit}
+    given = {**translate(definition.arguments, definition.type), **explicit}
+    if definition.type == arguments.STREAM:
+        return {**BUILT_IN, **dict(definition.defaults), **given, **_read_retention(policy)}
     of_policy = arguments.queue_options({f"x-{key}": policy.get(key) for key in policy_keys.LIMIT_KEYS})
     for name in _LIMITS:
         if (value := getattr(of_policy, name)) is not None:
@@ -170,6 +177,13 @@ def _combine(definition: QueueDefinition, policy: policy_keys.Definition) -> dic
         # A default limit may reject publishes, but must not drop what the stated limits have room for.
         defaults |= {name: NO_LIMITS[name] for name in _LENGTHS}
     return {**BUILT_IN, **defaults, **given}
+
+
+def _read_retention(policy: policy_keys.Definition) -> Options:
+    """As in RabbitMQ, this overrides a stream's own retention. Release 0.4.0 may have stored an invalid age."""
+    age_ms, body_bytes = arguments.parse_age_ms(policy.get(policy_keys.MAX_AGE)), policy.get("max-length-bytes")
+    found = {"retention_ms": age_ms, "retention_bytes": None if body_bytes is None else max(1, body_bytes)}
+    return {name: value for name, value in found.items() if value}
 
 
 def _has_length_limit(options: Options) -> bool:

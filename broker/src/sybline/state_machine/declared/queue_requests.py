@@ -6,8 +6,17 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from sybline import limits
-from sybline.queue_options import InvalidOption, QueueOptions, check_combination
-from sybline.state_machine.declared.arguments import EFFECTIVE_ARGUMENTS, QUEUE_TYPE, QUEUE_TYPES, queue_options
+from sybline.queue_options import InvalidOption, QueueOptions, check_combination, check_stream
+from sybline.state_machine.declared.arguments import (
+    EFFECTIVE_ARGUMENTS,
+    MAX_AGE,
+    QUEUE_TYPE,
+    QUEUE_TYPES,
+    STREAM,
+    parse_age_ms,
+    queue_options,
+    with_type,
+)
 from sybline.state_machine.declared.binding_arguments import DIGEST, write_json
 from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_options
 
@@ -35,16 +44,20 @@ class QueueRequest:
             InvalidOption: the type or an argument is invalid.
         """
         try:
-            translated = queue_options(self.arguments)
+            translated = queue_options(with_type(self.arguments, self.type))
         except ValueError as error:
             raise InvalidOption("arguments", str(error)) from error
-        types = " or ".join(QUEUE_TYPES)
+        types = f"{', '.join(QUEUE_TYPES[:-1])} or {QUEUE_TYPES[-1]}"
         if self.queue_type not in TYPES:
             raise InvalidOption("type", f"type must be {types}, not {self.type!a:.60}")
         if (named := self.arguments.get(QUEUE_TYPE)) not in (None, self.queue_type):
             raise InvalidOption("type", f"type is {self.type}, but the argument {QUEUE_TYPE} is {named}")
         if not self.queue_type and (self.arguments or not self.durable):
             raise InvalidOption("type", f"a queue with arguments or durable needs a type: {types}")
+        if self.queue_type == STREAM and (self.dead_letters or not self.durable):
+            raise InvalidOption(
+                "type", "a stream cannot have dead_letters" if self.durable else "a stream must be durable"
+            )
         return translated
 
     def define(self, cluster_defaults: QueueOptions) -> QueueDefinition:
@@ -54,6 +67,7 @@ class QueueRequest:
             InvalidOption: something is invalid, or options conflict.
         """
         self.read_arguments()
+        check_stream(self.options.with_defaults(self.defaults), is_stream=self.queue_type == STREAM)
         defaults = self.defaults.limits()
         fitted = replace(self.options, retry_delay_max_ms=self.options.completed().retry_delay_max_ms)
         explicit = {name: value for name, value in fitted.specified().items() if value != defaults.get(name)}
@@ -76,6 +90,8 @@ def _write_arguments(arguments: Mapping[str, Any]) -> bytes:
     if len(encoded) <= limits.QUEUE_ARGUMENTS_BYTES_MAX:
         return encoded
     effective = {name: arguments[name] for name in EFFECTIVE_ARGUMENTS if name in arguments}
+    if parse_age_ms(arguments.get(MAX_AGE)):
+        effective[MAX_AGE] = arguments[MAX_AGE]
     return write_json(effective | {DIGEST: hashlib.sha256(encoded).hexdigest()})
 
 

@@ -68,6 +68,8 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
     if subscriptions.is_locked_for(queue, command.caller):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     has = options.upgrade(state, queue.declared)
+    if command.definition is not None and command.declared.type.is_stream != has.type.is_stream:
+        return Rejected(Reason.QUEUE_EXISTS, queue.name, ("type", has.type.kind, command.declared.type.kind))
     own = config if has.first.config == config else has.own.config
     rejected = _compare(queue, own, config, command.routing_key) or _compare_policy(queue, command.policy)
     if rejected is not None or not queue.options.is_temporary:
@@ -162,6 +164,10 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     if command.definition is not None and command.definition.dead_letters != config.dead_letter:
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)  # It was deleted and created again.
     declared = _reconfigure(options.upgrade(state, queue.declared), StoredOptions(config, policy), command)
+    if declared.type.is_stream != queue.declared.type.is_stream:
+        return Rejected(Reason.OPTION_FIXED, queue.name, ("type",))
+    if declared.type.is_stream and retry_limit > 0:
+        return Rejected(Reason.NOT_FOR_STREAMS, queue.name, ("max_attempts",))
     if declared == queue.declared:
         return Done(changed=False)
 
@@ -211,6 +217,8 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    if queue.history is not None:
+        return Rejected(Reason.NOT_FOR_STREAMS, queue.name, ("a purge; lower its retention, or delete it",))
     if command.positions:
         return lambda: _purge_some(state, queue, command.positions)
     stay = 0 if command.include_leased else queue.leased.messages

@@ -8,6 +8,7 @@ the work, plus a little for each non-empty queue.
 from array import array
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from sybline.state_machine.queues.queue import Queue
@@ -16,6 +17,7 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.history import History
 from sybline.util.binary import KEYS, NUMBERS
 
 _RUNS_EACH_MIN: Final = 16  # The minimum for each list of a queue, even if earlier lists used up `runs_max`.
@@ -31,6 +33,8 @@ class LiveRuns(NamedTuple):
     body_bytes: int  # A message in several queues counts once.
     end: int  # The result is complete up to this position.
     queues: int = 1  # how many queues were searched; each takes a few microseconds
+    # About how many runs and body bytes a stream retains in the whole range, even beyond `end`.
+    retained: tuple[int, int] = (0, 0)
 
 
 class _Found:
@@ -67,13 +71,18 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
     for queue in queues:
         _scan_queue(queue, start, found)
     rows = found.parts[0] if len(found.parts) == 1 else sorted(chain.from_iterable(found.parts))
-    return _union(rows, start, found.end)._replace(queues=len(queues))
+    retained = [_estimate_retained(queue.history, start, end) for queue in queues if queue.history is not None]
+    most = max(retained, key=itemgetter(1), default=(0, 0))
+    return _union(rows, start, found.end)._replace(queues=len(queues), retained=most)
 
 
 def needs_body(state: State, start: int, end: int) -> bool:
     """Return whether any message with a position in [start, end) is needed."""
     for queue in state.queues.values():
         if queue.total and queue.last_key >= start:
+            segments = () if queue.history is None else queue.history.overlapping(start, end)
+            if any(each.summary.lowest >= start for each in segments):  # This needs no disk.
+                return True
             found = _Found(end, 1)
             _scan_queue(queue, start, found)
             if found.parts:
@@ -83,6 +92,8 @@ def needs_body(state: State, start: int, end: int) -> bool:
 
 def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
     """Add the messages of each list of a queue. The key of a moved message is no position, so its record counts."""
+    if queue.history is not None:
+        found.add(_retained(queue.history, start, found))
     is_moved = queue.moves.is_moved if len(queue.moves) else None
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
         for fresh, _ in queue.levels:
@@ -100,6 +111,27 @@ def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
         # The size of a copy is not at hand. It only serves an estimate, so the queue's average will do.
         positions = islice(moves.copied_between(start, found.end), found.runs_max + 1)
         found.add([(position, 1, queue.bytes // queue.total) for position in positions])
+
+
+def _retained(history: History, start: int, found: _Found) -> list[_Row]:
+    rows: list[_Row] = []
+    end = found.end
+    for segment in history.overlapping(start, end):
+        if segment.summary.lowest < end and (more := segment.bodies_between(start, end)):
+            # A message that was dead-lettered again and again is there many times.
+            rows = (rows + more if segment.summary.is_ordered else sorted({*rows, *more}))[: found.runs_max + 1]
+            end = rows[-1][0] if len(rows) > found.runs_max else end
+    return rows
+
+
+def _estimate_retained(history: History, start: int, end: int) -> tuple[int, int]:
+    """Count the segments that lie within the range, and a share of those that cross one of its ends."""
+    runs = body_bytes = 0
+    for each in (segment.summary for segment in history.overlapping(start, end)):
+        inside, width = min(end, each.ceiling) - max(start, each.lowest), each.ceiling - each.lowest
+        if inside == width or (each.is_ordered and width < end - start):
+            runs, body_bytes = runs + each.runs * inside // width, body_bytes + each.body_bytes * inside // width
+    return runs, body_bytes
 
 
 def _fresh(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:

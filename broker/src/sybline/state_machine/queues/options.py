@@ -37,6 +37,11 @@ def redefine(state: State, queue: Queue, declared: Declared | LegacyOptions, cal
     _set(state, queue, declared, matched, caller)
 
 
+def refresh(state: State, queue: Queue) -> None:
+    """Derive the effective options again, from the same definition and policies."""
+    _set(state, queue, queue.declared, queue.policies, _NOBODY)
+
+
 def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
     """Apply the policies that match a queue now, and return the steps of that work."""
     declared = upgrade(state, queue.declared)
@@ -86,7 +91,7 @@ def _set(
         config, policy = StoredOptions.of(_derive(declared, matched), dead_letters=config.dead_letter)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
-    queue.config = config
+    queue.config = config if queue.history is None else queue.history.restrict(config)
     if policy != queue.options or not config.size:
         if (
             state.version >= versions.ORIGINAL_ROUTING_KEYS
@@ -97,5 +102,6 @@ def _set(
         queue.set_options(policy)
         subscriptions.track(state, queue, caller, grace_ms=grace_ms)
         dead_letters.reroute(state, queue)
+    state.timers.trims.arm(queue)
     state.waits.wake(queue.number)
     dead_letters.room_made(state, queue)

@@ -23,6 +23,7 @@ from sybline.state_machine.queues.structures.messages import QueueMessages
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
+from sybline.state_machine.streams.history import History, HistoryPages
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.util.binary import column_from
@@ -110,12 +111,14 @@ class QueuePage(Stored, frozen=True):
     policies: AppliedPolicies | None = None
     definitions: tuple[QueueDefinition, ...] = ()  # The current one, and the original if that differs.
     lanes: LanesPages | None = None
+    history: HistoryPages | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
         **dict.fromkeys(("keys_kept_from", "found_keys", "surplus", "vhost", "policies"), 4),
         "definitions": 5,
         "lanes": versions.DEAD_LETTER_LANES,
+        "history": versions.STREAMS,
     }
 
 
@@ -170,6 +173,9 @@ class Queue(QueueMessages):
         self.declared = declared
         self.policies = NO_MATCH
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
+        if declared.type.is_stream:
+            self.history = History()
+            self.config = self.history.restrict(config)
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
         self.source: Queue | None = None  # For a dead-letter queue, its source queue while that exists.
         self.dead_letters: Queue | None = None  # its dead-letter queue
@@ -203,7 +209,8 @@ class Queue(QueueMessages):
         """Replace the effective options. The fixed ones must be unchanged."""
         self.changes()
         self.options = options
-        self.is_plain = options == DEFAULT_POLICY  # Unmarked messages need no rule but the limits.
+        # Unmarked messages need no rule but the limits.
+        self.is_plain = options == DEFAULT_POLICY and self.history is None
         self.exclude_leased(excludes=options.limits_exclude_unacked)
 
     @property
@@ -258,6 +265,9 @@ class Queue(QueueMessages):
     def surplus_due_ms(self) -> int | None:
         return None if self.surplus is None else self.surplus.since_ms
 
+    def trim_due_ms(self) -> int | None:
+        return None if self.history is None else self.history.trim_due_ms(self.options, self.retained_bytes)
+
     # --- checkpoints ---
     def include_in(self, capture: Capture) -> int:
         """Include the queue with all its messages and return the number of its page."""
@@ -280,6 +290,7 @@ class Queue(QueueMessages):
             leased=self.leased.capture(capture),
             parked=self.parked.capture(capture),
             lanes=None if self.parked.lanes is None else self.parked.lanes.capture(capture),
+            history=None if self.history is None else self.history.capture(capture),
             moves=self.moves.capture(capture),
             holdings=sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             body_bytes=self.bytes,
@@ -336,6 +347,7 @@ class Queue(QueueMessages):
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
             *filter(None, (saved("declaration"), self.keys_kept_from, list(self.found_keys.items()), self.surplus)),
             *filter(None, (self.vhost, saved("policies"), saved("definitions"))),
+            *(() if self.history is None else self.history.dump()),
         )
 
     @classmethod
@@ -371,6 +383,8 @@ class Queue(QueueMessages):
             queue.holdings[span.holder].add(span)
         queue.exclude_leased(excludes=saved.policy.limits_exclude_unacked)
         queue.parked_bytes = sum(queue.body_bytes(each.key, each.count, each.size_bytes) for each in queue.parked.spans)
+        if saved.history is not None:
+            queue._load_history(saved.history, reader)
         queue.bytes = saved.body_bytes
         queue.last_key = saved.last_key
         queue._counters = saved.counters
@@ -387,6 +401,13 @@ class Queue(QueueMessages):
         ):
             queue._pages.extend(column_from(PAGE_NUMBERS, column))
         return queue, saved.source
+
+    def _load_history(self, saved: HistoryPages, reader: PageReader) -> None:
+        assert self.history is not None
+        self.history.load_pages(saved, reader)
+        self.retained = sum([each.messages for each in saved.summaries])
+        self.retained_bytes = sum([each.body_bytes for each in saved.summaries])
+        self._pages.extend(column_from(PAGE_NUMBERS, saved.segments + saved.readers))
 
 
 def _decode_declared(saved: QueuePage) -> Declared | LegacyOptions:

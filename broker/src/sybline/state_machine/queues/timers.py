@@ -104,9 +104,10 @@ class QueueTimers(NamedTuple):
     expiries: Timers
     subscribers: Timers  # These two are in log time.
     surpluses: Timers
+    trims: Timers  # In timer time. Streams take no turns, so a checkpoint has none.
 
     @classmethod
     def of(cls, numbers: Mapping[int, Queue]) -> "QueueTimers":
         """Return unarmed timers for the queues in a mapping, which may change."""
         kinds = (Queue.delay_due_ms, Queue.schedule_due_ms, Queue.expiry_due_ms, Queue.subscribers_due_ms)
-        return cls(*(Timers(numbers, due_of) for due_of in (*kinds, Queue.surplus_due_ms)))
+        return cls(*(Timers(numbers, due_of) for due_of in (*kinds, Queue.surplus_due_ms, Queue.trim_due_ms)))

@@ -77,7 +77,12 @@ IDEMPOTENCY_KEYS: Final = SharedCount(
     lambda state, vhost: state.idempotency.counts[vhost.number],
     lambda state: len(state.idempotency.rows),
 )
-ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, CLAIMS, IDEMPOTENCY_KEYS)
+NAMED_READERS: Final = SharedCount(
+    "named readers",
+    lambda: limits.NAMED_READERS_MAX,
+    lambda _, vhost: sum([len(each.history.readers) for each in vhost.queues.values() if each.history is not None]),
+)
+ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, CLAIMS, IDEMPOTENCY_KEYS, NAMED_READERS)
 
 
 def used_share(state: State, vhost: Vhost) -> int:

@@ -150,6 +150,7 @@ class CheckpointStore:
         self.next_page = newest.next_page  # for new pages of the next capture
         self._next_file = 1 + max((file.number for file in newest.files), default=0)
         self._sizes: dict[int, dict[int, int]] = {}  # sizes of the pages by page file, once they were read
+        self._indexed: dict[int, PageFile] = {}  # the page files that `read_page` has searched, closed
         self._pins: list[frozenset[str]] = []  # names of files that an open snapshot needs
         self._stale: list[str] = []  # files to remove as soon as no snapshot needs them
 
@@ -162,6 +163,22 @@ class CheckpointStore:
         if not self.newest.index:
             return None
         return load_saved(self._files, self._path, self._owner, self.newest.index)
+
+    def read_page(self, number: int) -> bytes:
+        """Return a page of the newest checkpoint.
+
+        Raises:
+            OSError, CorruptData: the member must stop.
+        """
+        for info in self.newest.files:
+            if (file := self._indexed.get(info.number)) is None:
+                file = self._indexed[info.number] = self._open(info)
+                file.close()
+            if number in file:
+                file.reopen(self._files)
+                with contextlib.closing(file):
+                    return file.read(number)
+        raise CorruptData(self._path / checkpoint_name(self.newest.index), 0, f"page {number} is in no page file")
 
     # ------------------------------------------------------------------ writing
 
@@ -280,6 +297,7 @@ class CheckpointStore:
         self._stale += [name for name, _ in before.names() if name not in needed]
         known = {file.number for file in self.newest.files}
         self._sizes = {number: sizes for number, sizes in self._sizes.items() if number in known}
+        self._indexed = {number: file for number, file in self._indexed.items() if number in known}
         self._sweep()
         return True
 

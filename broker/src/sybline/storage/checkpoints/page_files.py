@@ -179,6 +179,10 @@ class PageFile:
             raise CorruptData(self.path, self._offsets[row], f"page {page} fails its checksum")
         return data
 
+    def reopen(self, files: ReadableFiles) -> None:
+        """Open a closed file again, without reading its index."""
+        self._file = files.open(self.path)
+
     def verify(self) -> None:
         """Read and verify every page.
 

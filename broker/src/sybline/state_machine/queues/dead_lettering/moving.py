@@ -17,6 +17,7 @@ from sybline.state_machine.queues.structures.marks import UNMARKED, MessageMarks
 from sybline.state_machine.queues.structures.parking import Parked
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import retention
 
 # A dead letter with a costly route counts as several moves, so that an entry routes no longer than a frame (R-7).
 _STEPS_PER_MOVE: Final = limits.FRAME_ROUTE_STEPS_MAX // limits.MOVES_PER_COMMAND_MAX
@@ -125,7 +126,7 @@ def _route(state: State, queue: Queue, span: MessageRange, key: int, reason: str
         ):
             count(target.counters.refused, overflow.SKIPPED, 1)
         else:
-            _enter(state, target, position, size_bytes, marks, dead_letter_info)
+            enter(state, target, position, size_bytes, marks, dead_letter_info)
     for target in plan.skippers:
         count(target.counters.refused, overflow.SKIPPED, 1)
     return True
@@ -195,13 +196,13 @@ def move_in(
     fits = target.has_room(size_bytes) if is_redrive else overflow.takes_move(state, target, size_bytes)
     if not fits or target.next_key(state.first_free_key) is None:
         return False
-    _enter(state, target, position, size_bytes, source.marks_of(key), dead_letter_info)
+    enter(state, target, position, size_bytes, source.marks_of(key), dead_letter_info)
     if is_redrive and target.options.keeps_routing_keys:  # Its dead-letter queue has not kept the key.
         target.keys_kept_from = max(target.keys_kept_from, position + 1)
     return True
 
 
-def _enter(
+def enter(
     state: State,
     target: Queue,
     position: int,
@@ -209,6 +210,12 @@ def _enter(
     marks: MessageMarks,
     dead_letter_info: DeadLetterInfo | None,
 ) -> None:
+    """Add a message whose body is live to the tail of a queue that takes it."""
+    target.counters.moved_in += 1
+    if target.history is not None:
+        span = MessageRange(position, 1, size_bytes, 0)
+        retention.append(state, target, span, None, marks.header_bytes, dead_letter_info)
+        return
     key = target.next_key(state.first_free_key)
     assert key is not None
     # The record comes first, because a full target may drop this very message, and then removes its record too.
@@ -217,4 +224,3 @@ def _enter(
         target.enter(key, 1, size_bytes, state.now_ms)
     else:
         overflow.store(state, target, MessageRange(key, 1, size_bytes, 0), None, marks)
-    target.counters.moved_in += 1

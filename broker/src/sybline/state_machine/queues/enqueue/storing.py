@@ -19,6 +19,8 @@ from sybline.state_machine.queues.structures.messages import SECOND_MAX
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.sizes import OWN_SIZES, join_sizes
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import retention
+from sybline.util.binary import NUMBERS
 
 RELEASED_PER_TICK_MAX: Final = 400  # Each message takes 20 to 60 us, and a tick cannot be interrupted.
 _MARKED_COST: Final = 2  # A message with marks or a TTL counts as this many, and so does each queue.
@@ -34,6 +36,9 @@ def store(
     due_ms: int = 0,
 ) -> None:
     """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled."""
+    if queue.history is not None and not due_ms:
+        retention.append(state, queue, span, own_sizes, marks.header_bytes)
+        return
     span.entered_s = _entered_s(state)
     options = queue.options
     # A queue without levels keeps the priority if the message may move on to a queue that has them.
@@ -90,6 +95,10 @@ def _release(state: State, queue: Queue, budget: int) -> int:
     has_marks = bool(tables.marks.messages or tables.header_sizes.messages or queue.options.message_ttl_ms)
     cost = _MARKED_COST if has_marks else 1
     rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
+    if queue.history is not None:
+        for row in rows:
+            _store_due(state, queue, row[0], row)
+        return _MARKED_COST + cost * sum([row[1] for row in rows])
     positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
     key = queue.next_key(state.first_free_key, len(positions))
     assert key is not None, "a tick moves far fewer messages than an entry has keys"
@@ -104,12 +113,9 @@ def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_ma
     entered_s = _entered_s(state)
     for is_separate, same in groupby(rows, lambda row: has_marks or row[3] >= OWN_SIZES):
         if is_separate:
-            for position, messages, _, size_bytes, _ in same:
-                own_sizes = queue.own_sizes.of(position, messages) if size_bytes >= OWN_SIZES else None
-                marks = queue.marks_of(position)
-                queue.leave(position, messages, size_bytes)
-                store(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)
-                key += messages
+            for row in same:
+                _store_due(state, queue, key, row)
+                key += row[1]
             continue
         for messages, size_bytes, sizes in join_sizes(map(_run, same)):
             if sizes is not None:
@@ -117,3 +123,11 @@ def _append_due(state: State, queue: Queue, key: int, rows: list[Row], *, has_ma
             queue.fresh.append(key, messages, size_bytes, entered_s)
             key += messages
     queue.last_key = key - 1
+
+
+def _store_due(state: State, queue: Queue, key: int, row: Row) -> None:
+    position, messages, _, size_bytes, _ = row
+    own_sizes = queue.own_sizes.of(position, messages) if size_bytes >= OWN_SIZES else None
+    marks = queue.marks_of(position)
+    queue.leave(position, messages, size_bytes)
+    store(state, queue, MessageRange(key, messages, size_bytes, 0), own_sizes, marks)

@@ -23,6 +23,7 @@ from sybline.state_machine.queues.structures.parking import Parked, Parking
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.sizes import OWN_SIZES, OwnSizes
+from sybline.state_machine.streams.history import History
 
 SECOND_MAX: Final = (1 << 32) - 1
 _key = attrgetter("key")
@@ -62,6 +63,7 @@ class QueueMessages(Paged):
         "excluded_bytes",
         "excludes_leased",
         "fresh",
+        "history",
         "holdings",
         "last_key",
         "leased",
@@ -75,6 +77,8 @@ class QueueMessages(Paged):
         "parked_bytes",
         "priorities",
         "range_sets",
+        "retained",
+        "retained_bytes",
         "returned",
         "shared",
     )
@@ -93,6 +97,8 @@ class QueueMessages(Paged):
         self.marked: MarkTables | None = None
         self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
+        self.history: History | None = None  # Only a stream has one. Its other lists are empty, except the schedule.
+        self.retained = self.retained_bytes = 0  # The messages in the history, and their part of `bytes`.
         self.holdings: dict[bytes, Holding] = {}
         self.bytes = 0  # of the bodies of all messages
         self.shared = ByteCount()  # That of its virtual host, once it is in the state. It includes `bytes`.
@@ -150,7 +156,7 @@ class QueueMessages(Paged):
     @property
     def total(self) -> int:
         """Messages in every state."""
-        busy = self.leased.messages + self.delayed.messages + self.parked.spans.messages
+        busy = self.leased.messages + self.delayed.messages + self.parked.spans.messages + self.retained
         if self.marked is None:
             return busy + self.fresh.messages + self.returned.messages
         return busy + self.ready + self.marked.schedule.messages + self.marked.blocked.messages
@@ -162,7 +168,8 @@ class QueueMessages(Paged):
 
     def count_header_bytes(self) -> int:
         """Return what the headers of all messages add to `shared`."""
-        return (
+        retained = 0 if self.history is None else self.history.count_header_bytes()
+        return retained + (
             0
             if self.marked is None
             else sum([sum(map(mul, *each[1:])) for each in self.marked.header_sizes.columns_between(0, END)])
@@ -261,6 +268,13 @@ class QueueMessages(Paged):
         """Account for bodies that enter, or that leave if the number is negative."""
         self.bytes += change
         self.shared.bytes += change
+
+    def retain(self, messages: int, body_bytes: int, header_bytes: int) -> None:
+        """Account for messages that enter the history, or that leave it if the numbers are negative."""
+        self.retained += messages
+        self.retained_bytes += body_bytes
+        self.bytes += body_bytes
+        self.shared.bytes += body_bytes + header_bytes
 
     def append_ready(self, span: MessageRange, marks: MessageMarks) -> None:
         """Append messages to their level, or behind the earlier messages of their group."""
@@ -398,6 +412,10 @@ class QueueMessages(Paged):
     def clear(self, *, keeps_leased: bool) -> int:
         """Remove all messages, or all that are not leased, and return how many."""
         before = self.total
+        if self.history is not None:
+            self.changes()
+            self.retain(-self.retained, -self.retained_bytes, -self.history.count_header_bytes())
+            self.history.segments.clear()
         if not keeps_leased:
             self.leased.clear()
             self.holdings = {consumer: Holding(holding.due_ms) for consumer, holding in self.holdings.items()}

@@ -1,0 +1,142 @@
+"""The methods of sybline.v1.Queues about streams: browsing, replay and named readers."""
+
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from sybline import limits
+from sybline.api.admin.removals import encode_removal
+from sybline.api.delivery_columns import show_dead_letter
+from sybline.api.stream_reads import read_start
+from sybline.delivery.rows import Row
+from sybline.service.call import Call
+from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
+from sybline.service.header_sets import read_header_set
+from sybline.service.member import MemberServices
+from sybline.service.validation import check_queue_name, invalid
+from sybline.service.visibility import sees_queue
+from sybline.service.wall_time import wall_time
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import DeleteReader, Replay, ReplayedMessage, ResetReader
+from sybline.state_machine.declared.stream_starts import Start
+from sybline.state_machine.replies import Moved, Reason, Rejected
+from sybline.state_machine.streams.reads import StreamView
+from sybline.state_machine.streams.segments import Retained
+from sybline.v1 import queues_pb2 as pb
+
+_READ_BYTES_MAX: Final = 16 * limits.MIB  # The bodies that one call reads, one response's worth at a time.
+_PEEKED_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX // 2
+
+
+class StreamAdministration:
+    """The handlers."""
+
+    def __init__(self, services: MemberServices) -> None:
+        self._api_context, self._gate, self._streams = services.api_context, services.gate, services.streams
+        self._machine, self._now_ms = services.api_context.machine, services.api_context.log.now_ms
+
+    async def _find(self, call: Call, name: str, action: Action) -> StreamView:
+        check_queue_name(name, field="name")
+        await self._gate.catch_up(call)
+        return self._streams.find(call.caller, name, action)
+
+    async def _read(self, call: Call, name: str, found: Sequence[Retained]) -> AsyncIterator[tuple[int, Row, Retained]]:
+        """Yield the offset of each message, with its row and its run."""
+        async for read in self._streams.bodies.read(call.caller.key(name), found, within_s=call.remaining_s()):
+            for row in read.rows:
+                assert isinstance(row.delivery, Retained)
+                for offset in range(row.position, row.position + row.count):
+                    yield offset, row, row.delivery
+
+    # --- messages ---
+    async def peek(self, call: Call, request: pb.PeekMessagesRequest, page_size: int) -> bytes:
+        """Serve PeekMessages, which has caught up with the leader."""
+        stream = self._streams.find(call.caller, request.name, Action.PEEK_QUEUE)
+        if request.session:
+            raise invalid("session", "no session leases the messages of a stream")
+        start = read_start(request.start or "first", "start")
+        first = stream.seek(Start("offset", at) if (at := request.id or request.after) else start, self._now_ms())
+        found = stream.read(first, int(first == request.id) if request.id else page_size, _READ_BYTES_MAX)
+        response, size = pb.PeekMessagesResponse(), 0
+        async for offset, row, run in self._read(call, request.name, found):
+            message = self._show(request, offset, row, run)
+            size += message.ByteSize()
+            if response.messages and size > _PEEKED_BYTES_MAX:
+                break
+            response.messages.append(message)
+            response.next = offset + 1 if offset + 1 < stream.next_offset and not request.id else 0
+        return response.SerializeToString()
+
+    def _show(self, request: pb.PeekMessagesRequest, offset: int, row: Row, run: Retained) -> pb.StoredMessage:
+        body, label = row.bodies[(offset - row.position) * row.size :][request.body_offset : row.size], row.label
+        return pb.StoredMessage(
+            id=offset,
+            state=pb.MESSAGE_STATE_RETAINED,
+            body=bytes(body[: min(request.body_bytes_max or _PEEKED_BYTES_MAX, _PEEKED_BYTES_MAX)]),
+            body_offset=request.body_offset,
+            size=row.size,
+            age_ms=max(0, self._now_ms() + self._machine().calendar.timer_offset_ms - run.entered_ms),
+            headers=read_header_set(row.headers) if row.headers else None,
+            dead_letter=run.dead_letter_info and show_dead_letter(run.dead_letter_info, wall_time(self._api_context)),
+            destination={"exchange": label.exchange, "routing_key": label.routing_key},
+            priority=label.priority,
+            group=label.group,
+        )
+
+    async def replay_stream(self, call: Call, request: pb.ReplayStreamRequest) -> bytes:
+        """Add one batch of a range to a queue. The bodies stay where they are in the log."""
+        check_queue_name(request.target, field="target")
+        places = read_start(request.start, "start"), read_start(request.end or "next", "end")
+        stream = await self._find(call, request.name, Action.REDRIVE_QUEUE)
+        first, end = (stream.seek(each, self._now_ms()) for each in places)
+        if end < first:
+            raise invalid("end", "end is at offset {}, before start at offset {}", end, first)
+        found = stream.read(first, min(end - first, limits.MOVES_PER_COMMAND_MAX), _READ_BYTES_MAX)
+        has_quota = self._machine().vhost(call.caller.vhost).settings.max_bytes is not None
+        messages = [
+            ReplayedMessage(
+                offset + run.shift, row.size, len(row.headers) if has_quota else 0, row.label.priority, row.label.group
+            )
+            async for offset, row, run in self._read(call, request.name, found)
+        ]
+        command = Replay(call.caller, request.name, stream.number, request.target, first, tuple(messages))
+        reply = await self._gate.execute(call, command)
+        assert isinstance(reply, Moved)
+        response = pb.ReplayStreamResponse(replayed=reply.count, next_offset=first + reply.count, end_offset=end)
+        return response.SerializeToString()
+
+    # --- named readers ---
+    async def list_readers(self, call: Call, request: pb.ListReadersRequest) -> bytes:
+        """Return the named readers of a stream."""
+        check_queue_name(request.name, field="name")
+        vhost = await self._gate.read_vhost(call)
+        if not sees_queue(vhost, call.caller.user, request.name):
+            raise forbidden(Action.PEEK_QUEUE, request.name)
+        if not (number := self._machine().queue_number(vhost.key(request.name))):
+            raise queue_not_found(request.name)
+        if (stream := self._machine().stream(number)) is None:
+            raise rejection_error(Rejected(Reason.NOT_A_STREAM, request.name))
+        response, now_ms = pb.ListReadersResponse(), self._now_ms()
+        for name, offset, lag, missed, updated_ms in sorted(stream.readers()):
+            response.readers.add(name=name, offset=offset, lag=lag, missed=missed, idle_ms=max(0, now_ms - updated_ms))
+        return response.SerializeToString()
+
+    async def reset_reader(self, call: Call, request: pb.ResetReaderRequest) -> bytes:
+        """Move the stored offset of a name."""
+        _check_reader(request.reader)
+        start = read_start(request.start, "start")
+        stream = await self._find(call, request.name, Action.PURGE_QUEUE)
+        offset = stream.seek(start, self._now_ms())
+        await self._gate.execute(call, ResetReader(call.caller, request.name, stream.number, request.reader, offset))
+        return pb.ResetReaderResponse(offset=offset).SerializeToString()
+
+    async def delete_reader(self, call: Call, request: pb.DeleteReaderRequest) -> bytes:
+        """Delete a name."""
+        _check_reader(request.reader)
+        stream = await self._find(call, request.name, Action.PURGE_QUEUE)
+        reply = await self._gate.execute(call, DeleteReader(call.caller, request.name, stream.number, request.reader))
+        return encode_removal(pb.DeleteReaderResponse, reply)
+
+
+def _check_reader(name: str) -> None:
+    if not 0 < len(name.encode()) <= limits.QUEUE_NAME_BYTES_MAX:
+        raise invalid("reader", "reader must be a name of 1 to {} bytes", limits.QUEUE_NAME_BYTES_MAX)

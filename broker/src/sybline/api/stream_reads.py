@@ -1,0 +1,146 @@
+"""Reads the options of a stream's reader from requests, and serves the unary fetch from a stream."""
+
+import asyncio
+import re
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.delivery.bodies import MemoryRequest
+from sybline.delivery.consumer import LEASE_BYTES
+from sybline.delivery.rows import Rows
+from sybline.delivery.streams.bodies import apply_filter
+from sybline.service.call import WAIT_KEY, Call
+from sybline.service.error_mapping import rejection_error
+from sybline.service.errors import Word
+from sybline.service.member import MemberServices
+from sybline.service.validation import check_known_fields, invalid, read_wait_ms
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import StoreOffset
+from sybline.state_machine.declared.stream_starts import ReadOptions, Start, parse_start
+from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.streams.reads import StreamView
+from sybline.v1 import messaging_pb2 as pb
+from sybline.v1 import streams_pb2
+
+_CURSOR: Final = re.compile("([1-9][0-9]{0,17})-([0-9]{1,18})-([0-9a-f]{32})?")
+
+
+def read_start(text: str, field: str) -> Start:
+    """Validate a place in a stream."""
+    try:
+        return parse_start(text)
+    except ValueError as error:
+        raise invalid(field, "{} {}", Word(field), Word(error)) from error
+
+
+def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
+    """Validate the options of a reader."""
+    check_known_fields(given, "stream")
+    start = read_start(given.start or "next", "start")
+    try:
+        return ReadOptions(start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect)
+    except ValueError as error:
+        raise invalid("stream", "{}", Word(error)) from error
+
+
+class _Cursor(NamedTuple):
+    """The state of a reader that polls. Its client keeps it, so any member can serve the next call."""
+
+    number: int  # Of the stream.
+    offset: int
+    token: bytes  # Of a named reader.
+
+
+class _Poll:
+    """A long poll, as a `TurnTaker`."""
+
+    is_behind = False
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.woken = asyncio.Event()
+
+    def take_turn(self, *, is_short: bool) -> int:
+        self.woken.set()
+        return 0
+
+
+class StreamFetch:
+    """One call of FetchMessages on a stream."""
+
+    def __init__(self, services: MemberServices, call: Call, request: pb.FetchMessagesRequest) -> None:
+        self._services = services
+        self._streams = services.streams
+        self._call = call
+        self._request = request
+        self._options = read_options(request.stream)
+        self._held = ExitStack()  # The memory of the response.
+        call.on_done(self._held.close)
+
+    async def serve(self, encode: Callable[[Rows], bytes]) -> bytes:
+        """Return the next messages, and the cursor behind them."""
+        call, now_s = self._call, asyncio.get_running_loop().time
+        wait_s = read_wait_ms(call.headers.get(WAIT_KEY, "0")) / 1000
+        await self._services.gate.catch_up(call)
+        cursor, missed = await self._begin(), 0
+        ends_s = now_s() + call.remaining_s() * limits.SHARE_OF_DEADLINE
+        waits_until_s = min(now_s() + wait_s, ends_s)
+        while True:
+            read, end = await self._read(cursor)
+            missed += end - cursor.offset - read.messages
+            is_at_end, cursor = end == cursor.offset, cursor._replace(offset=end)
+            rows = apply_filter(read, self._options)
+            if rows.rows or now_s() >= (waits_until_s if is_at_end else ends_s) or self._services.long_calls.has_ended:
+                break
+            await (self._wait(cursor, waits_until_s) if is_at_end else asyncio.sleep(0))
+        self._streams.turns.delivered[cursor.number] += rows.messages
+        self._streams.turns.missed[cursor.number] += missed
+        text = f"{cursor.number}-{cursor.offset}-{cursor.token.hex()}"
+        return encode(rows) + pb.FetchMessagesResponse(cursor=text, missed=missed).SerializeToString()
+
+    async def _begin(self) -> _Cursor:
+        call, request, name = self._call, self._request, self._options.name
+        if not request.cursor:
+            reading, token = await self._streams.start(call.caller, request.queue, self._options)
+            return _Cursor(reading.number, reading.offset, token)
+        if (found := _CURSOR.fullmatch(request.cursor)) is None or bool(found[3]) != bool(name):
+            raise invalid("cursor", "cursor must come from the previous response to the same reader")
+        cursor = _Cursor(int(found[1]), int(found[2]), bytes.fromhex(found[3] or ""))
+        if cursor.offset > (stream := self._find(cursor)).next_offset:
+            raise invalid("cursor", "cursor is beyond the end of the stream; start again without it")
+        if (known := stream.reader(name)) is not None and known.offset < cursor.offset:
+            command = StoreOffset(call.caller, request.queue, cursor.number, name, cursor.token, cursor.offset)
+            await self._services.gate.execute(call, command)
+        return cursor
+
+    def _find(self, cursor: _Cursor) -> StreamView:
+        queue, name = self._request.queue, self._options.name
+        stream = self._streams.find(self._call.caller, queue, Action.GET_MESSAGES, cursor.number)
+        if name and ((known := stream.reader(name)) is None or known.holder != cursor.token):
+            raise rejection_error(Rejected(Reason.READER_FENCED, queue, (name,)))
+        return stream
+
+    async def _read(self, cursor: _Cursor) -> tuple[Rows, int]:
+        """Return the messages for one response, and the offset behind them."""
+        call, stream = self._call, self._find(cursor)
+        deliveries = stream.read(cursor.offset, self._request.max_messages or 1, LEASE_BYTES)
+        end = max(cursor.offset, stream.first_offset) + sum([each.count for each in deliveries])
+        self._held.close()  # The filter has left nothing of the messages that were read before.
+        memory = MemoryRequest(self._services.api_context.holder(call.caller), call.wait_s(), self._held.callback)
+        key = call.caller.key(self._request.queue)
+        read, *_ = [
+            each async for each in self._streams.bodies.read(key, deliveries, memory, within_s=call.remaining_s())
+        ]
+        return read, read.rows[-1].position + read.rows[-1].count if read.rows else end
+
+    async def _wait(self, cursor: _Cursor, until_s: float) -> None:
+        poll, turns = _Poll(cursor.number), self._streams.turns
+        with self._services.long_calls.opened(self._call.caller, poll.woken.set), suppress(TimeoutError):
+            turns.wait(poll, cursor.offset)
+            try:
+                async with asyncio.timeout_at(until_s):
+                    await poll.woken.wait()
+            finally:
+                turns.withdraw(poll)

@@ -1,0 +1,54 @@
+"""Reads the bodies of retained messages, and applies the filters of readers."""
+
+from collections.abc import Mapping, Sequence
+from time import perf_counter
+from typing import cast
+
+from sybline.delivery.bodies import BodyReader, EntryBodies, _Part
+from sybline.delivery.rows import Rows
+from sybline.state_machine.declared.stream_starts import FILTER_VALUE, ReadOptions
+from sybline.state_machine.header_values import read_values
+from sybline.state_machine.names import QueueKey
+from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
+from sybline.state_machine.replies import Delivery
+from sybline.state_machine.streams.segments import Retained
+
+
+class StreamBodies(BodyReader):
+    """It reads `Retained` deliveries. It has a cache of its own, so that a replay evicts nothing that queues need."""
+
+    decoding_s = 0.0  # The time that it has spent on entries that were not cached.
+
+    def _describe(
+        self, queue: QueueKey, deliveries: Sequence[Delivery]
+    ) -> tuple[Sequence[Delivery], Mapping[int, DeadLetterInfo]]:
+        retained = cast("Sequence[Retained]", deliveries)
+        return deliveries, {each.position: each.dead_letter_info for each in retained if each.dead_letter_info}
+
+    def _locate(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> list[_Part]:
+        retained = cast("Sequence[Retained]", deliveries)
+        return [(each, each.position, each.count, each.position + each.shift) for each in retained]
+
+    def _load(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
+        began_s = perf_counter()
+        entry = super()._load(queue, part)
+        self.decoding_s += perf_counter() - began_s
+        return entry
+
+
+def apply_filter(read: Rows, options: ReadOptions) -> Rows:
+    """Return the rows that pass the filter of a reader."""
+    if not options.filters:
+        return read
+    passing = {headers for headers in read.headers if _passes(headers, options)}
+    kept = Rows(read.queue, read.dead_letter_info)
+    for row in read.rows:
+        if row.headers in passing:
+            is_added = kept.add(row)
+            assert is_added, "a part of a response fits into one"
+    return kept
+
+
+def _passes(headers: bytes, options: ReadOptions) -> bool:
+    value = read_values(headers).headers.get(FILTER_VALUE) if FILTER_VALUE.encode() in headers else None
+    return value in options.filters if isinstance(value, str) else options.matches_unfiltered

@@ -1,0 +1,148 @@
+"""A reader whose progress the cluster stores under a name: the offset after its last contiguous ack."""
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from heapq import heappop, heappush
+from typing import Final
+
+from msgspec import structs
+
+from sybline.delivery.batcher import OnOutcome, Outcome
+from sybline.delivery.consumer import LEASE_MS, RETRY_S
+from sybline.delivery.rows import Rows
+from sybline.delivery.streams.reader import Reader
+from sybline.errors import SyblineError
+from sybline.state_machine.commands import Discard, Nack, PositionRange, StoreOffset
+from sybline.state_machine.replies import Done, Reason, Rejected
+from sybline.state_machine.streams.reads import StreamView
+from sybline.state_machine.streams.segments import Retained
+from sybline.util.tasks import ignore
+
+_NACKED_MAX: Final = 10_000  # With this many messages that wait for their redelivery, it reads no further.
+
+
+class StoringReader(Reader):
+    """It gets a nacked message again, and its offset does not pass that message until an ack or a reject."""
+
+    def begin(self, token: bytes) -> None:
+        """Take the fencing token of its `OpenReader`. Call this before anything else."""
+        self._token = token
+        self._stored = self.start_offset
+        self._pending: set[int] = set()  # The offsets before the cursor that have no ack.
+        self._nacked: list[tuple[float, int]] = []  # A heap of due times and offsets.
+        self._failures: dict[int, int] = {}  # By offset.
+        self._waiting: set[int] = set()  # The offsets in `_nacked`.
+        self._redelivery: asyncio.TimerHandle | None = None
+        self._is_storing = self._is_closed = False
+        self._retry_until_s = 0.0
+
+    def _find_stream(self) -> StreamView | None:
+        if (stream := super()._find_stream()) is None:
+            return None
+        if (known := stream.reader(self._options.name)) is not None and known.holder == self._token:
+            return stream
+        self._fail(Rejected(Reason.READER_FENCED, self.queue, (self._options.name,)))
+        self._on_change()
+        return None
+
+    # --- deliveries ---
+    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[Retained]:
+        missed, deliveries = self.missed, self._take_nacked(stream)
+        if not deliveries and len(self._nacked) < _NACKED_MAX:
+            deliveries = super()._advance(stream, messages, body_bytes)
+            self._pending.update(range(deliveries[0].position, self._cursor) if deliveries else ())
+        if self.missed > missed:
+            self._store_soon()
+        return deliveries
+
+    def _take_nacked(self, stream: StreamView) -> list[Retained]:
+        loop = asyncio.get_running_loop()
+        while self._nacked and self._nacked[0][0] <= loop.time():
+            offset = heappop(self._nacked)[1]
+            self._waiting.remove(offset)
+            if (failures := self._failures.get(offset)) is None:
+                continue  # It was acked after all.
+            if offset >= stream.first_offset:
+                return [structs.replace(stream.read(offset, 1, 1)[0], failures=failures, acquired_count=failures + 1)]
+            self._count_missed(1)
+            self._pass(offset, offset + 1)
+        if self._redelivery is not None:
+            self._redelivery.cancel()
+        self._redelivery = loop.call_at(self._nacked[0][0], self.offer) if self._nacked else None
+        return []
+
+    def _select(self, read: Rows, start: int, end: int) -> Rows:
+        kept = super()._select(read, start, end)
+        if kept.messages < end - start:
+            for row in kept.rows:
+                self._pass(start, row.position)
+                start = row.position + row.count
+            self._pass(start, end)
+            self._store_soon()
+        return kept
+
+    def _pass(self, start: int, end: int) -> None:
+        self._pending.difference_update(range(start, end))
+        for offset in range(start, end) if self._failures else ():
+            self._failures.pop(offset, None)
+
+    # --- acks ---
+    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
+        self._free_credit(acked, others)
+        for each in (*acked, *(each for command in others if type(command) is Discard for each in command.ranges)):
+            self._pass(each.position, each.position + each.count)
+        for command in others:
+            if type(command) is Nack:
+                self._nack(command)
+        self._tag = tag
+        self.unsettled_ranges += 1
+        self._store_soon()
+
+    def _nack(self, command: Nack) -> None:
+        now_s = asyncio.get_running_loop().time()
+        for each, delay_ms in zip(command.ranges, command.delays_ms or [0] * len(command.ranges), strict=True):
+            for offset in self._pending.intersection(range(each.position, each.position + each.count)) - self._waiting:
+                self._failures[offset] = self._failures.get(offset, 0) + 1
+                self._waiting.add(offset)
+                heappush(self._nacked, (now_s + delay_ms / 1000, offset))
+        self.offer()
+
+    def _store_soon(self) -> None:
+        if not self._is_storing:
+            self._is_storing = True
+            self._multiplexer.defer(self._store)
+
+    def _store(self) -> None:
+        if not self._is_closed:
+            command = self._build_store()
+            self._turns.own_entries += 1
+            self._multiplexer.submit(command, partial(self._on_stored, command, self._tag, self.unsettled_ranges))
+
+    def _build_store(self) -> StoreOffset:
+        offset = min(self._pending, default=self._cursor)
+        return StoreOffset(self.login, self.queue, self.number, self._options.name, self._token, offset)
+
+    def _on_stored(self, command: StoreOffset, tag: int, settlements: int, outcome: Outcome) -> None:
+        now_s = self._clock.monotonic_s()
+        self._retry_until_s = self._retry_until_s or now_s + LEASE_MS / 1000
+        if isinstance(outcome, Done):
+            self._stored, self.settled_tag, self._is_storing, self._retry_until_s = command.offset, tag, False, 0.0
+            self.unsettled_ranges -= settlements
+            if self.unsettled_ranges or self._build_store().offset > self._stored:
+                self._store_soon()
+        elif isinstance(outcome, SyblineError) and now_s < self._retry_until_s:
+            asyncio.get_running_loop().call_later(RETRY_S, self._store)
+        else:
+            self._fail(outcome)
+        self._on_change()
+
+    def close(self, on_closed: OnOutcome, *, is_broken: bool) -> None:
+        self._is_closed = True
+        if self._redelivery is not None:
+            self._redelivery.cancel()
+        super().close(ignore, is_broken=is_broken)
+        if (command := self._build_store()).offset > self._stored:
+            self._multiplexer.submit(command, on_closed)
+        else:
+            on_closed(Done(changed=False))

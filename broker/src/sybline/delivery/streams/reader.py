@@ -1,0 +1,158 @@
+"""A consumer of a stream. Adapters treat it like any other, but its leases are only a cursor in this member."""
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.clock import Clock
+from sybline.delivery.bodies import MemoryRequest
+from sybline.delivery.consumer import LEASE_BYTES, Consumer, ConsumerIdentity
+from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.rows import Rows
+from sybline.delivery.streams.bodies import apply_filter
+from sybline.delivery.streams.turns import ReaderTurns
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Discard, Nack, PositionRange
+from sybline.state_machine.declared.stream_starts import ReadOptions
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import QueueKey
+from sybline.state_machine.replies import Delivery, Reason, Rejected
+from sybline.state_machine.streams.reads import StreamView
+from sybline.state_machine.streams.segments import Retained
+
+_TURN: Final = (1_000, LEASE_BYTES)  # The most messages and bytes of a turn.
+_SHORT_TURN: Final = (250, 256 * limits.KIB)
+_TAIL_MS: Final = 2_000  # A reader of older messages is in a backlog.
+
+
+class Reading(NamedTuple):
+    """What a reader has besides the arguments of a consumer."""
+
+    turns: ReaderTurns
+    number: int  # Of the stream.
+    offset: int  # The first one to deliver.
+    options: ReadOptions
+
+
+class Reader(Consumer):
+    """A reader without a name. Its acks and nacks only free credit."""
+
+    uses_leases = False
+
+    def __init__(
+        self,
+        reading: Reading,
+        multiplexer: Multiplexer,
+        machine: Callable[[], StateMachine],
+        clock: Clock,
+        identity: ConsumerIdentity,
+        on_change: Callable[[], None],
+    ) -> None:
+        super().__init__(multiplexer, machine, clock, identity, on_change)
+        self._turns, self.number, self._cursor, self._options = reading
+        self.start_offset = reading.offset
+        self.missed = 0  # The messages that retention deleted before it had read them.
+        self.is_behind = False
+
+    # --- turns ---
+    def offer(self) -> None:
+        if self.wants_more():
+            self._turns.offer(self)
+
+    def take_turn(self, *, is_short: bool) -> int:
+        """Move the cursor over the next messages, and pass them to the adapter; see `TurnTaker`."""
+        if not self.wants_more() or (stream := self._find_stream()) is None:
+            return 0
+        messages, body_bytes = _SHORT_TURN if is_short else _TURN
+        messages = min(messages, self.credit)
+        if self._shared is not None and not (messages := self._shared.take(self, messages)):
+            return 0
+        missed = self.missed
+        deliveries = self._advance(stream, messages, min(body_bytes, self.credit_bytes or body_bytes))
+        taken = sum([each.count for each in deliveries])
+        self.credit -= taken
+        self.unacked += taken
+        now_ms = self._turns.now_ms() + self._machine().calendar.timer_offset_ms
+        self.is_behind = bool(deliveries) and deliveries[-1].entered_ms < now_ms - _TAIL_MS
+        if deliveries:
+            self._leases.append(deliveries)
+        else:
+            self._turns.wait(self, stream.next_offset)
+        self._free_shared_credit()
+        if deliveries or self.missed > missed:
+            self._on_change()
+        return taken
+
+    def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[Retained]:
+        if self._cursor < stream.first_offset:
+            self._count_missed(stream.first_offset - self._cursor)
+            self._cursor = stream.first_offset
+        if deliveries := stream.read(self._cursor, messages, body_bytes):
+            self._cursor = deliveries[-1].position + deliveries[-1].count
+        return deliveries
+
+    def _count_missed(self, messages: int) -> None:
+        self.missed += messages
+        self._turns.missed[self.number] += messages
+
+    def check_access(self) -> bool:
+        return self._find_stream() is not None
+
+    def _find_stream(self) -> StreamView | None:
+        """Return the stream, or end the reader. Apply never sees a read, so this check has the last word."""
+        found = self._machine().find_stream(self.login, self.queue, Action.GET_MESSAGES, self.number)
+        if not isinstance(found, Rejected):
+            return found
+        if found.reason is Reason.QUEUE_NOT_FOUND:
+            self._fail(found)
+            self._on_change()
+        else:
+            self.drain()
+        return None
+
+    def stop_leasing(self) -> None:
+        self._is_leasing = False
+        self._turns.withdraw(self)
+
+    # --- bodies ---
+    def read_now(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> Rows | None:
+        """Like `BodyReader.read_now`. What the filter leaves out counts as missing."""
+        if (read := self._turns.bodies.read_now(queue, deliveries)) is None:
+            return None
+        return self._select(read, deliveries[0].position, _end_of(deliveries))
+
+    async def read(
+        self, queue: QueueKey, deliveries: Sequence[Delivery], memory: MemoryRequest, *, within_s: float
+    ) -> AsyncIterator[Rows]:
+        """Like `BodyReader.read`."""
+        offset = deliveries[0].position
+        async for read in self._turns.bodies.read(queue, deliveries, memory, within_s=within_s):
+            if read.rows:
+                start, offset = offset, read.rows[-1].position + read.rows[-1].count
+                yield self._select(read, start, offset)
+        if offset < _end_of(deliveries):
+            yield self._select(Rows(self.queue, {}), offset, _end_of(deliveries))
+
+    def _select(self, read: Rows, start: int, end: int) -> Rows:
+        """Return what to deliver of the offsets [start, end). Retention may have deleted some since their turn."""
+        if read.messages < end - start:
+            self._count_missed(end - start - read.messages)
+        kept = apply_filter(read, self._options)
+        self._turns.delivered[self.number] += kept.messages
+        return kept
+
+    # --- acks ---
+    def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
+        self._free_credit(acked, others)
+        self.settled_tag = tag
+        self._on_change()
+
+    def _free_credit(self, acked: Sequence[PositionRange], others: Sequence[Nack | Discard]) -> None:
+        ranges = [*acked, *(each for command in others for each in command.ranges)]
+        self.unacked = max(0, self.unacked - sum([each.count for each in ranges]))
+        self._free_shared_credit()
+
+
+def _end_of(deliveries: Sequence[Delivery]) -> int:
+    """The offsets of one turn are consecutive."""
+    return deliveries[-1].position + deliveries[-1].count

@@ -1,0 +1,110 @@
+"""Gives the readers of this member their turns: at once at the tail, and within a time budget in a backlog."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from sybline.delivery.streams.bodies import StreamBodies
+from sybline.replication.interface import ReplicatedLog
+from sybline.state_machine.machine import StateMachine
+
+_MESSAGE_S: Final = 8e-6  # About how long it takes to encode and send a message, and to take its ack.
+_RESTS: Final = 3  # While others commit, the readers of backlogs rest this many times as long as they have worked.
+_WINDOW_S: Final = 0.1
+_IDLE_ENTRIES: Final = 2  # Ticks and renewals add at most so many entries to a window of an idle cluster.
+
+
+class TurnTaker(Protocol):
+    """A reader."""
+
+    number: int  # Of its stream.
+    is_behind: bool  # Its last messages were old ones.
+
+    def take_turn(self, *, is_short: bool) -> int:
+        """Take the next messages, and return how many."""
+
+
+class ReaderTurns:
+    """The readers that have credit, and the counters of all readers."""
+
+    def __init__(self, log: ReplicatedLog, machine: Callable[[], StateMachine], bodies: StreamBodies) -> None:
+        self.bodies = bodies
+        self.now_ms = log.now_ms
+        self.delivered, self.missed = Counter[int](), Counter[int]()  # Messages, by the number of their stream.
+        self.own_entries = 0  # About how many log entries have stored offsets.
+        self._log = log
+        self._machine = machine
+        self._is_listening = False
+        self._due: dict[TurnTaker, None] = {}
+        self._resting: dict[TurnTaker, None] = {}
+        self._waiting: dict[tuple[int, int], dict[TurnTaker, None]] = {}  # By stream and awaited offset.
+        self._awaited: dict[TurnTaker, tuple[int, int]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._window = (0.0, 0)  # When it began, and how many entries of others there were by then.
+        self._is_contended = False
+        self._charged_s = 0.0  # The part of `decoding_s` that a rest has made up for.
+
+    def offer(self, reader: TurnTaker) -> None:
+        """Give a reader a turn soon."""
+        if not self._due:
+            asyncio.get_running_loop().call_soon(self._run)
+        self._due[reader] = None
+
+    def wait(self, reader: TurnTaker, offset: int) -> None:
+        """Give a reader a turn once its stream has this offset, or is deleted."""
+        if not self._is_listening:  # A member without readers does no work for them.
+            self._is_listening = True
+            self._log.on_applied(self._on_applied, is_awaited=lambda: bool(self._waiting))
+        self._stop_waiting(reader)
+        key = self._awaited[reader] = reader.number, offset
+        self._waiting.setdefault(key, {})[reader] = None
+
+    def withdraw(self, reader: TurnTaker) -> None:
+        """Forget a reader, and the counters of deleted streams."""
+        self._stop_waiting(reader)
+        self._resting.pop(reader, None)
+        if len(self.delivered) > 2 * self._machine().queue_count():
+            for number in self.delivered.keys() - self._machine().stream_numbers():
+                del self.delivered[number], self.missed[number]
+
+    def _stop_waiting(self, reader: TurnTaker) -> None:
+        if (key := self._awaited.pop(reader, None)) is not None:
+            del self._waiting[key][reader]
+            if not self._waiting[key]:
+                del self._waiting[key]
+
+    def _on_applied(self) -> None:
+        machine = self._machine()
+        for number, offset in list(self._waiting):
+            if (stream := machine.stream(number)) is None or stream.next_offset > offset:
+                for reader in self._waiting.pop((number, offset)):
+                    del self._awaited[reader]
+                    self.offer(reader)
+
+    def _run(self) -> None:
+        due, self._due = self._due, {}
+        for reader in due:
+            if reader.is_behind and self._has_contention():
+                self._resting[reader] = None
+            else:
+                reader.take_turn(is_short=False)
+        if self._resting and self._timer is None:
+            self._end_rest()
+
+    def _has_contention(self) -> bool:
+        """Return whether other clients have committed entries lately."""
+        now_s, (began_s, before) = asyncio.get_running_loop().time(), self._window
+        if now_s - began_s >= _WINDOW_S:
+            entries = self._machine().applied_index - self.own_entries
+            self._is_contended = entries - before > _IDLE_ENTRIES * (now_s - began_s) / _WINDOW_S
+            self._window, self._charged_s = (now_s, entries), self.bodies.decoding_s
+        return self._is_contended
+
+    def _end_rest(self) -> None:
+        self._timer = None
+        if (reader := next(iter(self._resting), None)) is not None:
+            del self._resting[reader]
+            work_s = reader.take_turn(is_short=True) * _MESSAGE_S + self.bodies.decoding_s - self._charged_s
+            self._charged_s = self.bodies.decoding_s
+            self._timer = asyncio.get_running_loop().call_later(min(_RESTS * work_s, _WINDOW_S), self._end_rest)

@@ -1,0 +1,110 @@
+"""Opens the readers of streams for all adapters, and keeps streams from filling the disk."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+
+import structlog
+
+from sybline import limits
+from sybline.auth.tokens import new_consumer
+from sybline.delivery.streams.bodies import StreamBodies
+from sybline.delivery.streams.named_reader import StoringReader
+from sybline.delivery.streams.reader import Reader, Reading
+from sybline.delivery.streams.turns import ReaderTurns
+from sybline.errors import SyblineError
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import rejection_error
+from sybline.service.gate import Gate
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller, HoldStreams, OpenReader
+from sybline.state_machine.declared.stream_starts import ReadOptions
+from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.streams.reads import StreamView
+
+log = structlog.get_logger(__name__)
+
+
+class StreamOperations:
+    """They read the local state, so catch up with the leader first."""
+
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._log, self._machine = api_context.log, api_context.machine
+        self._disk_headroom = api_context.disk_headroom
+        self._consumers = gate.consumers
+        self.bodies = StreamBodies(
+            self._log.payload,
+            self._log.read_ahead,
+            self._machine,
+            is_in_memory=self._log.is_in_memory,
+            in_flight=api_context.in_flight,
+            cache_bytes_max=api_context.in_flight.budget.body_cache_bytes // 2,
+        )
+        self.turns = ReaderTurns(self._log, self._machine, self.bodies)
+
+    def is_stream(self, caller: Caller, name: str) -> bool:
+        """Return whether a queue exists and is a stream."""
+        machine = self._machine()
+        return machine.stream(machine.queue_number(caller.key(name))) is not None
+
+    def find(self, caller: Caller, name: str, action: Action, number: int = 0) -> StreamView:
+        """Return a stream, or raise CallError unless it exists and the caller has the permission."""
+        if isinstance(found := self._machine().find_stream(caller, name, action, number), Rejected):
+            raise rejection_error(found)
+        return found
+
+    async def start(self, caller: Caller, name: str, options: ReadOptions, instance: str = "") -> tuple[Reading, bytes]:
+        """Return where a reader starts. A named one replaces its predecessor, and gets a fencing token.
+
+        Raises:
+            CallError, SyblineError: it cannot start.
+        """
+        stream = self.find(caller, name, Action.GET_MESSAGES)
+        number, offset = stream.number, stream.seek(options.start, self._log.now_ms())
+        if not options.name:
+            if options.start.kind == "offset":  # It is told how many messages it has missed.
+                offset = min(offset, options.start.value)
+            return Reading(self.turns, number, offset, options), b""
+        command = OpenReader(caller, name, number, options.name, new_consumer(), offset, instance, options.is_reconnect)
+        if isinstance(reply := await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT), Rejected):
+            raise rejection_error(reply)
+        if (stored := self.find(caller, name, Action.GET_MESSAGES, number).reader(options.name)) is None:
+            raise rejection_error(Rejected(Reason.READER_FENCED, name, (options.name,)))
+        return Reading(self.turns, number, stored.offset, options), command.holder
+
+    async def open(
+        self, caller: Caller, name: str, options: ReadOptions, on_change: Callable[[], None], instance: str = ""
+    ) -> Reader:
+        """Like `Consumers.open`, for a stream. The errors are those of `start`."""
+        if (rejected := self._consumers.counts.check_share(caller.vhost, limits.AMQP_CONSUMERS_MAX)) is not None:
+            raise rejection_error(rejected)
+        reading, token = await self.start(caller, name, options, instance)
+        if not options.name:
+            return self._consumers.open_reader(caller, name, on_change, partial(Reader, reading))
+        reader = self._consumers.open_reader(caller, name, on_change, partial(StoringReader, reading))
+        reader.begin(token)
+        return reader
+
+    async def guard_disk(self) -> None:
+        """While this member leads and its disk nears the alarm, keep streams from growing. Runs until cancelled."""
+        while True:
+            await asyncio.sleep(limits.RESOURCES_INTERVAL_S)
+            share = self._disk_headroom() / limits.STREAMS_HELD_FACTOR
+            is_held = share < 1
+            if 1 <= share < limits.DISK_RECOVERED_FACTOR or not self._machine().has_streams_to_hold(is_held=is_held):
+                continue
+            if self._log.status().role == "leader":
+                await self._hold(is_held=is_held)
+
+    async def _hold(self, *, is_held: bool) -> None:
+        try:
+            await self._log.propose(HoldStreams(is_held), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+        except SyblineError as error:  # This member or the next leader tries again.
+            log.info("stream_hold_not_stored", why=str(error))
+            return
+        if is_held:
+            log.warning(
+                "streams_held", advice="disk space is low; lower the retention of streams, or enlarge the disks"
+            )
+        else:
+            log.info("streams_released")

@@ -1,0 +1,79 @@
+"""Commands about streams. Their tags are 160 to 175.
+
+Apply never reads a stream's index, which may be on disk. So the proposer finds offsets and positions, and names the
+stream's `number` too, in case the stream is deleted and created again meanwhile.
+"""
+
+from typing import TypeAlias
+
+from sybline.state_machine import versions
+from sybline.state_machine.commands.base import Caller, Command
+from sybline.state_machine.versions import Stored
+
+
+class StreamCall(Command, frozen=True):
+    """The base of the commands about one stream."""
+
+    caller: Caller
+    queue: str
+    number: int
+
+    since = versions.STREAMS
+
+
+class OpenReader(StreamCall, frozen=True, tag=160):
+    """Make a consumer the only one that reads under a name."""
+
+    name: str
+    holder: bytes
+    offset: int  # Where a new name starts.
+    instance: str = ""
+    is_reconnect: bool = False  # It must not replace another instance, which has replaced it.
+
+
+class StoreOffset(StreamCall, frozen=True, tag=161):
+    """Record that a named reader has acked everything before an offset."""
+
+    name: str
+    holder: bytes
+    offset: int
+
+
+class ResetReader(StreamCall, frozen=True, tag=162):
+    """Set the offset of a name, and fence its consumer."""
+
+    name: str
+    offset: int
+
+
+class DeleteReader(StreamCall, frozen=True, tag=163):
+    name: str
+
+
+class ReplayedMessage(Stored, frozen=True):
+    """What the log says of a retained message."""
+
+    position: int
+    size_bytes: int
+    header_bytes: int
+    priority: int
+    group: str
+
+
+class Replay(StreamCall, frozen=True, tag=164):
+    """Add consecutive messages of a stream, from `offset` on, to a queue. The reply counts those that it now has."""
+
+    target: str
+    offset: int
+    messages: tuple[ReplayedMessage, ...]
+
+
+class HoldStreams(Command, frozen=True, tag=165):
+    """Keep streams from growing because the leader's disk space is low, or let them grow again."""
+
+    is_held: bool
+
+    since = versions.STREAMS
+
+
+StreamCommand: TypeAlias = OpenReader | StoreOffset | ResetReader | DeleteReader | Replay | HoldStreams

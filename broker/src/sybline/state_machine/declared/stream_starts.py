@@ -1,0 +1,98 @@
+"""What a reader asks of a stream: where it starts, under which name, and with which filter."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final, Literal, NamedTuple
+
+from sybline import limits
+from sybline.amqp_codec.fields import Timestamp
+from sybline.state_machine.declared.arguments import parse_age_ms
+from sybline.util.durations import parse_duration_ms
+
+OFFSET: Final = "x-stream-offset"  # An argument of consumers, and a header of deliveries.
+FILTER_VALUE: Final = "x-stream-filter-value"  # A header of messages.
+_READER, _FILTER, _UNFILTERED = "x-stream-reader", "x-stream-filter", "x-stream-match-unfiltered"
+
+
+class Start(NamedTuple):
+    """A place in a stream."""
+
+    kind: Literal["first", "last", "next", "offset", "time", "age"] = "next"
+    value: int = 0  # An offset, a Unix time in milliseconds, or an age in milliseconds.
+
+
+_NAMED: Final[dict[str, Start]] = {each.kind: each for each in (Start("first"), Start("last"), Start("next"))}
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOptions:
+    """The options of a reader. Invalid ones raise ValueError."""
+
+    start: Start = _NAMED["next"]  # A name that has a stored offset ignores it.
+    name: str = ""
+    filters: frozenset[str] = frozenset()
+    matches_unfiltered: bool = False
+    is_reconnect: bool = False
+
+    def __post_init__(self) -> None:
+        most = limits.QUEUE_NAME_BYTES_MAX
+        if not self.name.isprintable() or len(self.name.encode()) > most:
+            raise ValueError(f"the name of a reader must be printable, and have at most {most} bytes")
+        if len(self.filters) > limits.STREAM_FILTERS_MAX or any(len(each) > most for each in self.filters):
+            raise ValueError(f"a filter can have at most {limits.STREAM_FILTERS_MAX} values of {most} characters")
+
+
+def parse_start(text: str) -> Start:
+    """Read a place as the API and the command line write it.
+
+    Raises:
+        ValueError: it is none. The text lists the forms.
+    """
+    if text in _NAMED:
+        return _NAMED[text]
+    if re.fullmatch("[0-9]{1,19}", text):
+        return Start("offset", int(text))
+    if not re.search("[0-9] ?M$", text) and (age_ms := parse_duration_ms(text)) is not None:  # In AMQP, M is a month.
+        return Start("age", age_ms)
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None:
+        forms = "first, last, next, an offset, an age such as 1h, or a time with its zone such as 2026-01-31T12:00:00Z"
+        raise ValueError(f"must be {forms}, not {text!a:.60}")
+    return Start("time", int(moment.timestamp() * 1000))
+
+
+def read_consumer_arguments(arguments: Mapping[str, object]) -> ReadOptions:
+    """Return the options in the arguments of an AMQP consumer.
+
+    Raises:
+        ValueError: one is invalid. The text names it.
+    """
+    if "x-priority" in arguments:
+        raise ValueError("invalid arg 'x-priority': every reader of a stream gets every message")
+    name, unfiltered, given = arguments.get(_READER, ""), arguments.get(_UNFILTERED, False), arguments.get(_FILTER, [])
+    filters = given if isinstance(given, list) else [given]
+    if not isinstance(name, str):
+        raise ValueError(f"invalid arg '{_READER}': it must be a string")  # noqa: TRY004 - it is input
+    if not isinstance(unfiltered, bool):
+        raise ValueError(f"invalid arg '{_UNFILTERED}': it must be a boolean")  # noqa: TRY004 - it is input
+    if not all(isinstance(each, str) for each in filters):
+        raise ValueError(f"invalid arg '{_FILTER}': it must be a string or an array of strings")
+    return ReadOptions(_read_offset(arguments.get(OFFSET, "next")), name, frozenset(filters), unfiltered)
+
+
+def _read_offset(value: object) -> Start:
+    if isinstance(value, Timestamp):
+        return Start("time", value * 1000)
+    if isinstance(value, int) and not isinstance(value, bool):
+        return Start("offset", max(0, value))
+    if isinstance(value, str) and value in _NAMED:
+        return _NAMED[value]
+    if (age_ms := parse_age_ms(value)) is not None:
+        return Start("age", age_ms)
+    forms = "first, last, next, an integer, a timestamp, or an age such as 1h"
+    raise ValueError(f"invalid arg '{OFFSET}': it must be {forms}, not {value!r:.40}")

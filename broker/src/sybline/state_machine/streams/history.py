@@ -1,0 +1,166 @@
+"""What a stream retains, and the offsets of its named readers. It has no rules, and its changes cannot fail."""
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from itertools import islice, pairwise
+from operator import attrgetter
+from typing import Final
+
+from msgspec import msgpack, structs
+
+from sybline import limits
+from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.policy import QueueConfig, QueuePolicy
+from sybline.state_machine.streams.segments import Retained, Run, Segment, Summary
+from sybline.state_machine.versions import Stored
+from sybline.util.binary import column_bytes, column_from
+
+# Retention deletes whole segments, so these are rules of apply.
+SEGMENT_RUNS: Final = 2_048
+_SEGMENT_BYTES: Final = 16 * limits.MIB
+_SEGMENT_MS: Final = 86_400_000
+_SEGMENTS_PER_RETENTION: Final = 16
+_GRACE_MS: Final = 1_000  # Readers at the tail get this long, however small the retention by bytes is.
+_READERS_PER_PAGE: Final = 64
+_offset, _last_ms, _ceiling = (attrgetter(f"summary.{name}") for name in ("offset", "last_ms", "ceiling"))
+
+
+class NamedReader(Stored, frozen=True):
+    """The stored offset of a name."""
+
+    offset: int  # It has acked all messages before this one.
+    updated_ms: int  # In log time.
+    holder: bytes = b""  # The fencing token of the consumer that may store the offset.
+    instance: str = ""  # The subscription under which that consumer's client reconnects.
+
+
+class HistoryPages(Stored, frozen=True):
+    """The part of a stream's page that an ordinary queue lacks."""
+
+    summaries: list[Summary]
+    segments: bytes
+    readers: bytes
+    next_offset: int
+    last_batch: tuple[int, int]
+    held_at: tuple[int, int] | None
+
+
+_readers_decoder = msgpack.Decoder(dict[str, NamedReader])
+
+
+class History:
+    """The segments of a stream, oldest first. Call `changes` of the stream before any change."""
+
+    __slots__ = ("held_at", "last_batch", "next_offset", "readers", "segments")
+
+    def __init__(self) -> None:
+        self.segments: list[Segment] = []
+        self.next_offset = 0
+        self.last_batch = (0, 0)  # The index of the last log entry that added messages, and the first offset of those.
+        self.readers: Table[str, NamedReader] = Table(_READERS_PER_PAGE, msgpack.encode)
+        self.held_at: tuple[int, int] | None = None  # Its limits of messages and bytes while disk space is low.
+
+    @property
+    def first_offset(self) -> int:
+        """Return the oldest retained offset, or the next one if the stream is empty."""
+        return self.segments[0].summary.offset if self.segments else self.next_offset
+
+    def count_header_bytes(self) -> int:
+        return sum([each.summary.header_bytes for each in self.segments])
+
+    def restrict(self, config: QueueConfig) -> QueueConfig:
+        """Return the effective limits of the stream."""
+        messages, body_bytes = self.held_at or (limits.STREAM_MESSAGES_MAX, 0)
+        max_bytes = min(filter(None, (config.max_bytes, body_bytes)), default=0)
+        return structs.replace(config, size=min(config.size, messages), max_bytes=max_bytes)
+
+    def append(self, run: Run, index: int, now_ms: int, options: QueuePolicy) -> None:
+        """Give the next offsets to messages that enter with the log entry `index`."""
+        if is_new_batch := index != self.last_batch[0]:
+            self.last_batch = index, self.next_offset
+        if not self.segments:
+            self._open_segment(run, now_ms, 0)
+        else:
+            last = self.segments[-1].summary
+            now_ms = max(now_ms, last.last_ms)  # The clock may have been set back.
+            if last.runs >= SEGMENT_RUNS or (is_new_batch and _is_full(last, now_ms, options)):
+                self.segments[-1].close()
+                self._open_segment(run, now_ms, last.ceiling)
+        self.segments[-1].append(run, now_ms)
+        self.next_offset += run.messages
+
+    def _open_segment(self, run: Run, now_ms: int, ceiling: int) -> None:
+        self.segments.append(Segment(Summary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
+
+    def trim_due_ms(self, options: QueuePolicy, body_bytes: int) -> int | None:
+        """Return the timer time at which the first segment is outside the retention, given the retained bytes."""
+        if not self.segments:
+            return None
+        first = self.segments[0].summary
+        if 0 < options.retention_bytes <= body_bytes - first.body_bytes:
+            return first.last_ms + _GRACE_MS
+        return first.last_ms + options.retention_ms if options.retention_ms else None
+
+    # --- queries, which may read the disk ---
+    def read(self, offset: int) -> Iterator[Retained]:
+        """Yield the retained messages from an offset on. Do not change the stream meanwhile."""
+        if offset < self.next_offset:
+            for at in range(max(0, bisect_right(self.segments, offset, key=_offset) - 1), len(self.segments)):
+                yield from self.segments[at].read(max(offset, self.segments[at].summary.offset))
+
+    def offset_at(self, time_ms: int) -> int:
+        """Return the first retained offset that entered at this timer time or later, or else the next one."""
+        at = bisect_left(self.segments, time_ms, key=_last_ms)
+        return self.segments[at].offset_at(time_ms) if at < len(self.segments) else self.next_offset
+
+    def overlapping(self, start: int, end: int) -> Iterator[Segment]:
+        """Yield the segments that may have a body with a position in [start, end)."""
+        later = islice(self.segments, bisect_right(self.segments, start, key=_ceiling), None)
+        return (each for each in later if each.summary.lowest < end)
+
+    # --- checkpoints ---
+    def capture(self, capture: Capture) -> HistoryPages:
+        """Include everything. Encode the result at once, because it shares the summaries."""
+        numbers = column_bytes(array(PAGE_NUMBERS, map(capture.include, self.segments)))
+        summaries, readers = [each.summary for each in self.segments], self.readers.capture(capture)
+        return HistoryPages(summaries, numbers, readers, self.next_offset, self.last_batch, self.held_at)
+
+    def load_pages(self, saved: HistoryPages, reader: PageReader) -> None:
+        """Fill this empty object. Closed segments stay on disk, if they can be read later."""
+        self.next_offset, self.last_batch, self.held_at = saved.next_offset, saved.last_batch, saved.held_at
+        self.readers.load(saved.readers, reader, lambda page: _readers_decoder.decode(page).items())
+        for summary, number in zip(saved.summaries, column_from(PAGE_NUMBERS, saved.segments), strict=True):
+            is_closed = summary is not saved.summaries[-1]
+            segment = Segment(summary, b"" if is_closed and reader.read_later else reader.read(number))
+            segment.is_closed = is_closed
+            reader.adopt(segment, number)
+            self.segments.append(segment)
+
+    def dump(self) -> tuple[object, ...]:
+        """Return everything as values to compare."""
+        segments = [(each.summary, each.dump()) for each in self.segments]
+        return segments, self.readers.dump(), self.next_offset, self.last_batch, self.held_at
+
+    def check_invariants(self) -> None:
+        """Raise AssertionError if the segments contradict each other."""
+        offset = self.first_offset
+        for each in self.read(offset):
+            assert each.position == offset, "offsets have no gaps"
+            offset += each.count
+        assert offset == self.next_offset
+        for earlier, later in pairwise(each.summary for each in self.segments):
+            assert earlier.last_ms <= later.first_ms
+            assert earlier.ceiling <= later.ceiling
+        assert all(each.offset <= offset for each in self.readers.values())
+
+
+def _is_full(summary: Summary, now_ms: int, options: QueuePolicy) -> bool:
+    span_ms = now_ms - summary.first_ms
+    return (
+        summary.body_bytes >= _SEGMENT_BYTES
+        or span_ms >= _SEGMENT_MS
+        or 0 < options.retention_bytes <= summary.body_bytes * _SEGMENTS_PER_RETENTION
+        or 0 < options.retention_ms <= span_ms * _SEGMENTS_PER_RETENTION
+    )

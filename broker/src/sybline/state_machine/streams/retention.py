@@ -1,0 +1,49 @@
+"""How messages enter a stream, and how retention deletes them. These functions are parts of an effect."""
+
+from array import array
+from typing import Final
+
+from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.state import State
+from sybline.state_machine.streams.segments import Run
+
+TRIMMED_PER_TICK_MAX: Final = 500  # Segments.
+
+
+def append(
+    state: State,
+    stream: Queue,
+    span: MessageRange,
+    own_sizes: "array[int] | None",
+    header_bytes: int,
+    dead_letter_info: DeadLetterInfo | None = None,
+) -> None:
+    """Append messages. The key of `span` is the position of the first body, and `header_bytes` is per message."""
+    assert stream.history is not None
+    body_bytes = span.count * span.size_bytes if own_sizes is None else sum(own_sizes)
+    run = Run(span.key, span.count, span.size_bytes, body_bytes, header_bytes * span.count, dead_letter_info)
+    stream.changes()
+    stream.history.append(run, state.index, state.timer_ms, stream.options)
+    stream.retain(span.count, body_bytes, run.header_bytes)
+    stream.last_key = max(stream.last_key, span.key + span.count - 1)
+    state.timers.trims.arm(stream)
+
+
+def trim_due(state: State) -> None:
+    """Delete the segments that have been outside the retention of their streams longest."""
+    for _ in range(TRIMMED_PER_TICK_MAX):
+        if (stream := state.timers.trims.first_due(state.timer_ms)) is None:
+            return
+        assert stream.history is not None
+        stream.changes()
+        first = stream.history.segments.pop(0).summary
+        stream.retain(-first.messages, -first.body_bytes, -first.header_bytes)
+        state.waits.wake(stream.number)
+
+
+def may_grow(stream: Queue) -> bool:
+    """Return whether neither a hold nor its retention by bytes keeps a stream at its size."""
+    assert stream.history is not None
+    return stream.history.held_at is None and not 0 < stream.options.retention_bytes <= stream.retained_bytes

@@ -1,0 +1,197 @@
+"""Decides the commands about streams: named readers, replay, and the hold while disk space is low."""
+
+from functools import partial
+from typing import Final
+
+from msgspec import structs
+
+from sybline import limits
+from sybline.state_machine.access import authorise, forbidden, may_consume, may_produce
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import (
+    Caller,
+    DeleteReader,
+    HoldStreams,
+    OpenReader,
+    Replay,
+    ReplayedMessage,
+    ResetReader,
+    StoreOffset,
+    StreamCall,
+)
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues import options
+from sybline.state_machine.queues.dead_lettering import moving
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.groups import group_number
+from sybline.state_machine.queues.structures.marks import MessageMarks
+from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
+from sybline.state_machine.state import State
+from sybline.state_machine.streams.history import History, NamedReader
+from sybline.state_machine.streams.retention import may_grow
+from sybline.state_machine.vhosts import shares
+
+_HELD_PER_COMMAND_MAX: Final = 500  # The leader repeats the command for further streams.
+
+
+def find_stream(state: State, caller: Caller, name: str, action: Action, number: int = 0) -> Queue | Rejected:
+    """Return a stream on which the caller has a permission. With `number`, it must be that incarnation."""
+    if (rejected := authorise(state, caller, action, (name,))) is not None:
+        return rejected
+    stream = state.find_queue(caller, name)
+    if stream is None or number not in (0, stream.number):
+        return Rejected(Reason.QUEUE_NOT_FOUND, name)
+    if action in (Action.GET_MESSAGES, Action.REDRIVE_QUEUE) and not may_consume(state, stream, caller.user):
+        return forbidden(action, name)
+    return Rejected(Reason.NOT_A_STREAM, name) if stream.history is None else stream
+
+
+def _find_history(state: State, command: StreamCall, *actions: Action) -> History | Rejected:
+    for action in actions:
+        stream = find_stream(state, command.caller, command.queue, action, command.number)
+        if isinstance(stream, Rejected):
+            return stream
+    history = state.numbers[command.number].history
+    assert history is not None
+    return history
+
+
+# --- named readers ---
+def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decision:
+    """Decide the start of a named reader, which replaces the one that has the name."""
+    if isinstance(history := _find_history(state, command, Action.GET_MESSAGES, Action.BATCH_ACK), Rejected):
+        return history
+    known = history.readers.get(command.name)
+    if command.is_reconnect and (known is None or known.instance != command.instance):
+        return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
+    reader = NamedReader((known or command).offset, state.now_ms, command.holder, command.instance)
+    return _decide_put(state, command, history, reader)
+
+
+def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decision:
+    """Decide the progress of a named reader. Only a reset moves an offset back."""
+    if isinstance(history := _find_history(state, command, Action.BATCH_ACK), Rejected):
+        return history
+    known = history.readers.get(command.name)
+    if known is None or not known.holder or known.holder != command.holder:
+        return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
+    if command.offset <= known.offset:
+        return Done(changed=False)
+    return _decide_put(state, command, history, structs.replace(known, offset=command.offset, updated_ms=state.now_ms))
+
+
+def decide_reset_reader(state: State, meta: Meta, command: ResetReader) -> Decision:
+    """Decide a new offset for a name. Its instance may reconnect, and then continues there."""
+    if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
+        return history
+    if (known := history.readers.get(command.name)) is None:
+        return Rejected(Reason.READER_NOT_FOUND, command.queue, (command.name,))
+    return _decide_put(state, command, history, NamedReader(command.offset, state.now_ms, b"", known.instance))
+
+
+def _decide_put(
+    state: State, command: OpenReader | StoreOffset | ResetReader, history: History, reader: NamedReader
+) -> Decision:
+    if not 0 <= reader.offset <= history.next_offset:
+        raise ValueError("offset out of range")
+    if command.name not in history.readers:
+        if len(history.readers) >= limits.READERS_PER_STREAM_MAX:
+            return Rejected(Reason.LIMIT, "named readers of a stream", (limits.READERS_PER_STREAM_MAX,))
+        if (rejected := shares.NAMED_READERS.check(state, command.caller)) is not None:
+            return rejected
+
+    def change() -> AnyReply:
+        state.numbers[command.number].changes()
+        history.readers.put(command.name, reader)
+        return Done()
+
+    return change
+
+
+def decide_delete_reader(state: State, meta: Meta, command: DeleteReader) -> Decision:
+    """Decide the removal of a name, which fences its consumer."""
+    if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
+        return history
+    if command.name not in history.readers:
+        return Done(changed=False)
+
+    def change() -> AnyReply:
+        state.numbers[command.number].changes()
+        history.readers.remove(command.name)
+        return Done()
+
+    return change
+
+
+# --- replay ---
+def decide_replay(state: State, meta: Meta, command: Replay) -> Decision:
+    """Decide a batch of a replay. Like a redrive, it never makes its target drop a message."""
+    if (
+        rejected := authorise(state, command.caller, Action.REDRIVE_QUEUE, (command.queue, command.target))
+    ) is not None:
+        return rejected
+    if isinstance(history := _find_history(state, command, Action.REDRIVE_QUEUE), Rejected):
+        return history
+    if (target := state.find_queue(command.caller, command.target)) is None:
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
+    if not may_produce(state, target, command.caller.user):
+        return forbidden(Action.REDRIVE_QUEUE, target.name)
+    if target.history is not None:
+        return Rejected(Reason.NOT_FOR_STREAMS, target.name, ("being the target of a replay",))
+    if len(command.messages) > limits.MOVES_PER_COMMAND_MAX:
+        raise ValueError("too many messages")
+    if command.offset < history.first_offset or not command.messages:  # A dead body must never become live again.
+        return Moved(0)
+    return _check_room(state, target, command.messages[0]) or partial(_replay, state, target, command)
+
+
+def _check_room(state: State, target: Queue, message: ReplayedMessage) -> Rejected | None:
+    if target.holds_position(message.position):
+        return None
+    vhost, (used, used_bytes) = state.vhosts[target.vhost], target.usage
+    if used >= target.config.size:
+        return Rejected(Reason.QUEUE_FULL, target.name, (target.config.size, used, 1))
+    if not target.has_room(message.size_bytes):
+        return Rejected(Reason.QUEUE_BYTES_FULL, target.name, (target.config.max_bytes, used_bytes, message.size_bytes))
+    most, added = vhost.settings.max_bytes, message.size_bytes + message.header_bytes
+    if most is not None and vhost.stored.bytes + added > most:
+        return Rejected(Reason.VHOST_FULL, values=(most, vhost.stored.bytes, added))
+    return None
+
+
+def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
+    for done, each in enumerate(command.messages):
+        if _check_room(state, target, each) is not None:
+            return Moved(done)
+        if target.holds_position(each.position):  # P-6
+            target.counters.merged += 1
+            continue
+        marks = MessageMarks(0, each.priority, group_number(each.group), None, each.header_bytes)
+        moving.enter(state, target, each.position, each.size_bytes, marks, None)
+        if target.options.keeps_routing_keys:
+            target.keys_kept_from = max(target.keys_kept_from, each.position + 1)
+    return Moved(len(command.messages))
+
+
+# --- low disk space ---
+def list_to_hold(state: State, *, is_held: bool) -> list[Queue]:
+    """Return the streams that `HoldStreams` would change."""
+    if is_held:
+        return list(filter(may_grow, state.streams.values()))
+    return [each for each in state.streams.values() if each.history is not None and each.history.held_at]
+
+
+def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:
+    """Decide to lower the limits of growing streams to their present size, or to restore them."""
+    streams = list_to_hold(state, is_held=command.is_held)[:_HELD_PER_COMMAND_MAX]
+
+    def change() -> AnyReply:
+        for stream in streams:
+            assert stream.history is not None
+            stream.changes()
+            # A limit of 0 would mean something else.
+            stream.history.held_at = (max(1, stream.total), max(1, stream.bytes)) if command.is_held else None
+            options.refresh(state, stream)
+        return Done(changed=bool(streams))
+
+    return change

@@ -1,0 +1,153 @@
+"""A segment of a stream's index: where the bodies of consecutive offsets are in the log.
+
+Apply reads only the summary of a closed segment. So its runs leave memory once a checkpoint has them, and readers and
+compaction load them from there.
+"""
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from msgspec import Struct, msgpack
+
+from sybline.state_machine.pages import Capture, Paged, ReadPage
+from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
+from sybline.state_machine.replies import Delivery
+from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
+
+_TIMES: Final = "q"
+_CODES: Final = (NUMBERS, KEYS, NUMBERS, NUMBERS, _TIMES)
+_decoder = msgpack.Decoder(tuple[list[bytes], dict[int, bytes]])
+_info_decoder = msgpack.Decoder(DeadLetterInfo)
+
+
+class Retained(Delivery, frozen=True):
+    """Consecutive messages of a stream. Their `position`, which is their id, is their offset."""
+
+    shift: int  # What to add to an offset to get the position of its body. It stays valid if the range is split.
+    entered_ms: int  # In timer time.
+    dead_letter_info: DeadLetterInfo | None
+
+
+class Run(Struct, gc=False):
+    """Messages with consecutive positions that enter a stream."""
+
+    position: int
+    messages: int
+    size_bytes: int  # See `sizes.py`. Only the log has the size of each message.
+    body_bytes: int
+    header_bytes: int  # Of all of them, as far as they count toward the limit of the virtual host.
+    dead_letter_info: DeadLetterInfo | None
+
+
+class Summary(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
+    """What stays in memory of a segment. Times are in timer time, and never decrease."""
+
+    offset: int  # Of its first message.
+    first_ms: int
+    last_ms: int
+    lowest: int  # The lowest position of its bodies.
+    ceiling: int  # A position above its bodies and those of all earlier segments.
+    is_ordered: bool = True  # Its positions ascend. Those of dead letters and delayed messages may not.
+    runs: int = 0
+    messages: int = 0
+    body_bytes: int = 0
+    header_bytes: int = 0
+
+
+class _Runs(NamedTuple):
+    firsts: "array[int]"  # The offset of each run within the segment.
+    positions: "array[int]"
+    counts: "array[int]"
+    sizes: "array[int]"
+    times_ms: "array[int]"
+    dead_letters: dict[int, bytes]  # By run. They stay encoded, so that loading a page is cheap.
+
+    @classmethod
+    def decode(cls, page: bytes) -> "_Runs":
+        columns, dead_letters = _decoder.decode(page)
+        return cls._make((*map(column_from, _CODES, columns), dead_letters))
+
+
+class Segment(Paged):
+    """A summary and its runs."""
+
+    __slots__ = ("_read_page", "_runs", "is_closed", "summary")
+
+    def __init__(self, summary: Summary, page: bytes = b"") -> None:
+        super().__init__()
+        self.summary = summary
+        self.is_closed = False
+        self._runs: _Runs | None = _Runs.decode(page) if page else _Runs._make((*map(array, _CODES), {}))
+        self._read_page: ReadPage | None = None
+
+    def append(self, run: Run, now_ms: int) -> None:
+        """Add a run to the open segment."""
+        self.changes()
+        summary, runs = self.summary, self._runs
+        assert runs is not None
+        runs.firsts.append(summary.messages)
+        runs.positions.append(run.position)
+        runs.counts.append(run.messages)
+        runs.sizes.append(run.size_bytes)
+        runs.times_ms.append(now_ms)
+        if run.dead_letter_info is not None:
+            runs.dead_letters[summary.runs] = msgpack.encode(run.dead_letter_info)
+        if run.position < summary.ceiling:
+            summary.is_ordered, summary.lowest = False, min(summary.lowest, run.position)
+        summary.ceiling = max(summary.ceiling, run.position + run.messages)
+        summary.last_ms = now_ms
+        summary.runs += 1
+        summary.messages += run.messages
+        summary.body_bytes += run.body_bytes
+        summary.header_bytes += run.header_bytes
+
+    def close(self) -> None:
+        """Take no more runs. The next checkpoint writes the segment, and so evicts it."""
+        self.changes()
+        self.is_closed = True
+
+    # --- queries, which may read the disk ---
+    def _load(self) -> _Runs:
+        if self._runs is not None:
+            return self._runs
+        assert self._read_page is not None
+        return _Runs.decode(self._read_page(self.page))
+
+    def read(self, offset: int) -> Iterator[Retained]:
+        """Yield the messages from one of its offsets on."""
+        firsts, positions, counts, sizes, times_ms, dead_letters = self._load()
+        base = self.summary.offset
+        for at in range(bisect_right(firsts, offset - base) - 1, len(firsts)):
+            first = base + firsts[at]
+            end = first + counts[at]
+            info = _info_decoder.decode(dead_letters[at]) if at in dead_letters else None
+            yield Retained(offset, end - offset, sizes[at], 0, 1, positions[at] - first, times_ms[at], info)
+            offset = end
+
+    def offset_at(self, time_ms: int) -> int:
+        """Return the first offset that entered at this time or later. The segment must have one."""
+        runs = self._load()
+        return self.summary.offset + runs.firsts[bisect_left(runs.times_ms, time_ms)]
+
+    def bodies_between(self, start: int, end: int) -> list[tuple[int, int, int]]:
+        """Return position, count and size of the runs that overlap the positions [start, end)."""
+        runs, part = self._load(), slice(None)
+        if self.summary.is_ordered:
+            part = slice(max(0, bisect_right(runs.positions, start) - 1), bisect_left(runs.positions, end))
+        rows = zip(runs.positions[part], runs.counts[part], runs.sizes[part], strict=True)
+        return [row for row in rows if row[0] < end and row[0] + row[1] > start]
+
+    # --- checkpoints ---
+    def dump(self) -> bytes:
+        """Return the bytes of its page."""
+        runs = self._load()
+        return msgpack.encode(([column_bytes(each) for each in runs[:-1]], runs.dead_letters))
+
+    def encode(self, capture: Capture) -> bytes:
+        return self.dump()
+
+    def on_saved(self, read_page: ReadPage) -> None:
+        if self.is_closed:
+            self._runs, self._read_page = None, read_page
