@@ -51,6 +51,7 @@ nav:
       - routing.md
       - consuming.md
       - dead-letters.md
+      - streams.md
       - ttl.md
       - delayed-messages.md
       - retries.md

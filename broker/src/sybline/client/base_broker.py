@@ -26,6 +26,7 @@ from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
 from sybline.client.status import log
+from sybline.client.stream_cursor import StreamCursor, StreamStart
 from sybline.client.subscription import Subscription
 from sybline.client.timeouts import check_timeout, wait_limit_s
 from sybline.client.url import format_path
@@ -196,7 +197,16 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         return publisher
 
     def consume(
-        self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0, priority: int = 0
+        self,
+        queue: str,
+        *,
+        prefetch: int | None = None,
+        prefetch_bytes: int = 0,
+        priority: int = 0,
+        start: StreamStart | None = None,
+        reader: str = "",
+        filters: str | Iterable[str] = (),
+        match_unfiltered: bool = False,
     ) -> Consumer:
         """Return a consumer of a queue. Several consumers of one queue share its messages.
 
@@ -206,14 +216,21 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
                 of messages that the program processes concurrently, up to 100.
             prefetch_bytes: Delivery pauses while the unacked messages total this many bytes. 0 means no limit.
             priority: This consumer gets messages only while those with a higher priority have their prefetch full.
+            start: Where to begin in a stream: `"first"`, `"last"`, `"next"` (the default), an offset, a datetime, or an
+                age such as `"1h"`. Every consumer of a stream gets every message.
+            reader: A name under which the cluster stores the progress in a stream. A name that has an offset ignores
+                `start`. This consumer replaces the one that has the name.
+            filters: Only the messages of a stream whose header `x-stream-filter-value` has one of these values.
+            match_unfiltered: With `filters`, also the messages without that header.
         """
         if prefetch is not None:
             check_prefetch(prefetch, least=1)
         if prefetch_bytes < 0:
             raise ValueError(f"prefetch_bytes must not be below 0, as {prefetch_bytes} is")
         check_priority(priority)
+        cursor = StreamCursor(start, reader, filters, match_unfiltered=match_unfiltered)
         subscription = Subscription(
-            self._connection, self._publisher, queue, prefetch, prefetch_bytes, self._timeout, priority
+            self._connection, self._publisher, queue, prefetch, prefetch_bytes, self._timeout, priority, cursor
         )
         self._resources.subscriptions.add(subscription)
         return Consumer(subscription, self)
@@ -241,6 +258,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             key: The routing key to bind. Default: the name.
             dead_letters: Also create the dead-letter queue `NAME-dlq`.
             queue_type: `classic` or `quorum`, for a queue with RabbitMQ's defaults instead, as AMQP declares it.
+                `stream` for one that keeps its messages after they are read.
             arguments: RabbitMQ's arguments, such as `{"x-max-length": 10}`. They need a type.
             defaults: Limits in place of the cluster's defaults, such as `{"max_messages": 500}`. A policy may raise
                 them, and an existing queue need not have them.
@@ -268,6 +286,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             exclusive (bool): Allow one consumer, of this user, and delete the queue when it ends.
             auto_delete (bool): Delete the queue when its last consumer ends.
             expires_ms (int): Delete the queue after this long without a consumer, fetch or declaration.
+            retention_ms (int): Streams only: delete the messages that are older than this.
+            retention_bytes (int): Streams only: keep this many bytes of the newest bodies, and delete older messages.
 
         Raises:
             ValueError: an option is out of range.

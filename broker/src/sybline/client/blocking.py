@@ -25,6 +25,7 @@ from sybline.client.payload import Body, to_batch, to_bytes
 from sybline.client.publish_options import PublishKeywords, PublishOptions, read_options
 from sybline.client.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
+from sybline.client.stream_cursor import StreamStart
 from sybline.queue_options import QueueKeywords, QueueOptions
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
@@ -266,10 +267,28 @@ class BlockingBroker(BlockingExchangeMethods, compat.BrokerAliases):
         return BlockingPublisher(self._loop, self._here.publisher(), self)
 
     def consume(
-        self, queue: str, *, prefetch: int | None = None, prefetch_bytes: int = 0, priority: int = 0
+        self,
+        queue: str,
+        *,
+        prefetch: int | None = None,
+        prefetch_bytes: int = 0,
+        priority: int = 0,
+        start: StreamStart | None = None,
+        reader: str = "",
+        filters: str | Iterable[str] = (),
+        match_unfiltered: bool = False,
     ) -> BlockingConsumer:
         """Return a consumer of a queue. See `Broker.consume`."""
-        consumer = self._here.consume(queue, prefetch=prefetch, prefetch_bytes=prefetch_bytes, priority=priority)
+        consumer = self._here.consume(
+            queue,
+            prefetch=prefetch,
+            prefetch_bytes=prefetch_bytes,
+            priority=priority,
+            start=start,
+            reader=reader,
+            filters=filters,
+            match_unfiltered=match_unfiltered,
+        )
         return BlockingConsumer(self._loop, consumer, self)
 
     def create_queue(

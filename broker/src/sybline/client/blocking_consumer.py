@@ -47,6 +47,11 @@ class BlockingMessage(Delivered):
         """Whether the message may be redelivered, because its stream ended or its lease expired before the ack."""
         return self._message.is_lost
 
+    @property
+    def offset(self) -> int | None:
+        """The offset of the message in its stream, or None if it comes from an ordinary queue."""
+        return self._message.offset
+
     def ack(self, *, wait: bool = False, timeout: float | None = None) -> None:
         """Acknowledge the message, which removes it from its queue.
 
@@ -134,6 +139,11 @@ class BlockingConsumer:
 
     def __repr__(self) -> str:
         return f"<BlockingConsumer queue={self._consumer.subscription.queue!r}>"
+
+    @property
+    def missed(self) -> int:
+        """The messages of a stream that retention deleted before this consumer got them."""
+        return self._consumer.missed
 
     def __iter__(self) -> "BlockingConsumer":
         return self

@@ -51,6 +51,8 @@ class ConsumeStream:
         self.has_pending = asyncio.Event()
         self.is_ending = asyncio.Event()  # Set when the member will deliver no further message.
         self.is_over = False
+        self.missed: int | None = None  # It is set once the queue has turned out to be of the type stream.
+        self.redelivers = True  # Its unacked messages come again, except to a reader without a name.
         self.unacked = 0
         self.requests = 1  # The first request carries no acks.
         self.stored_requests = 0  # Requests whose acks are stored.
@@ -160,8 +162,8 @@ class ConsumeStream:
         if self._keepalive is not None:
             self._keepalive.cancel()
         in_progress = 0 if self._closing.is_set() else self.in_progress  # at a close, they are requeued on purpose
-        if in_progress or self.unconfirmed:
-            text = "queue %r: the stream ended with %d unacked messages and %d unconfirmed acks; expect redeliveries"
+        if self.redelivers and (in_progress or self.unconfirmed):
+            text = "queue %r: the RPC ended with %d unacked messages and %d unconfirmed acks; expect redeliveries"
             log.warning(text, self.queue, in_progress, self.unconfirmed)
 
     async def wait_until_stored(self, request: int, timeout_s: float) -> None:
@@ -184,8 +186,8 @@ class ConsumeStream:
             raise UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True) from None
         if request in self.late:
             raise _not_stored("a lease had expired", "LEASE_EXPIRED", is_certain=self.late[request])
-        if self.stored_requests < request:
-            raise _not_stored("the stream ended first", "STREAM_ENDED", is_certain=request > self.requests)
+        if self.stored_requests < request and self.redelivers:
+            raise _not_stored("the streaming RPC ended first", "STREAM_ENDED", is_certain=request > self.requests)
 
     async def flush(self, timeout_s: float) -> None:
         """Wait until all acks so far are stored, or raise as `wait_until_stored` does."""

@@ -56,6 +56,11 @@ class Consumer:
     def __repr__(self) -> str:
         return f"<Consumer queue={self.subscription.queue!r}>"
 
+    @property
+    def missed(self) -> int:
+        """The messages of a stream that retention deleted before this consumer got them."""
+        return self.subscription.cursor.missed
+
     def __aiter__(self) -> "Consumer":
         return self
 
@@ -67,7 +72,7 @@ class Consumer:
         while True:
             while subscription.messages:
                 message = subscription.messages.popleft()
-                if not message._stream.is_over:  # otherwise it is lost
+                if not (message._stream.is_over and message._stream.redelivers):  # otherwise it is lost
                     message._consumer = self
                     return message
             subscription.begin()

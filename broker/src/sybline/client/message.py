@@ -57,7 +57,13 @@ class Message(Delivered):
     @property
     def is_lost(self) -> bool:
         """Whether the message may be redelivered, because its stream ended or its lease expired before the ack."""
-        return self._request in self._stream.late or (self._stream.is_over and not self._is_stored())
+        stream = self._stream
+        return self._request in stream.late or (stream.is_over and stream.redelivers and not self._is_stored())
+
+    @property
+    def offset(self) -> int | None:
+        """The offset of the message in its stream, or None if it comes from an ordinary queue."""
+        return None if self._stream.missed is None else self.id
 
     def _is_stored(self) -> bool:
         """Return whether a member has confirmed the ack, nack or reject."""

@@ -25,8 +25,9 @@ class QueueInfo(compat.QueueInfoAliases):
         effective_options: `options` with the changes of its policies. `max_attempts` and `max_messages` are from here.
         policy: The name of the policy that matches the queue, or "".
         operator_policy: Likewise, the operator policy.
-        queue_type: `classic` or `quorum`, or "" for a queue that was declared without a type.
+        queue_type: `classic`, `quorum` or `stream`, or "" for a queue that was declared without a type.
         arguments: The arguments that it was declared with.
+        offsets: The offsets that a stream retains, or None for an ordinary queue.
     """
 
     ready: int
@@ -42,6 +43,7 @@ class QueueInfo(compat.QueueInfoAliases):
     operator_policy: str = ""
     queue_type: str = field(default="", compare=False)
     arguments: dict[str, Any] = field(default_factory=dict, compare=False)
+    offsets: range | None = None
 
     @classmethod
     def from_proto(cls, queue: queues_pb2.Queue) -> "QueueInfo":
@@ -61,4 +63,5 @@ class QueueInfo(compat.QueueInfoAliases):
             operator_policy=queue.operator_policy,
             queue_type=queue.definition.type,
             arguments=json.loads(queue.definition.arguments or "{}"),
+            offsets=range(queue.stream.first_offset, queue.stream.next_offset) if queue.HasField("stream") else None,
         )

@@ -17,12 +17,13 @@ import grpc
 from sybline.client.connection import Connection, SessionChannel
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
-from sybline.client.errors import BrokerError, UnavailableError
+from sybline.client.errors import BrokerError, UnavailableError, from_rpc
 from sybline.client.handlers import Backoff
 from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
 from sybline.client.publisher import Publisher
 from sybline.client.retries import PAUSE_S
+from sybline.client.stream_cursor import StreamCursor
 from sybline.client.streams import run_duplex
 from sybline.client.timeouts import wait_limit_s
 from sybline.util.large_field import LargeField
@@ -49,8 +50,10 @@ class Subscription:
         prefetch_bytes: int,
         timeout: float,
         priority: int = 0,
+        cursor: StreamCursor | None = None,
     ) -> None:
         self._priority = priority
+        self.cursor = cursor or StreamCursor()
         self.timeout = timeout  # The broker's timeout.
         self.is_stopped = False  # the program gets no further message
         self.messages: deque[Message] = deque()
@@ -209,6 +212,8 @@ class Subscription:
             finally:
                 ending.cancel()
             if stream.is_ending.is_set():
+                if self.cursor.is_named:  # The next call fences this one, and repeats what is unacked by then.
+                    await asyncio.wait((serving,), timeout=_CLOSE_S)
                 pause_s = PAUSE_S[0]
                 continue
             serving.result()
@@ -255,19 +260,25 @@ class Subscription:
             credit_bytes=self._prefetch_bytes,
             subscription=self._name,
             priority=self._priority,
+            stream=self.cursor.next_options(),
         )
         try:
             await run_duplex(
                 call, self._read(call, stream, session), stream.send_acks(call, first, self._apply_prefetch)
             )
         except grpc.aio.AioRpcError as error:
-            self._connection.recover(session, error)
+            # After a reset, the reader continues at the new offset. Otherwise the next call fails at once.
+            if stream.missed is None or from_rpc(error).reason != "READER_FENCED":
+                self._connection.recover(session, error)
         finally:
             stream.end()
 
     async def _read(self, call: Any, stream: ConsumeStream, session: SessionChannel) -> None:
         while (raw := await call.read()) is not grpc.aio.EOF:
             response, bodies, start, _ = _BODIES.decode(raw)
+            if stream.missed is not None or response.HasField("stream"):
+                stream.missed = self.cursor.follow(self.queue, response, stream.missed)
+                stream.redelivers = self.cursor.is_named
             if response.ids and not (self.is_stopped or self._closing.is_set()):
                 self._take(stream, response, bodies, start)
             stream.note_response(response)

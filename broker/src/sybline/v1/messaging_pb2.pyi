@@ -38,21 +38,29 @@ class PublishMessageResponse(_message.Message):
     def __init__(self, skipped_queues: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class FetchMessagesRequest(_message.Message):
-    __slots__ = ("queue", "max_messages")
+    __slots__ = ("queue", "max_messages", "stream", "cursor")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
     queue: str
     max_messages: int
-    def __init__(self, queue: _Optional[str] = ..., max_messages: _Optional[int] = ...) -> None: ...
+    stream: _streams_pb2.StreamOptions
+    cursor: str
+    def __init__(self, queue: _Optional[str] = ..., max_messages: _Optional[int] = ..., stream: _Optional[_Union[_streams_pb2.StreamOptions, _Mapping]] = ..., cursor: _Optional[str] = ...) -> None: ...
 
 class FetchMessagesResponse(_message.Message):
-    __slots__ = ("messages",)
+    __slots__ = ("messages", "cursor", "missed")
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
     messages: _containers.RepeatedCompositeFieldContainer[FetchedMessage]
-    def __init__(self, messages: _Optional[_Iterable[_Union[FetchedMessage, _Mapping]]] = ...) -> None: ...
+    cursor: str
+    missed: int
+    def __init__(self, messages: _Optional[_Iterable[_Union[FetchedMessage, _Mapping]]] = ..., cursor: _Optional[str] = ..., missed: _Optional[int] = ...) -> None: ...
 
 class FetchedMessage(_message.Message):
-    __slots__ = ("id", "body", "headers", "routing_key", "exchange", "priority", "group", "published_ms", "failures", "deliveries", "dead_letter")
+    __slots__ = ("id", "body", "headers", "routing_key", "exchange", "priority", "group", "published_ms", "failures", "deliveries", "dead_letter", "offset")
     ID_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
@@ -64,6 +72,7 @@ class FetchedMessage(_message.Message):
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     body: bytes
     headers: _streams_pb2.Headers
@@ -75,4 +84,5 @@ class FetchedMessage(_message.Message):
     failures: int
     deliveries: int
     dead_letter: _streams_pb2.DeadLetter
-    def __init__(self, id: _Optional[bytes] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., routing_key: _Optional[str] = ..., exchange: _Optional[str] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., published_ms: _Optional[int] = ..., failures: _Optional[int] = ..., deliveries: _Optional[int] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ...) -> None: ...
+    offset: int
+    def __init__(self, id: _Optional[bytes] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., routing_key: _Optional[str] = ..., exchange: _Optional[str] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., published_ms: _Optional[int] = ..., failures: _Optional[int] = ..., deliveries: _Optional[int] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., offset: _Optional[int] = ...) -> None: ...

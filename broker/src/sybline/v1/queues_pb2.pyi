@@ -24,6 +24,7 @@ class MessageState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     MESSAGE_STATE_WAITING: _ClassVar[MessageState]
     MESSAGE_STATE_SCHEDULED: _ClassVar[MessageState]
     MESSAGE_STATE_BLOCKED: _ClassVar[MessageState]
+    MESSAGE_STATE_RETAINED: _ClassVar[MessageState]
 CONSUMER_KIND_UNSPECIFIED: ConsumerKind
 CONSUMER_KIND_STREAM: ConsumerKind
 CONSUMER_KIND_POLLING: ConsumerKind
@@ -34,9 +35,10 @@ MESSAGE_STATE_DELAYED: MessageState
 MESSAGE_STATE_WAITING: MessageState
 MESSAGE_STATE_SCHEDULED: MessageState
 MESSAGE_STATE_BLOCKED: MessageState
+MESSAGE_STATE_RETAINED: MessageState
 
 class Queue(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition", "stream")
     class OptionSourcesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -60,6 +62,7 @@ class Queue(_message.Message):
     EFFECTIVE_OPTIONS_FIELD_NUMBER: _ClassVar[int]
     OPTION_SOURCES_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
@@ -76,7 +79,38 @@ class Queue(_message.Message):
     effective_options: QueueOptions
     option_sources: _containers.ScalarMap[str, str]
     definition: QueueDefinition
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ...) -> None: ...
+    stream: StreamCounts
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ...) -> None: ...
+
+class StreamCounts(_message.Message):
+    __slots__ = ("messages", "first_offset", "next_offset", "first_ms", "readers", "held")
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    FIRST_MS_FIELD_NUMBER: _ClassVar[int]
+    READERS_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
+    messages: int
+    first_offset: int
+    next_offset: int
+    first_ms: int
+    readers: int
+    held: bool
+    def __init__(self, messages: _Optional[int] = ..., first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_ms: _Optional[int] = ..., readers: _Optional[int] = ..., held: _Optional[bool] = ...) -> None: ...
+
+class NamedReader(_message.Message):
+    __slots__ = ("name", "offset", "lag", "missed", "idle_ms")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    LAG_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
+    IDLE_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    offset: int
+    lag: int
+    missed: int
+    idle_ms: int
+    def __init__(self, name: _Optional[str] = ..., offset: _Optional[int] = ..., lag: _Optional[int] = ..., missed: _Optional[int] = ..., idle_ms: _Optional[int] = ...) -> None: ...
 
 class QueueDefinition(_message.Message):
     __slots__ = ("type", "durable", "arguments", "options", "defaults")
@@ -135,7 +169,7 @@ class PartialLimits(_message.Message):
     def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
 
 class QueueOptions(_message.Message):
-    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key")
+    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes")
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -155,6 +189,8 @@ class QueueOptions(_message.Message):
     LIMITS_EXCLUDE_UNACKED_FIELD_NUMBER: _ClassVar[int]
     DROP_UNROUTABLE_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     EMPTY_DEAD_LETTER_ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_BYTES_FIELD_NUMBER: _ClassVar[int]
     max_messages: int
     max_bytes: int
     max_attempts: int
@@ -174,7 +210,9 @@ class QueueOptions(_message.Message):
     limits_exclude_unacked: bool
     drop_unroutable_dead_letters: bool
     empty_dead_letter_routing_key: bool
-    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ...) -> None: ...
+    retention_ms: int
+    retention_bytes: int
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ...) -> None: ...
 
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")
@@ -488,7 +526,7 @@ class PurgeQueueResponse(_message.Message):
     def __init__(self, purged: _Optional[int] = ...) -> None: ...
 
 class PeekMessagesRequest(_message.Message):
-    __slots__ = ("name", "page_size", "after", "body_bytes_max", "session", "id", "body_offset")
+    __slots__ = ("name", "page_size", "after", "body_bytes_max", "session", "id", "body_offset", "start")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
@@ -496,6 +534,7 @@ class PeekMessagesRequest(_message.Message):
     SESSION_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     BODY_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
     name: str
     page_size: int
     after: int
@@ -503,7 +542,8 @@ class PeekMessagesRequest(_message.Message):
     session: str
     id: int
     body_offset: int
-    def __init__(self, name: _Optional[str] = ..., page_size: _Optional[int] = ..., after: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., session: _Optional[str] = ..., id: _Optional[int] = ..., body_offset: _Optional[int] = ...) -> None: ...
+    start: str
+    def __init__(self, name: _Optional[str] = ..., page_size: _Optional[int] = ..., after: _Optional[int] = ..., body_bytes_max: _Optional[int] = ..., session: _Optional[str] = ..., id: _Optional[int] = ..., body_offset: _Optional[int] = ..., start: _Optional[str] = ...) -> None: ...
 
 class PeekMessagesResponse(_message.Message):
     __slots__ = ("messages", "next")
@@ -566,3 +606,67 @@ class RedriveMessagesResponse(_message.Message):
     MOVED_FIELD_NUMBER: _ClassVar[int]
     moved: int
     def __init__(self, moved: _Optional[int] = ...) -> None: ...
+
+class ReplayStreamRequest(_message.Message):
+    __slots__ = ("name", "target", "start", "end")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    target: str
+    start: str
+    end: str
+    def __init__(self, name: _Optional[str] = ..., target: _Optional[str] = ..., start: _Optional[str] = ..., end: _Optional[str] = ...) -> None: ...
+
+class ReplayStreamResponse(_message.Message):
+    __slots__ = ("replayed", "next_offset", "end_offset")
+    REPLAYED_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    END_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    replayed: int
+    next_offset: int
+    end_offset: int
+    def __init__(self, replayed: _Optional[int] = ..., next_offset: _Optional[int] = ..., end_offset: _Optional[int] = ...) -> None: ...
+
+class ListReadersRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class ListReadersResponse(_message.Message):
+    __slots__ = ("readers",)
+    READERS_FIELD_NUMBER: _ClassVar[int]
+    readers: _containers.RepeatedCompositeFieldContainer[NamedReader]
+    def __init__(self, readers: _Optional[_Iterable[_Union[NamedReader, _Mapping]]] = ...) -> None: ...
+
+class ResetReaderRequest(_message.Message):
+    __slots__ = ("name", "reader", "start")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    READER_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    reader: str
+    start: str
+    def __init__(self, name: _Optional[str] = ..., reader: _Optional[str] = ..., start: _Optional[str] = ...) -> None: ...
+
+class ResetReaderResponse(_message.Message):
+    __slots__ = ("offset",)
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    offset: int
+    def __init__(self, offset: _Optional[int] = ...) -> None: ...
+
+class DeleteReaderRequest(_message.Message):
+    __slots__ = ("name", "reader")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    READER_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    reader: str
+    def __init__(self, name: _Optional[str] = ..., reader: _Optional[str] = ...) -> None: ...
+
+class DeleteReaderResponse(_message.Message):
+    __slots__ = ("unchanged",)
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    unchanged: bool
+    def __init__(self, unchanged: _Optional[bool] = ...) -> None: ...

@@ -104,6 +104,26 @@ class QueuesStub:
                 request_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesResponse.FromString,
                 _registered_method=True)
+        self.ReplayStream = channel.unary_unary(
+                '/sybline.v1.Queues/ReplayStream',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ReplayStreamRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ReplayStreamResponse.FromString,
+                _registered_method=True)
+        self.ListReaders = channel.unary_unary(
+                '/sybline.v1.Queues/ListReaders',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ListReadersRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ListReadersResponse.FromString,
+                _registered_method=True)
+        self.ResetReader = channel.unary_unary(
+                '/sybline.v1.Queues/ResetReader',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.ResetReaderRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.ResetReaderResponse.FromString,
+                _registered_method=True)
+        self.DeleteReader = channel.unary_unary(
+                '/sybline.v1.Queues/DeleteReader',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderResponse.FromString,
+                _registered_method=True)
         self.SetQueueOwner = channel.unary_unary(
                 '/sybline.v1.Queues/SetQueueOwner',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.SetQueueOwnerRequest.SerializeToString,
@@ -227,6 +247,35 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReplayStream(self, request, context):
+        """Add the next messages of a range of a stream to a queue, at most 1,000. A message that the queue still has is not
+        added again. Needs RedriveQueue on both.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListReaders(self, request, context):
+        """List the named readers of a stream. Needs the same permissions as ListQueues.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ResetReader(self, request, context):
+        """Move the stored offset of a named reader, and fence its consumer. Needs PurgeQueue on the stream.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteReader(self, request, context):
+        """Delete a named reader, and fence its consumer. Also OK if it does not exist. Needs PurgeQueue on the stream.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def SetQueueOwner(self, request, context):
         """For controllers: set or remove the owner of a queue, if it has the expected one or the new one. Needs CreateQueue.
         """
@@ -314,6 +363,26 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.RedriveMessages,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMessagesResponse.SerializeToString,
+            ),
+            'ReplayStream': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReplayStream,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ReplayStreamRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ReplayStreamResponse.SerializeToString,
+            ),
+            'ListReaders': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListReaders,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ListReadersRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ListReadersResponse.SerializeToString,
+            ),
+            'ResetReader': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResetReader,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.ResetReaderRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.ResetReaderResponse.SerializeToString,
+            ),
+            'DeleteReader': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteReader,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderResponse.SerializeToString,
             ),
             'SetQueueOwner': grpc.unary_unary_rpc_method_handler(
                     servicer.SetQueueOwner,
@@ -704,6 +773,114 @@ class Queues:
             '/sybline.v1.Queues/RedriveMessages',
             sybline_dot_v1_dot_queues__pb2.RedriveMessagesRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.RedriveMessagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReplayStream(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ReplayStream',
+            sybline_dot_v1_dot_queues__pb2.ReplayStreamRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ReplayStreamResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListReaders(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ListReaders',
+            sybline_dot_v1_dot_queues__pb2.ListReadersRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ListReadersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResetReader(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ResetReader',
+            sybline_dot_v1_dot_queues__pb2.ResetReaderRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.ResetReaderResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteReader(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/DeleteReader',
+            sybline_dot_v1_dot_queues__pb2.DeleteReaderRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.DeleteReaderResponse.FromString,
             options,
             channel_credentials,
             insecure,

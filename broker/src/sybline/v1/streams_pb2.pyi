@@ -107,7 +107,7 @@ class PublishRefusal(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., count: _Optional[int] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., text: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer", "subscription", "priority")
+    __slots__ = ("queue", "credit", "done", "returned", "rejected", "return_delays_ms", "credit_bytes", "keepalive", "awaits_answer", "subscription", "priority", "stream")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +119,7 @@ class ConsumeRequest(_message.Message):
     AWAITS_ANSWER_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     queue: str
     credit: int
     done: MessageRanges
@@ -130,7 +131,30 @@ class ConsumeRequest(_message.Message):
     awaits_answer: bool
     subscription: str
     priority: int
-    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ..., subscription: _Optional[str] = ..., priority: _Optional[int] = ...) -> None: ...
+    stream: StreamOptions
+    def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ..., subscription: _Optional[str] = ..., priority: _Optional[int] = ..., stream: _Optional[_Union[StreamOptions, _Mapping]] = ...) -> None: ...
+
+class StreamOptions(_message.Message):
+    __slots__ = ("start", "reader", "filters", "match_unfiltered", "reconnect")
+    START_FIELD_NUMBER: _ClassVar[int]
+    READER_FIELD_NUMBER: _ClassVar[int]
+    FILTERS_FIELD_NUMBER: _ClassVar[int]
+    MATCH_UNFILTERED_FIELD_NUMBER: _ClassVar[int]
+    RECONNECT_FIELD_NUMBER: _ClassVar[int]
+    start: str
+    reader: str
+    filters: _containers.RepeatedScalarFieldContainer[str]
+    match_unfiltered: bool
+    reconnect: bool
+    def __init__(self, start: _Optional[str] = ..., reader: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., match_unfiltered: _Optional[bool] = ..., reconnect: _Optional[bool] = ...) -> None: ...
+
+class StreamProgress(_message.Message):
+    __slots__ = ("start_offset", "missed")
+    START_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    MISSED_FIELD_NUMBER: _ClassVar[int]
+    start_offset: int
+    missed: int
+    def __init__(self, start_offset: _Optional[int] = ..., missed: _Optional[int] = ...) -> None: ...
 
 class MessageRanges(_message.Message):
     __slots__ = ("ids", "counts")
@@ -141,7 +165,7 @@ class MessageRanges(_message.Message):
     def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ConsumeResponse(_message.Message):
-    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers", "destinations", "destination_numbers", "priorities", "groups")
+    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers", "destinations", "destination_numbers", "priorities", "groups", "stream")
     IDS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
@@ -160,6 +184,7 @@ class ConsumeResponse(_message.Message):
     DESTINATION_NUMBERS_FIELD_NUMBER: _ClassVar[int]
     PRIORITIES_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
+    STREAM_FIELD_NUMBER: _ClassVar[int]
     ids: _containers.RepeatedScalarFieldContainer[int]
     counts: _containers.RepeatedScalarFieldContainer[int]
     sizes: _containers.RepeatedScalarFieldContainer[int]
@@ -178,7 +203,8 @@ class ConsumeResponse(_message.Message):
     destination_numbers: _containers.RepeatedScalarFieldContainer[int]
     priorities: _containers.RepeatedScalarFieldContainer[int]
     groups: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
+    stream: StreamProgress
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ..., stream: _Optional[_Union[StreamProgress, _Mapping]] = ...) -> None: ...
 
 class DeadLetter(_message.Message):
     __slots__ = ("queue", "reason", "failures", "first_failed_ms", "last_failed_ms", "deaths")

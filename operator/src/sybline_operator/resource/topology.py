@@ -112,9 +112,10 @@ class QueueSpec(SharedOptions, InVhost):
         max_items=256,
         list_type="set",
     )
-    type: Literal["classic", "quorum"] | None = field(
+    type: Literal["classic", "quorum", "stream"] | None = field(
         "Gives the queue RabbitMQ's defaults, as a declaration over AMQP does: it has no default limits, and "
-        "x-max-length or a policy's max-length drops its oldest messages.",
+        "x-max-length or a policy's max-length drops its oldest messages. A stream keeps its messages after they are "
+        "read. A queue cannot become a stream, nor the reverse.",
         None,
     )
     arguments: Json = field(
@@ -179,6 +180,12 @@ class QueueSpec(SharedOptions, InVhost):
         "Deletes the queue and its messages after this long without a consumer, fetch or declaration; at least 1s. "
         "The operator then creates it again, empty. By default, it never expires.",
         None,
+    )
+    retention: DurationText | None = field(
+        "Streams only. Deletes the messages that are older than this, such as 7d; at least 1s.", None
+    )
+    retention_bytes: Bytes | None = field(
+        "Streams only. Keeps this many bytes of the newest bodies, such as 5Gi, and deletes older messages.", None
     )
     dead_letters: bool = field("Also creates the dead-letter queue NAME-dlq. It cannot be changed.", False)
     dead_letter_queue: Json = field("Options of the dead-letter queue.", {}, shape=DeadLetterOptions)

@@ -68,6 +68,7 @@ class StreamAdministration:
 
     def _show(self, request: pb.PeekMessagesRequest, offset: int, row: Row, run: Retained) -> pb.StoredMessage:
         body, label = row.bodies[(offset - row.position) * row.size :][request.body_offset : row.size], row.label
+        info = run.dead_letter_info
         return pb.StoredMessage(
             id=offset,
             state=pb.MESSAGE_STATE_RETAINED,
@@ -76,7 +77,7 @@ class StreamAdministration:
             size=row.size,
             age_ms=max(0, self._now_ms() + self._machine().calendar.timer_offset_ms - run.entered_ms),
             headers=read_header_set(row.headers) if row.headers else None,
-            dead_letter=run.dead_letter_info and show_dead_letter(run.dead_letter_info, wall_time(self._api_context)),
+            dead_letter=None if info is None else show_dead_letter(info, wall_time(self._api_context)),
             destination={"exchange": label.exchange, "routing_key": label.routing_key},
             priority=label.priority,
             group=label.group,

@@ -82,7 +82,7 @@ def read_consumer_arguments(arguments: Mapping[str, object]) -> ReadOptions:
         raise ValueError(f"invalid arg '{_UNFILTERED}': it must be a boolean")  # noqa: TRY004 - it is input
     if not all(isinstance(each, str) for each in filters):
         raise ValueError(f"invalid arg '{_FILTER}': it must be a string or an array of strings")
-    return ReadOptions(_read_offset(arguments.get(OFFSET, "next")), name, frozenset(filters), unfiltered)
+    return ReadOptions(_read_offset(arguments.get(OFFSET, "next")), name, frozenset(map(str, filters)), unfiltered)
 
 
 def _read_offset(value: object) -> Start:

@@ -168,6 +168,8 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
         return Rejected(Reason.OPTION_FIXED, queue.name, ("type",))
     if declared.type.is_stream and retry_limit > 0:
         return Rejected(Reason.NOT_FOR_STREAMS, queue.name, ("max_attempts",))
+    if declared.type.is_stream and limits.STREAM_MESSAGES_MAX < config.size < limits.QUEUE_NUMBER_MAX:
+        return Rejected(Reason.NOT_FOR_STREAMS, queue.name, (f"max_messages above {limits.STREAM_MESSAGES_MAX}",))
     if declared == queue.declared:
         return Done(changed=False)
 

@@ -79,7 +79,9 @@ class Segment(Paged):
         super().__init__()
         self.summary = summary
         self.is_closed = False
-        self._runs: _Runs | None = _Runs.decode(page) if page else _Runs._make((*map(array, _CODES), {}))
+        self._runs: _Runs | None = (
+            _Runs.decode(page) if page else _Runs._make((*(column_from(code, b"") for code in _CODES), {}))
+        )
         self._read_page: ReadPage | None = None
 
     def append(self, run: Run, now_ms: int) -> None:

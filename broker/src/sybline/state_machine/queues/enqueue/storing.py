@@ -20,7 +20,6 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.sizes import OWN_SIZES, join_sizes
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
-from sybline.util.binary import NUMBERS
 
 RELEASED_PER_TICK_MAX: Final = 400  # Each message takes 20 to 60 us, and a tick cannot be interrupted.
 _MARKED_COST: Final = 2  # A message with marks or a TTL counts as this many, and so does each queue.
@@ -95,11 +94,11 @@ def _release(state: State, queue: Queue, budget: int) -> int:
     has_marks = bool(tables.marks.messages or tables.header_sizes.messages or queue.options.message_ttl_ms)
     cost = _MARKED_COST if has_marks else 1
     rows = tables.schedule.take_due(state.timer_ms, max(1, budget // cost))
+    positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
     if queue.history is not None:
         for row in rows:
             _store_due(state, queue, row[0], row)
-        return _MARKED_COST + cost * sum([row[1] for row in rows])
-    positions = [position for row in rows for position in range(row[0], row[0] + row[1])]
+        return _MARKED_COST + cost * len(positions)
     key = queue.next_key(state.first_free_key, len(positions))
     assert key is not None, "a tick moves far fewer messages than an entry has keys"
     _append_due(state, queue, key, rows, has_marks=has_marks)

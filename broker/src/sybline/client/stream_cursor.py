@@ -1,0 +1,58 @@
+"""Where a consumer is in a stream, so that it continues there after a reconnect."""
+
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+from typing import TypeAlias
+
+from sybline.client.status import log
+from sybline.v1 import streams_pb2 as pb
+
+StreamStart: TypeAlias = str | int | datetime | timedelta
+
+
+def write_start(start: StreamStart) -> str:
+    """Return a place in a stream as the API takes it. The member validates a text."""
+    if isinstance(start, datetime):
+        return start.astimezone().isoformat()
+    if isinstance(start, timedelta):
+        return f"{start // timedelta(milliseconds=1)}ms"
+    return str(start)
+
+
+class StreamCursor:
+    """It has no effect if the queue turns out to be an ordinary one."""
+
+    def __init__(
+        self,
+        start: StreamStart | None = None,
+        reader: str = "",
+        filters: str | Iterable[str] = (),
+        *,
+        match_unfiltered: bool = False,
+    ) -> None:
+        self._options = pb.StreamOptions(
+            start="" if start is None else write_start(start),
+            reader=reader,
+            filters=[filters] if isinstance(filters, str) else filters,
+            match_unfiltered=match_unfiltered,
+        )
+        self.is_named = bool(reader)
+        self.missed = 0
+        self._next: int | None = None  # The offset behind the last received message, once a call has opened.
+
+    def next_options(self) -> pb.StreamOptions | None:
+        """Return the options of the next call."""
+        if self._next is not None:
+            self._options.start, self._options.reconnect = str(self._next), True
+        return self._options if self._options.ListFields() else None
+
+    def follow(self, queue: str, response: pb.ConsumeResponse, missed_before: int | None) -> int:
+        """Record a response of a call on a stream, and return the call's total of missed messages."""
+        if missed_before is None or self._next is None:
+            self._next, missed_before = response.stream.start_offset, 0
+        if (missed := max(0, response.stream.missed - missed_before)) > 0:
+            self.missed += missed
+            log.warning("stream %r: retention deleted %d messages before this reader got them", queue, missed)
+        if response.ids:
+            self._next = response.ids[-1] + response.counts[-1]
+        return missed_before + missed

@@ -1,0 +1,131 @@
+"""The rules of docs/streams.md."""
+
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+from sybline import Broker, BrokerError, Consumer, Message
+
+
+async def fill(broker: Broker, messages: int, **options: Any) -> None:
+    await broker.create_queue("s", queue_type="stream", **options)
+    for number in range(messages):
+        await broker.publish("s", b"%d" % number)
+
+
+async def read(consumer: Consumer, messages: int) -> list[Message]:
+    return [await anext(consumer) for _ in range(messages)]
+
+
+@pytest.mark.parametrize(
+    ("start", "first"),
+    [
+        ("first", 0),
+        ("last", 2),
+        (1, 1),
+        (0, 0),
+        ("1h", 0),
+        (timedelta(days=1), 0),
+        (datetime(2001, 1, 1, tzinfo=UTC), 0),
+    ],
+)
+async def test_every_reader_gets_the_messages_from_its_start_on(broker: Broker, start: Any, first: int) -> None:
+    await fill(broker, 3)
+    for _ in range(2):
+        async with broker.consume("s", start=start, prefetch=1) as consumer:
+            for offset in range(first, 3):
+                async with await anext(consumer) as message:
+                    assert (message.offset, message.body) == (offset, b"%d" % offset)
+    info = await broker.queue_info("s")
+    assert (info.offsets, info.ready) == (range(3), 0)
+
+
+async def test_delayed_messages_and_dead_letters_get_their_offsets_when_they_arrive(broker: Broker) -> None:
+    await fill(broker, 0)
+    await broker.create_queue("q", dead_letter_routing_key="s")
+    await broker.publish("q", b"dead")
+    await broker.publish("s", b"much later", delay=3600)
+    await broker.publish("s", b"later", delay=0.01)
+    async with broker.consume("s", start="first") as reader, broker.consume("q") as worker:
+        assert (await anext(reader)).body == b"later"
+        await (await anext(worker)).reject()
+        message = await anext(reader)
+    assert message.dead_letter is not None
+    assert (message.offset, message.body, message.dead_letter.queue) == (1, b"dead", "q")
+
+
+async def test_a_named_reader_resumes_after_its_last_contiguous_ack(broker: Broker) -> None:
+    await fill(broker, 4)
+    async with broker.consume("s", start="first", reader="r", prefetch=4) as consumer:
+        messages = await read(consumer, 4)
+        messages[0].ack()
+        messages[1].reject()
+        await messages[3].ack()
+    async with broker.consume("s", start="first", reader="r", prefetch=4) as consumer:
+        assert [each.offset for each in await read(consumer, 2)] == [2, 3]
+
+
+async def test_a_named_reader_gets_a_nacked_message_again(broker: Broker) -> None:
+    await fill(broker, 1)
+    async with broker.consume("s", start="first", reader="r") as consumer:
+        (await anext(consumer)).nack(delay=0.01)
+        again = await anext(consumer)
+    assert (again.offset, again.failures) == (0, 1)
+
+
+async def test_a_replaced_reader_is_fenced(broker: Broker) -> None:
+    await fill(broker, 1)
+    async with broker.consume("s", start="first", reader="r") as old, broker.consume("s", reader="r") as new:
+        stale = await anext(old)
+        assert (await anext(new)).offset == 0
+        with pytest.raises(BrokerError):
+            await stale.ack()
+        with pytest.raises(BrokerError, match="replaced by another instance"):
+            await anext(old)
+    async with broker.consume("s", reader="r") as third:
+        assert (await anext(third)).offset == 0
+
+
+@pytest.mark.parametrize(("unfiltered", "offsets"), [(False, [1, 4]), (True, [1, 2, 4])])
+async def test_a_filter_is_exact_and_does_not_hold_back_the_offset(
+    broker: Broker, unfiltered: bool, offsets: list[int]
+) -> None:
+    await fill(broker, 0)
+    for value in ("us", "eu", "", "us", "eu"):
+        await broker.publish("s", b"x", {"x-stream-filter-value": value} if value else {})
+    async with broker.consume(
+        "s", start=0, reader="r", filters="eu", match_unfiltered=unfiltered, prefetch=1
+    ) as reader:
+        for offset in offsets:
+            async with await anext(reader) as message:
+                assert message.offset == offset
+    await broker.publish("s", b"x")
+    async with broker.consume("s", reader="r") as reader:
+        assert (await anext(reader)).offset == 5
+
+
+async def test_a_full_stream_rejects_publishes_and_deletes_nothing(broker: Broker) -> None:
+    await fill(broker, 2, max_bytes=2)
+    with pytest.raises(BrokerError, match="full"):
+        await broker.publish("s", b"x", timeout=0)
+    assert (await broker.queue_info("s")).offsets == range(2)
+
+
+@pytest.mark.parametrize("option", [{"message_ttl_ms": 100}, {"max_attempts": 3}, {"max_messages": 100_000_001}])
+async def test_an_option_without_a_meaning_is_rejected_by_name(broker: Broker, option: dict[str, Any]) -> None:
+    with pytest.raises(BrokerError, match=next(iter(option))):
+        await fill(broker, 0, **option)
+    await fill(broker, 0)
+    with pytest.raises(BrokerError, match=next(iter(option))):
+        await broker.update_queue("s", **option)
+
+
+async def test_an_ordinary_queue_has_neither_retention_nor_offsets(broker: Broker) -> None:
+    await broker.create_queue("s")
+    with pytest.raises(BrokerError, match="retention_ms"):
+        await broker.update_queue("s", retention_ms="1h")
+    with pytest.raises(BrokerError, match="not a stream"):
+        await anext(broker.consume("s", start="first"))
+    with pytest.raises(BrokerError, match="x-queue-type"):
+        await fill(broker, 0)
