@@ -2277,9 +2277,10 @@ spec:
                 x-kubernetes-list-type: set
               type:
                 description: 'Gives the queue RabbitMQ''s defaults, as a declaration over AMQP does: it has no default limits,
-                  and x-max-length or a policy''s max-length drops its oldest messages.'
+                  and x-max-length or a policy''s max-length drops its oldest messages. A stream keeps its messages after
+                  they are read. A queue cannot become a stream, nor the reverse.'
                 type: string
-                enum: [classic, quorum]
+                enum: [classic, quorum, stream]
               arguments:
                 description: 'RabbitMQ''s arguments, such as x-max-length: 1000. They need a type, and the other fields override
                   them.'
@@ -2353,6 +2354,20 @@ spec:
                 type: string
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
+              retention:
+                description: Streams only. Deletes the messages that are older than this, such as 7d; at least 1s.
+                type: string
+                maxLength: 32
+                pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
+              retentionBytes:
+                description: Streams only. Keeps this many bytes of the newest bodies, such as 5Gi, and deletes older messages.
+                x-kubernetes-int-or-string: true
+                anyOf:
+                - type: integer
+                - type: string
+                minimum: 0
+                maxLength: 24
+                pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
               deadLetters:
                 description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
                 type: boolean

@@ -52,6 +52,9 @@ class _Cursor(NamedTuple):
     offset: int
     token: bytes  # Of a named reader.
 
+    def write(self, offset: int) -> str:
+        return f"{self.number}-{offset}-{self.token.hex()}"
+
 
 class _Poll:
     """A long poll, as a `TurnTaker`."""
@@ -79,7 +82,7 @@ class StreamFetch:
         self._held = ExitStack()  # The memory of the response.
         call.on_done(self._held.close)
 
-    async def serve(self, encode: Callable[[Rows], bytes]) -> bytes:
+    async def serve(self, encode: Callable[[Rows, Callable[[int], str]], bytes]) -> bytes:
         """Return the next messages, and the cursor behind them."""
         call, now_s = self._call, asyncio.get_running_loop().time
         wait_s = read_wait_ms(call.headers.get(WAIT_KEY, "0")) / 1000
@@ -97,8 +100,8 @@ class StreamFetch:
             await (self._wait(cursor, waits_until_s) if is_at_end else asyncio.sleep(0))
         self._streams.turns.delivered[cursor.number] += rows.messages
         self._streams.turns.missed[cursor.number] += missed
-        text = f"{cursor.number}-{cursor.offset}-{cursor.token.hex()}"
-        return encode(rows) + pb.FetchMessagesResponse(cursor=text, missed=missed).SerializeToString()
+        progress = pb.FetchMessagesResponse(cursor=cursor.write(cursor.offset), missed=missed)
+        return encode(rows, cursor.write) + progress.SerializeToString()
 
     async def _begin(self) -> _Cursor:
         call, request, name = self._call, self._request, self._options.name

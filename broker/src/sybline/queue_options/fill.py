@@ -5,7 +5,7 @@ from typing import Any
 
 def count_messages(counts: Any) -> int:
     """Return the messages in all states, given the proto message QueueCounts. Blocked ones are part of `ready`."""
-    return int(counts.ready + counts.leased + counts.delayed + counts.waiting + counts.scheduled)
+    return int(counts.ready + counts.leased + counts.delayed + counts.waiting + counts.scheduled + counts.retained)
 
 
 def fill_ratios(messages: int, messages_max: int, size_bytes: int, bytes_max: int) -> dict[str, float]:

@@ -60,7 +60,7 @@ class FetchMessagesResponse(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[FetchedMessage, _Mapping]]] = ..., cursor: _Optional[str] = ..., missed: _Optional[int] = ...) -> None: ...
 
 class FetchedMessage(_message.Message):
-    __slots__ = ("id", "body", "headers", "routing_key", "exchange", "priority", "group", "published_ms", "failures", "deliveries", "dead_letter", "offset")
+    __slots__ = ("id", "body", "headers", "routing_key", "exchange", "priority", "group", "published_ms", "failures", "deliveries", "dead_letter", "offset", "cursor")
     ID_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +73,7 @@ class FetchedMessage(_message.Message):
     DELIVERIES_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     body: bytes
     headers: _streams_pb2.Headers
@@ -85,4 +86,5 @@ class FetchedMessage(_message.Message):
     deliveries: int
     dead_letter: _streams_pb2.DeadLetter
     offset: int
-    def __init__(self, id: _Optional[bytes] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., routing_key: _Optional[str] = ..., exchange: _Optional[str] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., published_ms: _Optional[int] = ..., failures: _Optional[int] = ..., deliveries: _Optional[int] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., offset: _Optional[int] = ...) -> None: ...
+    cursor: str
+    def __init__(self, id: _Optional[bytes] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Union[_streams_pb2.Headers, _Mapping]] = ..., routing_key: _Optional[str] = ..., exchange: _Optional[str] = ..., priority: _Optional[int] = ..., group: _Optional[str] = ..., published_ms: _Optional[int] = ..., failures: _Optional[int] = ..., deliveries: _Optional[int] = ..., dead_letter: _Optional[_Union[_streams_pb2.DeadLetter, _Mapping]] = ..., offset: _Optional[int] = ..., cursor: _Optional[str] = ...) -> None: ...

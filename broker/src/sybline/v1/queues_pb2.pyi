@@ -83,20 +83,18 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ...) -> None: ...
 
 class StreamCounts(_message.Message):
-    __slots__ = ("messages", "first_offset", "next_offset", "first_ms", "readers", "held")
-    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("first_offset", "next_offset", "first_ms", "readers", "held")
     FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     FIRST_MS_FIELD_NUMBER: _ClassVar[int]
     READERS_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
-    messages: int
     first_offset: int
     next_offset: int
     first_ms: int
     readers: int
     held: bool
-    def __init__(self, messages: _Optional[int] = ..., first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_ms: _Optional[int] = ..., readers: _Optional[int] = ..., held: _Optional[bool] = ...) -> None: ...
+    def __init__(self, first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_ms: _Optional[int] = ..., readers: _Optional[int] = ..., held: _Optional[bool] = ...) -> None: ...
 
 class NamedReader(_message.Message):
     __slots__ = ("name", "offset", "lag", "missed", "idle_ms")
@@ -223,7 +221,7 @@ class QueueAccess(_message.Message):
     def __init__(self, producers: _Optional[_Iterable[str]] = ..., consumers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueueCounts(_message.Message):
-    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago", "scheduled", "blocked", "excluded_bytes", "dead_letters")
+    __slots__ = ("ready", "leased", "delayed", "waiting", "bytes", "consumers", "oldest_ms", "oldest_unacked_ms", "last_rejected_ms_ago", "scheduled", "blocked", "excluded_bytes", "dead_letters", "retained")
     READY_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
@@ -237,6 +235,7 @@ class QueueCounts(_message.Message):
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
     EXCLUDED_BYTES_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_FIELD_NUMBER: _ClassVar[int]
     ready: int
     leased: int
     delayed: int
@@ -250,7 +249,8 @@ class QueueCounts(_message.Message):
     blocked: int
     excluded_bytes: int
     dead_letters: int
-    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ..., scheduled: _Optional[int] = ..., blocked: _Optional[int] = ..., excluded_bytes: _Optional[int] = ..., dead_letters: _Optional[int] = ...) -> None: ...
+    retained: int
+    def __init__(self, ready: _Optional[int] = ..., leased: _Optional[int] = ..., delayed: _Optional[int] = ..., waiting: _Optional[int] = ..., bytes: _Optional[int] = ..., consumers: _Optional[int] = ..., oldest_ms: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., last_rejected_ms_ago: _Optional[int] = ..., scheduled: _Optional[int] = ..., blocked: _Optional[int] = ..., excluded_bytes: _Optional[int] = ..., dead_letters: _Optional[int] = ..., retained: _Optional[int] = ...) -> None: ...
 
 class QueueTotals(_message.Message):
     __slots__ = ("published", "moved_in", "delivered", "redelivered", "acked", "returned", "redriven", "dead_lettered", "removed", "refused")

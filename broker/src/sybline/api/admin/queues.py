@@ -90,7 +90,7 @@ class QueueAdministration:
         if any(stats.policies):
             shown.option_sources.update(machine.option_sources(key))
         if (stream := stats.stream) is not None:
-            shown.stream.messages, shown.stream.readers, shown.stream.held = (
+            shown.counts.retained, shown.stream.readers, shown.stream.held = (
                 stats.retained,
                 stream.readers,
                 stream.is_held,

@@ -1,7 +1,7 @@
 """The service sybline.v1.Messaging: what streams publish and deliver, with one call per request. REST uses it."""
 
 import hashlib
-from functools import partial
+from collections.abc import Callable
 from typing import Any, Final
 
 from msgspec import structs
@@ -95,17 +95,18 @@ class _Messaging:
             text = "max_messages must be from 1 to {}, not {}"
             raise invalid("max_messages", text, limits.FETCHED_MESSAGES_MAX, request.max_messages)
         if request.HasField("stream") or request.cursor:
-            return await StreamFetch(self._services, call, request).serve(partial(self._encode, has_offsets=True))
+            return await StreamFetch(self._services, call, request).serve(self._encode)
         return await self._fetcher.fetch(call, request.queue, request.max_messages or 1)
 
-    def _encode(self, read: Rows, *, has_offsets: bool = False) -> bytes:
+    def _encode(self, read: Rows, write_cursor: Callable[[int], str] | None = None) -> bytes:
         response, to_wall = pb.FetchMessagesResponse(), wall_time(self._api_context)
         for row in read.rows:
             size, label, dead_letter_info = row.size, row.label, read.dead_letter_info.get(row.delivery.position)
             for number in range(row.count):
                 response.messages.add(
-                    id=None if has_offsets else self._ids.encode(row.position + number),
-                    offset=row.position + number if has_offsets else None,
+                    id=None if write_cursor else self._ids.encode(row.position + number),
+                    offset=row.position + number if write_cursor else None,
+                    cursor=write_cursor(row.position + number + 1) if write_cursor else None,
                     body=bytes(row.bodies[number * size : (number + 1) * size]),
                     headers=read_header_set(row.headers),
                     routing_key=label.routing_key,
