@@ -18,7 +18,9 @@ SMALL_CHUNKS = {
     "INSTALL_CHUNK_BYTES": 400,
     "APPEND_ENTRIES_MAX": 8,
     "WINDOW_ENTRIES_MAX": 16,
-    "FED_HEARD_S_MAX": 0,  # checkpoints wait for no follower: more images
+    "FED_HEARD_S_MAX": 0,  # With the next one, no log is retained for a follower: more snapshots.
+    "ABSENT_LOG_BYTES_MAX": 0,
+    "INSTALL_WINDOW_CHUNKS": 4,
 }
 FAR = CheckpointDistance(entries=1_000_000)
 PROCESSES = ("crash", "crash_leader", "power", "crash_soon", "stop")
@@ -63,6 +65,7 @@ class Configuration:
     administration: Administration | None = None
     last_power_loss_rate: float = 0.5  # The share of runs that end with a power loss of all members.
     ambush_rate: float = 0.0  # of the steps of each change of the membership
+    install_crash_rate: float = 0.0  # of received snapshots: the member crashes in one of its next file operations
 
 
 CONFIGURATIONS: dict[str, Configuration] = {
@@ -77,6 +80,18 @@ CONFIGURATIONS: dict[str, Configuration] = {
         checkpoint=CheckpointDistance(entries=12),
         rate=20.0,
         bounds=SMALL_CHUNKS,
+    ),
+    # Members are away for long enough to need incremental snapshots, and crash while they install them.
+    "catch-up": Configuration(
+        faults=("cut_off", "cut_off", "cut_off_leader", "break_one", "power", "transfer", "full_disk"),
+        gap_s=0.6,
+        lasts_s=(0.5, 1.5),
+        seconds=6.0,
+        options=JournalOptions(segment_bytes=700, recent_bytes=3_000, margin_entries=0, margin_bytes=0),
+        checkpoint=CheckpointDistance(entries=8),
+        rate=30.0,
+        bounds=SMALL_CHUNKS,
+        install_crash_rate=0.3,
     ),
     "divergent": Configuration(
         faults=("cut_off_leader", "cut_off_leader", "deaf_leader", "crash_leader", "power", "pause"),

@@ -320,12 +320,10 @@ class SimulatedDisk:
     def used(self) -> int:
         """Return the bytes taken by files that have a name."""
 
-        def size(node: _Node) -> int:
-            if isinstance(node, _Inode):
-                return node.live_length
-            return sum(size(child) for child in node.live.values())
+        def inodes(node: _Node) -> set[_Inode]:
+            return {node} if isinstance(node, _Inode) else set().union(*map(inodes, node.live.values()))
 
-        return size(self._root)
+        return sum(inode.live_length for inode in inodes(self._root))
 
     def room_for(self, node: _Inode, end: int) -> int:
         """Return up to which offset the file may grow now, at most `end`."""
@@ -397,6 +395,11 @@ class SimulatedDisk:
         self.step(f"rename {source} to {target.name}")
         node = self._existing(source)
         self._directory(source.parent).change(_move(source.name, target.name, node))
+
+    def link(self, source: Path, target: Path) -> None:
+        assert not self.exists(target), f"{target} exists"
+        self.step(f"link {source} as {target}")
+        self._directory(target.parent).change(_link(target.name, self._file(source)))
 
     def remove(self, path: Path) -> None:
         self.step(f"remove {path}")

@@ -199,6 +199,7 @@ class Host:
             checkpoint=manner.checkpoint,
             linger_s=manner.linger_s,
             awaits_commit=lambda: manner.awaits_commits,
+            supports_incremental=lambda peer: (peer + self.life) % 4 != 0,  # the others stand for release 0.4.0
             checker=self._checker,
         )
         self.application = application
@@ -421,8 +422,11 @@ class Host:
         journal, per_entry = self.journal, limits.BATCH_MESSAGES_MAX
         live = state.live_bodies(0, (journal.last + 1) * per_entry, 1 << 30)
         for position in live.positions:
-            if journal.stored(position // per_entry) is None:
-                raise Violation("body lost", f"member {self.member}: entry {position // per_entry}")
+            index = position // per_entry
+            if (entry := journal.stored(index)) is None:
+                raise Violation("body lost", f"member {self.member}: entry {index}")
+            if entry.term != self._checker.committed.get(index) and not self.has_abandoned_checkpoint:
+                raise Violation("wrong body", f"member {self.member}: entry {index} of term {entry.term}")
 
     # ------------------------------------------------------------------ the network's side
 

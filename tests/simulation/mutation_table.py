@@ -11,11 +11,12 @@ from sybline.replication.raft.leadership import Leadership
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.node import RaftNode
 from sybline.replication.raft.replicator import Replicator
+from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
 from sybline.state_machine import batches
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.pages import Paged
 from sybline.state_machine.queues.enqueue import appending, publishing
-from sybline.storage import files, snapshot
+from sybline.storage import files, incremental, snapshot
 from sybline.storage.checkpoints import checkpoint
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
 from sybline.storage.checkpoints.page_files import PageFileWriter
@@ -26,6 +27,7 @@ from sybline.storage.vote import VoteFile
 from tests.simulation.mutation import Edit, Mutation, off
 
 BROKER = ("product-state",)
+CATCH_UP = ("catch-up",)
 MEMBERS = ("membership", "membership-power", "membership-partitions", "replacement", "grow-shrink")
 
 MUTATIONS: tuple[Mutation, ...] = (
@@ -207,13 +209,54 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "the log behind an image is kept if it matches",
-        off(Journal, "_has_entry", "return self.first - 1", "return False and self.first - 1"),
+        off(Journal, "_adopt", "if self.has_entry(", "if False and self.has_entry("),
         ("image behind the log",),
     ),
     Mutation(
         "chunks are taken in order only",
         (Edit(Follower, "_write_chunk", "message.offset == installation.received and message.data", "message.data"),),
         ("snapshots", "everything"),
+    ),
+    # --- incremental snapshots (ADR-0030)
+    Mutation(
+        "a snapshot builds only on an entry of the leader's history",
+        off(Journal, "_can_build_on", "return is_shared and ", "return "),
+        ("base of another history",),
+    ),
+    Mutation(
+        "a follower keeps its cold files below the base",
+        off(Journal, "_files_up_to", "*self.cold.tier, ", ""),
+        CATCH_UP,
+    ),
+    Mutation(
+        "a follower keeps its log up to the base",
+        off(Journal, "_files_up_to", "index + 1 - segment.base", "index - segment.base"),
+        CATCH_UP,
+    ),
+    Mutation(
+        "a snapshot has every entry after its base",
+        off(snapshot, "describe_snapshot", "elif file.next_index > base.log_index + 1:", "elif False:"),
+        CATCH_UP,
+    ),
+    Mutation(
+        "reused files stay in the old generation until the switch",
+        off(
+            incremental,
+            "_link",
+            "files.link(file.path, linked.path)",
+            "files.link(file.path, linked.path); files.remove(file.path)",
+        ),
+        CATCH_UP,
+    ),
+    Mutation(
+        "the installed checkpoint names the reused files",
+        off(incremental, "complete_generation", "names.append(file.name)"),
+        CATCH_UP,
+    ),
+    Mutation(
+        "lost chunks are sent again",
+        off(SnapshotTransfer, "on_reply", "reply.round > self._sent_round or ", ""),
+        CATCH_UP,
     ),
     # --- restored disks (rule 10, ADR-0014)
     Mutation(

@@ -32,6 +32,7 @@ REPORTED = (
     "stopped for the disk",
     "checkpoints",
     "installs",
+    "incremental installs",
     "restores",
     "diverged",
     "cuts",

@@ -19,6 +19,7 @@ from tests.simulation.stage import Stage
 from tests.simulation.tags import TAG, Tags
 from tests.simulation.violation import Violation
 from tests.support.checkpoints import RootOnlyCapture
+from tests.support.journal_pair import JournalPair
 
 
 def figure_8() -> None:
@@ -119,6 +120,17 @@ def _overtaken_image() -> Stage:
     stage.exchange(2, 5)
     stage.exchange(2, 3)  # committed now: members 2, 3 and 5 have it
     return stage
+
+
+def base_of_another_history() -> None:
+    """After a restore, a follower has committed entries that the leader never had. Their bodies must not survive."""
+    pair = JournalPair(seed=1)
+    pair.commit(20, term=1)
+    pair.append(pair.follower, pair.entries(10, term=1))
+    pair.commit(40, term=2, missed=True)
+    pair.transfer().finish(lambda _state: None)
+    if wrong := pair.wrong_bodies():
+        raise Violation("wrong body", f"entries {wrong}")
 
 
 def two_images() -> None:
@@ -342,6 +354,7 @@ SCHEDULES: dict[str, Callable[[], None]] = {
     "image behind the log": image_behind_the_log,
     "image behind the state": image_behind_the_state,
     "two images": two_images,
+    "base of another history": base_of_another_history,
     "log dropped": log_dropped,
     "cut while synced": cut_while_synced,
     "change before the first commit": change_before_the_first_commit,

@@ -14,6 +14,7 @@ from sybline.membership.configuration import NO_MEMBERS, MemberInfo, first_confi
 from sybline.membership.configuration import Configuration as Members
 from sybline.replication.raft import node
 from sybline.replication.raft.member_changes import draw_cluster_uid
+from sybline.replication.raft.messages import Message, SnapshotChunk, decode
 from tests.simulation.administrator import Administrator
 from tests.simulation.ambush import Ambush
 from tests.simulation.application import Application
@@ -35,6 +36,7 @@ from tests.simulation.violation import Violation
 FIRST_FAULT_S = 0.8
 SETTLE_S = 20.0  # after the last fault: by then everybody agrees
 LOOK_S = 0.2
+INSTALL_STEPS = 120  # about as many file operations as an installation takes
 CALM_S = 2.0  # several election time-outs
 GROUP_COMMIT_LINGER_S = (0.0, 0.002, 0.02)
 
@@ -147,6 +149,14 @@ class Simulation:
     def _note(self, member: int, peer: int, frame: Frame) -> None:
         fact = f"{self.events.now_s:.9f} {member} {peer} {frame[0]}".encode() + frame[1]
         self.outcome.fingerprint = zlib.crc32(fact, self.outcome.fingerprint)
+        if self._configuration.install_crash_rate and not self.faults.is_over:
+            self._ambush_install(self.hosts[peer], decode(*frame))
+
+    def _ambush_install(self, host: Host, message: Message) -> None:
+        """Plan a crash for the receiver of a snapshot's last chunk. Random faults seldom hit an installation."""
+        if isinstance(message, SnapshotChunk) and 0 < len(message.data) == message.total - message.offset:
+            is_hit = self._rng.random() < self._configuration.install_crash_rate
+            host.disk.crash_at = host.disk.steps + self._rng.randint(1, INSTALL_STEPS) if is_hit else None
 
     # ------------------------------------------------------------------ the run
 

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.simulation
 LEADER, BEHIND = 1, 5
 HEARTBEAT_S = QUICK.heartbeat_s
 RETRY_HEARTBEATS = 25
+WINDOW_CHUNKS = 2
 
 
 @pytest.fixture(autouse=True)
@@ -24,6 +25,8 @@ def images_of_many_chunks_and_short_pauses() -> Iterator[None]:
     with (
         mock.patch.object(limits, "INSTALL_CHUNK_BYTES", 300),
         mock.patch.object(limits, "INSTALL_SPARE_BYTES", 0),
+        mock.patch.object(limits, "INSTALL_WINDOW_CHUNKS", WINDOW_CHUNKS),
+        mock.patch.object(limits, "INSTALL_RESUME_S", 2 * HEARTBEAT_S),
         mock.patch.object(limits, "INSTALL_RETRY_S", RETRY_HEARTBEATS * HEARTBEAT_S),
     ):
         yield
@@ -41,6 +44,7 @@ def stage() -> Stage:
         stage.exchange(LEADER, 3)
     stage.finish_background(LEADER)
     stage.lose()
+    pass_heartbeats(stage, 1)  # the leader learns the base, and sends the first chunk
     return stage
 
 
@@ -104,11 +108,34 @@ def test_it_is_installed_once_there_is_room_and_not_before_the_pause_is_over(sta
     assert not stage.nodes[BEHIND].lacks_room
 
 
+def test_a_window_of_chunks_is_in_flight_and_a_slow_link_gets_none_twice(stage: Stage) -> None:
+    pass_heartbeats(stage, 1)
+    for _ in range(10):
+        stage.clock.jumped_s += HEARTBEAT_S
+        stage.nodes[LEADER].tick()
+        for other in (2, 3):
+            stage.exchange(LEADER, other, rounds=1)
+    assert [chunk.offset for chunk in pass_heartbeats(stage, 1) if chunk.data] == [300, 600]
+
+
+def test_a_transfer_resumes_where_the_connection_broke(stage: Stage) -> None:
+    pass_heartbeats(stage, 2)
+    received, total = stage.nodes[BEHIND].snapshot_progress
+    assert 0 < received < total
+    stage.nodes[LEADER].peer_disconnected(BEHIND)
+    stage.lose()
+    assert sum(len(chunk.data) for chunk in pass_heartbeats(stage, 20)) == total - received
+    assert installs(stage)
+
+
 def test_a_member_that_goes_away_keeps_no_old_files_at_the_leader(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
     leader, images = stage.nodes[LEADER], stage.journal(LEADER)._snapshots
     before = len(images)
     leader.peer_disconnected(BEHIND)
+    assert len(images) == before, "the transfer may resume"
+    stage.clock.jumped_s += limits.INSTALL_RESUME_S
+    leader.tick()
     assert len(images) == before - 1
     assert installs(stage)
 
@@ -140,11 +167,11 @@ def test_a_disk_that_fills_up_during_a_snapshot_transfer_loses_only_the_snapshot
 
 def test_a_snapshot_that_replaces_another_waits_until_that_is_removed(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
-    stage.exchange(LEADER, BEHIND, rounds=5)
+    stage.exchange(LEADER, BEHIND, rounds=2)
     behind, disk = stage.nodes[BEHIND], stage.disks[BEHIND]
     received, snapshot_bytes = behind.snapshot_progress
     assert 0 < received < snapshot_bytes
-    stage.nodes[LEADER].peer_disconnected(BEHIND)  # the next image is another one
+    stage.nodes[LEADER].replicator.progress[BEHIND].probe(0.0)  # the next image is another one
     stage.lose()
     fill(disk, but=snapshot_bytes - received // 2)
     pass_heartbeats(stage, 2)
@@ -187,9 +214,9 @@ def test_a_paused_follower_gets_the_newest_snapshot_so_that_the_leader_need_not_
     stage.finish_background(LEADER)
     assert stage.journal(LEADER).checkpoint_index > before
     pass_heartbeats(stage, 2)
-    image = stage.nodes[LEADER].replicator.progress[BEHIND].snapshot
+    image = stage.nodes[LEADER].replicator.progress[BEHIND].transfer
     assert image is not None
-    assert image.index == stage.journal(LEADER).checkpoint_index
+    assert image.snapshot.index == stage.journal(LEADER).checkpoint_index
 
 
 def test_a_reply_without_a_pause_says_so() -> None:

@@ -116,7 +116,7 @@ def test_no_reply_of_a_follower_stops_the_leader(seed: int) -> None:
         if rng.random() < 0.7:
             leader.receive(5, AppendReply(leader.term, rng.random() < 0.3, prev, match, other, 1))
         else:
-            snapshot_id = progress.snapshot.snapshot_id if progress.snapshot else 0
+            snapshot_id = progress.transfer.snapshot.snapshot_id if progress.transfer else 0
             leader.receive(5, SnapshotReply(leader.term, prev, snapshot_id, other, rng.choice((0, 0, match)), 1))
         leader.tick()
     replicate(stage, 1)

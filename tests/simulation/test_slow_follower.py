@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from sybline.replication.raft.messages import AppendReply, decode
-from sybline.replication.raft.replicator import Mode
+from sybline.replication.raft.progress import Mode
 from tests.simulation.configurations import QUICK
 from tests.simulation.stage import Stage
 

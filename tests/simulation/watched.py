@@ -46,6 +46,7 @@ class WatchedJournal(Journal):
         if self.checker is not None:
             if switched:
                 self.checker.holds_now(self.member, self)
+                self.checker.totals["incremental installs"] += bool(installation.base.log_index)
             self.checker.still_committed()
         return switched
 

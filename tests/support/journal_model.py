@@ -14,6 +14,7 @@ from sybline import limits
 from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.cold.cold_file import Needs
 from sybline.storage.journal import Entry, Installation, Journal, JournalOptions
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from tests.simulation.disk import SimulatedDisk
 from tests.support.paged_bytes import PagedBytes, finish_install, read_state, write_state
 
@@ -47,9 +48,9 @@ def entries_of(journal: Journal) -> Log:
     return one_by_one
 
 
-def send_image(source: Journal, target: Journal, chunk: int) -> Installation:
+def send_image(source: Journal, target: Journal, chunk: int, base: EntryId = NO_ENTRY) -> Installation:
     """Send an image to another member, but do not finish it."""
-    image = source.open_snapshot()
+    image = source.open_snapshot(base)
     install = target.begin_install(image.index, image.term, image.total_bytes, image.snapshot_id)
     while install.received < image.total_bytes:
         install.write(install.received, image.read(install.received, chunk))

@@ -282,11 +282,13 @@ PEER_WRITE_BUFFER_BYTES_MAX: Final = WINDOW_BYTES_MAX + FRAME_BYTES_MAX + FORWAR
 SEGMENT_BYTES: Final = 64 * MIB  # The size of a log segment.
 RECENT_ENTRIES_BYTES_MAX: Final = 16 * MIB  # The size of the log tail that is kept in memory.
 READ_AHEAD_THREADS: Final = 2  # The number of threads that read message bodies from disk.
-# A leader stops waiting for a follower that is silent for longer, as it may be loading its state.
+# A follower that is silent for longer counts as absent. Until then, it may be loading its state.
 FED_HEARD_S_MAX: Final = 10.0
 READ_AHEAD_BYTES: Final = 1 * MIB  # The bytes read from disk for a response per event loop turn.
 BODY_CACHE_BYTES_MAX: Final = 16 * MIB  # The size of the cache of message bodies.
 INSTALL_CHUNK_BYTES: Final = 256 * KIB  # The chunk size of a snapshot transfer.
+INSTALL_WINDOW_CHUNKS: Final = 16  # The most chunks of a snapshot in flight to one follower.
+INSTALL_RESUME_S: Final = 60.0  # A snapshot transfer resumes if its connection is back within this time.
 BACKUP_CHUNK_BYTES: Final = 8 * MIB  # Backups store and compare files in chunks of this size.
 BACKUP_READ_BYTES: Final = 1 * MIB  # The most that a member sends to a backup in one response.
 BACKUP_MIB_PER_S_DEFAULT: Final = 64  # The default rate limit of a backup.
@@ -304,7 +306,9 @@ CHECKPOINT_WORK_S: Final = 5.0
 CHECKPOINT_SLICE_BYTES: Final = 512 * KIB  # The bytes of a checkpoint that the event loop collects between two writes.
 # The entries retained before a checkpoint, so that a short absence needs no snapshot.
 LOG_MARGIN_ENTRIES: Final = 10_000
-LOG_MARGIN_BYTES: Final = 128 * MIB  # The most log that is retained before a checkpoint.
+LOG_MARGIN_BYTES: Final = 128 * MIB  # The most log that is retained before a checkpoint while no member lags.
+# The most log that a leader retains for an absent member. A restart reads the whole log.
+ABSENT_LOG_BYTES_MAX: Final = 1024 * MIB
 DEAD_BYTES_MAX: Final = 256 * MIB  # With more garbage in cold files, a checkpoint is written to free it.
 SURVEY_RUNS: Final = 4_096  # The runs of live messages that compaction scans per event loop turn.
 SURVEY_FILES: Final = 16  # The cold files that compaction scans per event loop turn.

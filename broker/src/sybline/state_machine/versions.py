@@ -63,6 +63,7 @@ COPY_HEADERS: Final = 4  # The headers CC and BCC have further routing keys (R-1
 ACTIVITY_REPORTS: Final = 4  # All members report their connections and rates.
 
 # --- release 0.5.0 ---
+INCREMENTAL_SNAPSHOTS: Final = 5  # A member that announces this version can receive them, whatever the state's is.
 SHARES: Final = 5  # Virtual hosts have `max_share`, and each shared maximum has a reserve (V-8).
 COUNTED_HEADERS: Final = 5  # Headers count toward `max_bytes` of a virtual host (V-4).
 DEAD_LETTER_LANES: Final = 5  # A parked dead letter holds back only those with its route (D-11).

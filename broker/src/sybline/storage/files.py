@@ -86,6 +86,9 @@ class Files(ReadableFiles, Protocol):
     def rename(self, source: Path, target: Path) -> None:
         """Rename a file or directory within its directory. A file that has the new name is replaced."""
 
+    def link(self, source: Path, target: Path) -> None:
+        """Give a file a second name (a hard link), which may be in another directory."""
+
     def remove(self, path: Path) -> None:
         """Remove a file. Processes that have opened it can still read it."""
 
@@ -206,6 +209,9 @@ class RealFiles:
 
     def rename(self, source: Path, target: Path) -> None:
         source.rename(target)
+
+    def link(self, source: Path, target: Path) -> None:
+        os.link(source, target)
 
     def remove(self, path: Path) -> None:
         path.unlink()

@@ -11,11 +11,13 @@ import contextlib
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from pathlib import Path
 
 from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, CheckpointStore
+from sybline.storage.cold.cold_file import ColdFile
 from sybline.storage.cold.cold_store import ColdStore, HasLive, Leftovers, TierPlan
 from sybline.storage.data_directory import (
     Contents,
@@ -29,10 +31,12 @@ from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse, Log
 from sybline.storage.files import File, Files, RealFiles
 from sybline.storage.generation import Recovered
 from sybline.storage.identity import ExpectedOwner, Identity
+from sybline.storage.installation import Announced, Installation
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segment_reader import Span, read_through, span_of
 from sybline.storage.log.segmented_log import JournalOptions, SegmentedLog, SyncBatch
-from sybline.storage.snapshot import Announced, Installation, Snapshot, SnapshotHeader, Verified
+from sybline.storage.snapshot import Snapshot, Verified, describe_snapshot
 from sybline.storage.vote import TermAndVote, VoteFile
 
 __all__ = [
@@ -54,6 +58,7 @@ __all__ = [
 
 
 PAGE_FILES_PER_SEGMENT = 2  # page files are smaller than segments by this factor
+TERM_ENDS_MAX = 1_024  # in a checkpoint; a member that has missed more leaders gets a full snapshot
 
 
 class Journal(SegmentedLog):
@@ -272,8 +277,11 @@ class Journal(SegmentedLog):
         """Return which part of a file `stored` would read for an entry, or None if it would read nothing from disk."""
         if self.first <= index <= self.last:
             return None if self._recent.get(index) else span_of(self._index.locate(index), index)
-        cold = self.cold.tier.find(index)
-        return None if cold is None else span_of(cold, index)
+        try:
+            cold = self.cold.tier.find(index)
+            return None if cold is None else span_of(cold, index)
+        except (CorruptData, OSError):
+            return None  # the sidecar is unreadable; `stored` raises the error where it stops the member
 
     def read_through(self, spans: Sequence[Span]) -> None:
         """Read these parts of files into the page cache, so that the loop does not wait for them later.
@@ -303,7 +311,13 @@ class Journal(SegmentedLog):
     # ------------------------------------------------------------------ checkpoints
 
     def begin_checkpoint(
-        self, index: int, capture: StateCapture, *, live: HasLive, configuration: bytes = b""
+        self,
+        index: int,
+        capture: StateCapture,
+        *,
+        live: HasLive,
+        configuration: bytes = b"",
+        keep_from: int | None = None,
     ) -> CheckpointJob:
         """Begin a checkpoint of the state as of an entry.
 
@@ -313,6 +327,7 @@ class Journal(SegmentedLog):
         checkpoint must never be ahead of the log, which has the message bodies.
 
         `live(first, end)` says whether the state, as of the entry, needs a body from the entries `first` to `end - 1`.
+        The log is kept from the entry `keep_from` on. By default, only the margin before the checkpoint is.
 
         Raises:
             LogRangeError: the entry is not durable or not newer than the last checkpoint, or another checkpoint is
@@ -324,13 +339,28 @@ class Journal(SegmentedLog):
                 f"checkpoint at {index}, the last one is at {self.checkpoint_index}, durable is "
                 f"{self.durable}, another one under way: {self._checkpoint_job is not None}"
             )
-        leading = self._leading(self.margin_floor(index))
+        leading = self._leading(self.margin_floor(index) if keep_from is None else keep_from)
         first_of_log = self._index.segments[len(leading)].header.sequence
         self._plan = self.cold.plan(leading, first_of_log, live)
         self._checkpoint_job = self.checkpoints.begin(
-            index, self._terms.term(index), capture, configuration=configuration, needed=self._plan.needed
+            index,
+            self._terms.term(index),
+            capture,
+            configuration=configuration,
+            needed=self._plan.needed,
+            term_ends=self._term_ends(index),
         )
         return self._checkpoint_job
+
+    def _term_ends(self, index: int) -> tuple[EntryId, ...]:
+        """Return the last entry of each recent term up to a committed index, including terms that have left the log."""
+        ends = dict((*self.checkpoints.newest.term_ends, *self._terms.ends(index)))
+        return tuple(EntryId(*end) for end in sorted(ends.items())[-TERM_ENDS_MAX:])
+
+    @property
+    def exceeds_margin(self) -> bool:
+        """Return whether the newest checkpoint has kept more log than the margin allows."""
+        return self.bytes_before(self.checkpoint_index) > self._options.margin_bytes
 
     def run_checkpoint(self, job: CheckpointJob) -> None:
         """Write the pages that the job has collected, and finish the checkpoint after the last ones. Any thread.
@@ -403,8 +433,10 @@ class Journal(SegmentedLog):
 
     # ------------------------------------------------------------------ snapshots
 
-    def open_snapshot(self) -> Snapshot:
+    def open_snapshot(self, base: EntryId = NO_ENTRY) -> Snapshot:
         """Open a snapshot: the newest checkpoint and all files that belong to it. They stay until it is closed.
+
+        `base` is the last committed entry of the receiver. If possible, the snapshot leaves out the entries up to it.
 
         Raises:
             LogRangeError: there is no checkpoint yet.
@@ -413,10 +445,8 @@ class Journal(SegmentedLog):
         if not checkpoint.index:
             raise LogRangeError("there is no checkpoint to make a snapshot of")
         segments = self._segments_up_to(checkpoint.index)
-        rows = checkpoint.names()
-        rows += self.cold.rows()
-        rows += [(segment.path.name, size) for segment, size in segments]
-        header = SnapshotHeader(checkpoint.index, checkpoint.term, tuple(rows))
+        base = base if self._can_build_on(base) else NO_ENTRY
+        header, partial = describe_snapshot(checkpoint, self.cold.tier, segments, base)
         number = self._files.random32() << 32 | self._files.random32()
         unpin = self.checkpoints.pin()
 
@@ -424,9 +454,19 @@ class Journal(SegmentedLog):
             self._snapshots.discard(snapshot)
             unpin()
 
-        snapshot = Snapshot(self._files, header, self._owner, self._path, snapshot_id=number, closed=closed)
+        snapshot = Snapshot(
+            self._files, header, self._owner, self._path, snapshot_id=number, closed=closed, partial=partial
+        )
         self._snapshots.add(snapshot)
         return snapshot
+
+    def _can_build_on(self, base: EntryId) -> bool:
+        """Return whether another member's entry is part of this history, and has cold files before it.
+
+        After disks were restored, even a committed entry may belong to another history (ADR-0014).
+        """
+        is_shared = base.log_index <= dict(self._term_ends(self.checkpoint_index)).get(base.term, 0)
+        return is_shared and any(file.base <= base.log_index < self.first for file in self.cold.tier)
 
     def _close_snapshots(self) -> None:
         for snapshot in list(self._snapshots):
@@ -450,6 +490,7 @@ class Journal(SegmentedLog):
             self._owner,
             Announced(index, term, total_bytes, snapshot_id),
             adopt=self._adopt,
+            own_files=self._files_up_to,
             ended=self._install_ended,
         )
         return self._installation
@@ -470,8 +511,16 @@ class Journal(SegmentedLog):
         if installation.path != self._path:
             self._leftovers.add(installation.path)
 
-    def _has_entry(self, index: int, term: int) -> bool:
-        return self.first - 1 <= index <= self.last and self._terms.term(index) == term
+    def _files_up_to(self, base: EntryId) -> list[ColdFile]:
+        """Return the files with all bodies that the state needed as of an entry, or none if that is not certain."""
+        term, index = base
+        if not self.checkpoint_index <= index <= min(self.committed, self.durable) or self.term(index) != term:
+            return []
+        log = [
+            replace(segment, length=length, offsets=segment.offsets[: index + 1 - segment.base])
+            for segment, length in self._segments_up_to(index)
+        ]
+        return [*self.cold.tier, *(ColdFile.of_segment(segment) for segment in log if segment.offsets)]
 
     def _adopt(self, installation: Installation, verified: Verified) -> bool:
         """Switch to a received generation and return True.
@@ -479,7 +528,7 @@ class Journal(SegmentedLog):
         Return False if the log already has the snapshot's last entry.
         """
         self._check_usable()
-        if self._has_entry(installation.index, installation.term):
+        if self.has_entry(installation.index, installation.term):
             return False
         if installation.term > self.current_term:
             raise LogRangeError(f"a snapshot of term {installation.term} in {self.current_term}")

@@ -1,11 +1,15 @@
-"""When a checkpoint is written, and when it waits: for a follower that lags, or for room on the disk."""
+"""When a checkpoint is written, and how much log it retains for a follower that lags."""
 
+import math
 import random
 from unittest import mock
 
+import pytest
+
 from sybline import limits
-from sybline.replication.raft.checkpointing import RETRY_S, CheckpointDistance, Checkpointing
+from sybline.replication.raft.checkpointing import RETENTION_POLL_S, RETRY_S, CheckpointDistance, Checkpointing
 from sybline.replication.raft.core import RaftCore
+from sybline.replication.raft.progress import Progress
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.timing import Timing
 from sybline.replication.raft.upkeep import Upkeep
@@ -40,20 +44,10 @@ class ConsumedState:
         return False
 
 
-class FollowersThatLag(Replicator):
-    """A leader's followers, which need entries older than the margin, or none."""
-
-    lags = False
-
-    def is_replicating_before(self, _index: int) -> bool:
-        return self.lags
-
-
 class Member:
     """The core of a node with the part that writes checkpoints; everything happens at once."""
 
-    def __init__(self, *, lags: bool, state_bytes: int = 20) -> None:
-        """`lags`: whether a follower that is being fed needs entries older than the margin."""
+    def __init__(self, *, state_bytes: int = 20) -> None:
         self.disk = SimulatedDisk(random.Random(1), capacity=4 * KIB * KIB)
         self.journal = journal_on(self.disk, options=OPTIONS)
         self.journal.set_vote(1, 1)
@@ -66,8 +60,7 @@ class Member:
             rng=random.Random(1),
             timing=Timing(),
         )
-        followers = FollowersThatLag(self._core, limits.WINDOW_BYTES_MAX)
-        followers.lags = lags
+        followers = self._followers = Replicator(self._core, limits.WINDOW_BYTES_MAX, lambda _peer: True)
         state = ConsumedState(state_bytes)
         self.checkpointing = Checkpointing(
             self._core,
@@ -77,6 +70,11 @@ class Member:
             listener=Silent(),
             distance=DISTANCE,
         )
+
+    def lose_follower(self) -> Progress:
+        """Add a follower that has the log so far, and is absent from now on."""
+        progress = self._followers.progress[2] = Progress(self.journal.last + 1, self.clock.now_s)
+        return progress
 
     def look(self) -> None:
         self._core.start_at(self.journal.last)
@@ -95,22 +93,51 @@ class Member:
         return longest
 
 
-def test_the_log_grows_little_for_a_slow_follower_when_an_image_is_short() -> None:
-    assert Member(lags=False).apply(1000) < 120 * KIB
-    assert Member(lags=True).apply(1000) < 120 * KIB
-
-
-def test_a_checkpoint_waits_for_a_slow_follower_until_the_log_is_longer_than_the_image() -> None:
-    member = Member(lags=True, state_bytes=400 * KIB)
+def with_absent_follower() -> tuple[Member, Progress]:
+    member = Member(state_bytes=400 * KIB)
     member.apply(100)
-    first = member.journal.checkpoint_index
-    assert first > 0, "there was no image yet"
-    assert 400 * KIB < member.apply(1000) < 600 * KIB
-    assert member.journal.checkpoint_index > first
+    return member, member.lose_follower()
 
 
-def test_while_a_checkpoint_waits_the_disk_is_not_measured_at_every_turn() -> None:
-    member = Member(lags=True, state_bytes=400 * KIB)
+def test_the_log_grows_little_for_a_follower_when_a_snapshot_is_small() -> None:
+    member = Member()
+    member.lose_follower()
+    assert member.apply(500) < 120 * KIB
+
+
+def test_the_log_is_retained_for_an_absent_follower_until_it_is_larger_than_a_snapshot() -> None:
+    member, follower = with_absent_follower()
+    member.apply(300)
+    assert member.journal.first <= follower.next < member.journal.checkpoint_index - 200
+    assert member.apply(300) < 500 * KIB
+    assert member.journal.log_bytes < 120 * KIB
+
+
+@pytest.mark.parametrize("responds", [False, True])
+def test_only_an_absent_follower_has_a_fixed_limit(responds: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ABSENT_LOG_BYTES_MAX", 150 * KIB)
+    member, follower = with_absent_follower()
+    if responds:
+        follower.round, follower.heard_s = 1, math.inf
+    member.apply(300)
+    assert (member.journal.first <= follower.next) == responds
+
+
+@pytest.mark.parametrize("reason", ["caught up", "low disk"])
+def test_retained_log_is_released_without_further_traffic(reason: str) -> None:
+    member, follower = with_absent_follower()
+    member.apply(300)
+    if reason == "caught up":
+        follower.match = member.journal.last
+    else:
+        member.checkpointing.disk_low_mark_bytes = member.journal.free_bytes() - 100 * KIB
+    member.clock.now_s += RETENTION_POLL_S
+    member.look()
+    assert member.journal.log_bytes < 60 * KIB
+
+
+def test_while_log_is_retained_the_disk_is_not_measured_at_every_turn() -> None:
+    member, _ = with_absent_follower()
     member.apply(200)
     with mock.patch.object(member.disk, "free_bytes", return_value=KIB**3) as measure:
         for _ in range(100):
@@ -119,7 +146,7 @@ def test_while_a_checkpoint_waits_the_disk_is_not_measured_at_every_turn() -> No
 
 
 def test_a_checkpoint_that_found_the_disk_full_is_written_once_there_is_room() -> None:
-    member = Member(lags=False)
+    member = Member()
 
     def refuse_checkpoints(step: str) -> None:
         is_checkpoint = "pages-" in step or "checkpoint-" in step

@@ -11,14 +11,13 @@ from typing import Final
 from sybline import limits
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import NodeListener, RaftCore
+from sybline.replication.raft.progress import Progress
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.upkeep import Upkeep
 from sybline.storage.journal import CheckpointJob
 
 RETRY_S: Final = 5.0  # delay after a checkpoint hit a full disk; each attempt costs a capture of the state
-# A checkpoint is deferred for a follower only until this much apply time has accumulated, which a restart repeats.
-WAITS_WORK_S: Final = 60.0
-DEFER_POLL_S: Final = 0.1  # poll interval of a deferred checkpoint; each poll adds up all file sizes
+RETENTION_POLL_S: Final = 1.0  # how often to check that retained log is still wanted; each poll adds up file sizes
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +51,8 @@ class Checkpointing:
         self._job: CheckpointJob | None = None
         self._not_before_s = -math.inf
         self._requested_index = 0
+        self._retention_due_s = -math.inf
+        self.disk_low_mark_bytes = 0  # retained log must not raise the disk alarm
         self.reset()
 
     def request(self, index: int) -> None:
@@ -71,6 +72,11 @@ class Checkpointing:
     def begin_if_due(self) -> None:
         """Begin a checkpoint if the last one is far behind, or if unneeded files wait for one."""
         journal, index, distance = self._core.journal, self._core.applied_index, self.distance
+        now_s = self._core.now_s()
+        if now_s >= self._retention_due_s:
+            self._retention_due_s = now_s + RETENTION_POLL_S
+            if self._job is None and journal.exceeds_margin and self._first_retained(index) is None:
+                self.request(index)
         if (
             index - journal.checkpoint_index < distance.entries
             and self._log_bytes < distance.log_bytes
@@ -79,28 +85,27 @@ class Checkpointing:
             and not (self._upkeep.wants_checkpoint or self._state.wants_checkpoint)
         ):
             return
-        now_s = self._core.now_s()
         is_free = self._job is None and journal.checkpoint_index < index <= journal.durable
-        if not is_free or now_s < self._not_before_s:
-            return
-        if self._waits(index):
-            self._not_before_s = now_s + DEFER_POLL_S
-        else:
+        if is_free and now_s >= self._not_before_s:
             self.begin(index)
 
-    def _waits(self, index: int) -> bool:
-        """Return whether to keep the log for a slow follower, which would otherwise need snapshot after snapshot.
-
-        Stop deferring when the log since the last checkpoint is larger than all other files, which make up a snapshot:
-        sending the snapshot is faster then. Also stop when the log has taken half of the free space.
-        """
+    def _first_retained(self, index: int) -> int | None:
+        """Return the oldest entry before the margin that a checkpoint at `index` keeps for a follower, if any."""
         journal = self._core.journal
-        return (
-            self._work_s < WAITS_WORK_S
-            and not journal.is_full
-            and self._replicator.is_replicating_before(journal.margin_floor(index))
-            and self._log_bytes < min(journal.bytes_total - self._log_bytes, journal.free_bytes())
-        )
+        floor = journal.margin_floor(index)
+        lagging = (each for each in self._replicator.progress.values() if journal.first <= each.first_needed < floor)
+        return min((each.first_needed for each in lagging if self._may_retain_for(each)), default=None)
+
+    def _may_retain_for(self, follower: Progress) -> bool:
+        """Return whether to keep the log that a follower lacks. It may take half of the spare disk space."""
+        journal, now_s = self._core.journal, self._core.now_s()
+        size = journal.log_bytes - journal.bytes_before(follower.first_needed)
+        allowed = journal.bytes_total - size  # beyond this, even a full snapshot is smaller
+        if follower.heard_age_s(now_s) >= limits.FED_HEARD_S_MAX or now_s < follower.paused_until_s:
+            allowed = min(allowed, limits.ABSENT_LOG_BYTES_MAX)
+        elif follower.had_snapshot:  # another one would leave it just as far behind
+            allowed = max(allowed, limits.ABSENT_LOG_BYTES_MAX)
+        return not journal.is_full and size < min(allowed, journal.free_bytes() - self.disk_low_mark_bytes)
 
     def begin(self, index: int) -> None:
         """Begin a checkpoint at `index`, the last applied entry. No other checkpoint may be in progress."""
@@ -110,7 +115,9 @@ class Checkpointing:
         journal = self._core.journal
         capture = self._state.begin_capture(journal.checkpoints.next_page)
         configuration = self._core.configuration_at(index)
-        job = self._job = journal.begin_checkpoint(index, capture, live=self._has_live, configuration=configuration)
+        job = self._job = journal.begin_checkpoint(
+            index, capture, live=self._has_live, configuration=configuration, keep_from=self._first_retained(index)
+        )
         self._write_slice(job)
 
     def _write_slice(self, job: CheckpointJob) -> None:

@@ -4,6 +4,7 @@ import errno
 import math
 from collections.abc import Callable
 
+import structlog
 from msgspec import structs
 
 from sybline import limits
@@ -11,9 +12,20 @@ from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft import divergence, rules
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.elections import Elections
-from sybline.replication.raft.messages import COMMIT_NOTICE_CAN_WAIT, Append, AppendReply, SnapshotChunk, SnapshotReply
+from sybline.replication.raft.messages import (
+    COMMIT_NOTICE_CAN_WAIT,
+    Append,
+    AppendReply,
+    BaseReply,
+    BaseRequest,
+    SnapshotChunk,
+    SnapshotReply,
+)
 from sybline.storage.files import NO_SPACE
 from sybline.storage.journal import BadSnapshot, Entry, Installation
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
+
+log = structlog.get_logger(__name__)
 
 
 class ReceivedSnapshot:
@@ -47,6 +59,7 @@ class Follower:
         self._installation: Installation | None = None
         self.is_verifying = False
         self._no_room_until_s = -math.inf  # no snapshot is accepted before this time, because the disk is full
+        self._failed_base = NO_ENTRY  # an incremental snapshot on this entry could not be installed
         self.leader_commit = 0  # the highest index that is known to be committed; used for readiness only
 
     # --- entries ---
@@ -93,6 +106,8 @@ class Follower:
         advanced = rules.follower_commit(leader_commit=message.commit, match=match, commit=commit)
         if advanced > commit:
             core.set_commit(advanced)
+            if self._installation is not None and self._installation.index <= advanced:
+                self._drop_installation()  # another leader still had the entries
         return self._accepted(message, match)
 
     def _accepted(self, message: Append, match: int) -> AppendReply:
@@ -115,6 +130,21 @@ class Follower:
         return ()
 
     # --- snapshots ---
+    def on_base_request(self, peer: int, message: BaseRequest, now_s: float) -> None:
+        """Report which entry the leader's snapshot may build on."""
+        if message.term < self._core.term:
+            self._reject_old_term(peer, message.round)
+            return
+        self._hear_leader(peer, message.term, now_s)
+        self.leader_commit = max(self.leader_commit, message.commit)
+        self._offer_base(peer, message.round)
+
+    def _offer_base(self, peer: int, round_: int) -> None:
+        core, journal = self._core, self._core.journal
+        base = EntryId(journal.term(journal.committed), journal.committed)
+        term, index = NO_ENTRY if base == self._failed_base else base
+        core.send_when_synced(peer, BaseReply(core.term, term, index, round_))
+
     def on_chunk(self, peer: int, message: SnapshotChunk, now_s: float) -> ReceivedSnapshot | None:
         """Store a snapshot chunk. Return the snapshot once it is complete; verify it, then call `end_snapshot`."""
         core = self._core
@@ -147,6 +177,10 @@ class Follower:
         if isinstance(snapshot.error, OSError):
             self._abandon_snapshot(snapshot.error)
             return False
+        if snapshot.error is not None and snapshot.installation.base != NO_ENTRY:
+            log.warning("incremental_snapshot_failed", error=str(snapshot.error))
+            self._failed_base = snapshot.installation.base
+            self._offer_base(snapshot.peer, 0)
         if snapshot.error is not None or self._installation is not snapshot.installation:
             self._drop_installation()
             return False

@@ -69,6 +69,23 @@ class AppendReply(Struct, frozen=True):
 COMMIT_NOTICE_CAN_WAIT: Final = 1
 
 
+class BaseRequest(Struct, frozen=True):
+    """Asks which entry a snapshot may build on (ADR-0030). Releases up to 0.4.0 cannot read it."""
+
+    term: int
+    commit: int
+    round: int
+
+
+class BaseReply(Struct, frozen=True):
+    """The follower's last committed entry, or zeros if it needs a full snapshot."""
+
+    term: int
+    base_term: int
+    base_index: int
+    round: int
+
+
 class SnapshotChunk(Struct, frozen=True):
     term: int
     index: int
@@ -156,7 +173,17 @@ class ClockReport(Struct, frozen=True):
 
 
 RaftMessage: TypeAlias = (
-    PreVote | PreVoteReply | RequestVote | VoteReply | Append | AppendReply | SnapshotChunk | SnapshotReply | TimeoutNow
+    PreVote
+    | PreVoteReply
+    | RequestVote
+    | VoteReply
+    | Append
+    | AppendReply
+    | SnapshotChunk
+    | BaseRequest
+    | BaseReply
+    | SnapshotReply
+    | TimeoutNow
 )
 ClientMessage: TypeAlias = (
     Propose | ProposeRejected | ReadIndexRequest | ReadIndexReply | AlarmReport | LeaderCall | LeaderResponse
@@ -182,6 +209,8 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (21, struct.Struct("<Q?QQQQ"), AppendReply),
     (23, struct.Struct("<QQQQQQI"), SnapshotReply),
     (24, struct.Struct("<Q"), TimeoutNow),
+    (25, struct.Struct("<QQQ"), BaseRequest),
+    (26, struct.Struct("<QQQQ"), BaseReply),
     (33, struct.Struct("<QQB"), ProposeRejected),
     (36, struct.Struct("<??"), AlarmReport),
     (39, struct.Struct("<q"), ClockReport),
@@ -207,6 +236,8 @@ def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     """Return the kind and the body of a frame in parts: large entries are not copied."""
     if isinstance(message, Append):
         return _APPEND_KIND, *_encode_append(message)
+    if isinstance(message, SnapshotChunk):
+        return _CHUNK_KIND, *_encode_chunk(message)
     return _encode_one(message)
 
 
@@ -214,18 +245,6 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
     match message:
         case Propose():
             return _PROPOSE_KIND, message.payload
-        case SnapshotChunk():
-            head = _CHUNK.pack(
-                message.term,
-                message.index,
-                message.index_term,
-                message.snapshot_id,
-                message.total,
-                message.offset,
-                message.round,
-            )
-            crc = crc32(message.data, crc32(head))
-            return _CHUNK_KIND, b"".join((_CRC.pack(crc), head, message.data))
         case ReadIndexRequest():
             return _READ_KIND, _READ.pack(message.request) + message.note
         case LeaderCall() | LeaderResponse():
@@ -302,6 +321,11 @@ def _decode_append(body: bytes | memoryview) -> Append:
     if at != size:
         raise BadFrame(f"{size - at} bytes behind the last entry")
     return Append(term, prev, prev_term, commit, round_, tuple(entries), is_silent)
+
+
+def _encode_chunk(message: SnapshotChunk) -> list[bytes]:
+    head = _CHUNK.pack(*structs.astuple(message)[:-1])
+    return [_CRC.pack(crc32(message.data, crc32(head))), head, message.data]
 
 
 def _decode_chunk(body: bytes | memoryview) -> SnapshotChunk:

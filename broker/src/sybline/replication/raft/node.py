@@ -24,6 +24,8 @@ from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.messages import (
     Append,
     AppendReply,
+    BaseReply,
+    BaseRequest,
     Obstacle,
     PreVote,
     PreVoteReply,
@@ -81,6 +83,7 @@ class RaftNode(RaftCore):
         before_append: Callable[[], None] = lambda: None,
         awaits_commit: Callable[[], bool] = lambda: True,
         window_bytes: int = limits.WINDOW_BYTES_MAX,
+        supports_incremental: Callable[[int], bool] = lambda _peer: True,
     ) -> None:
         """Open at the journal's checkpoint. The rest of the log is applied once it is known to be committed.
 
@@ -90,6 +93,7 @@ class RaftNode(RaftCore):
           that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
         - `window_bytes`: The most bytes in flight to one follower.
+        - `supports_incremental`: Returns whether a connected peer can receive incremental snapshots.
         """
         super().__init__(
             member=member,
@@ -105,7 +109,7 @@ class RaftNode(RaftCore):
         self.state = state
         self._listener = listener
         self._before_append = before_append
-        self.replicator = Replicator(self, window_bytes)
+        self.replicator = Replicator(self, window_bytes, supports_incremental)
         self.leadership = Leadership(self, self.replicator)
         self.changes = MemberChanges(self, self.replicator, self.leadership)
         self.elections = Elections(self, self.leadership)
@@ -202,7 +206,7 @@ class RaftNode(RaftCore):
         self._apply()
         self.leadership.serve_reads()
         self.checkpointing.begin_if_due()
-        if not self.follower.is_verifying:  # otherwise a snapshot is about to replace all files
+        if not self.follower.is_verifying:  # otherwise a snapshot is about to reuse or replace all files
             self.upkeep.step()
         self._notify_leader_change()
         self._notify_membership_change()
@@ -233,7 +237,7 @@ class RaftNode(RaftCore):
                 self.follower.on_append(peer, message, now_s)
                 if message.entries:
                     self.flush()  # the leader waits for this response, and for nothing else that a tick does
-            case AppendReply() | SnapshotReply() if message.term > self.term:
+            case AppendReply() | BaseReply() | SnapshotReply() if message.term > self.term:
                 self.elections.follow(message.term, None)
             case AppendReply():
                 self.leadership.on_append_reply(peer, message, now_s)
@@ -247,14 +251,25 @@ class RaftNode(RaftCore):
                 self.elections.on_request_vote(peer, message, now_s)
             case VoteReply():
                 self.elections.on_vote_reply(peer, message, now_s)
+            case TimeoutNow():
+                self.elections.on_timeout_now(peer, message, now_s)
+            case _:
+                self._on_snapshot_message(peer, message, now_s)
+
+    def _on_snapshot_message(
+        self, peer: int, message: BaseRequest | BaseReply | SnapshotChunk | SnapshotReply, now_s: float
+    ) -> None:
+        match message:
+            case BaseRequest():
+                self.follower.on_base_request(peer, message, now_s)
+            case BaseReply():
+                self.replicator.on_base_reply(peer, message, now_s)
             case SnapshotChunk():
                 snapshot = self.follower.on_chunk(peer, message, now_s)
                 if snapshot is not None:
                     self.start_file_work(snapshot.verify, partial(self._end_snapshot, snapshot))
             case SnapshotReply():
                 self.replicator.on_chunk_reply(peer, message, now_s)
-            case TimeoutNow():
-                self.elections.on_timeout_now(peer, message, now_s)
 
     def _reply_to_callers(self, now_s: float) -> None:
         """After a commit, reply to the callers before the rest of the tick.

@@ -7,18 +7,27 @@ removal, for at most `limits.NOTIFY_REMOVED_S`.
 
 import math
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
-from enum import Enum
 
 import structlog
 
 from sybline import limits
 from sybline.replication.raft import rules
 from sybline.replication.raft.core import RaftCore
-from sybline.replication.raft.messages import COMMIT_NOTICE_CAN_WAIT, Append, AppendReply, SnapshotChunk, SnapshotReply
+from sybline.replication.raft.messages import (
+    COMMIT_NOTICE_CAN_WAIT,
+    Append,
+    AppendReply,
+    BaseReply,
+    BaseRequest,
+    SnapshotReply,
+)
+from sybline.replication.raft.progress import Mode, Progress
 from sybline.replication.raft.quirks import LEADER
+from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
 from sybline.storage.journal import Entry
-from sybline.storage.snapshot import Snapshot
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
 
 log = structlog.get_logger(__name__)
 
@@ -26,134 +35,6 @@ log = structlog.get_logger(__name__)
 # but keeps them for several timeouts, because responses may take that long.
 ROUNDS_PER_TIMEOUT = 16
 ROUNDS_REMEMBERED = 4 * ROUNDS_PER_TIMEOUT
-
-
-class Mode(Enum):
-    """How the leader sends to a follower (rule 8)."""
-
-    PROBE = "probe"  # one message in flight, and only its response counts
-    REPLICATE = "replicate"  # a window of messages in flight
-    INSTALL = "install"  # a snapshot, one chunk in flight
-
-
-class Progress:
-    """The leader's knowledge about one follower. `match` falls only if the follower's disk was rolled back."""
-
-    __slots__ = (
-        "acked_s",
-        "commit_sent",
-        "due_s",
-        "heard_s",
-        "in_flight",
-        "in_flight_bytes",
-        "is_reported",
-        "large_until_s",
-        "match",
-        "mode",
-        "next",
-        "notice_can_wait",
-        "offset",
-        "paused_until_s",
-        "round",
-        "sent_s",
-        "snapshot",
-    )
-
-    def __init__(self, next_index: int, now_s: float) -> None:
-        self.match = 0
-        self.next = next_index
-        self.mode = Mode.PROBE
-        self.due_s = 0.0  # when the next message is sent at the latest
-        self.sent_s = now_s  # when the oldest unacknowledged message was sent
-        self.acked_s = now_s  # when `match` last advanced
-        self.heard_s = now_s  # when the newest acknowledged heartbeat round began
-        self.round = 0  # newest acknowledged heartbeat round
-        self.commit_sent = 0
-        self.notice_can_wait = False  # no caller at that member waits for a commit, as of its last response
-        self.snapshot: Snapshot | None = None
-        self.offset = 0
-        self.paused_until_s = 0.0  # no snapshot data until then
-        self.in_flight: deque[tuple[int, int]] = deque()  # last index, bytes
-        self.in_flight_bytes = 0
-        self.large_until_s = 0.0  # a large entry may be on its way until then
-        self.is_reported = False  # whether `follower_diverged` was already logged for this follower
-
-    def has_room(self, window_bytes: int) -> bool:
-        """Return whether the window has room for another message in REPLICATE mode."""
-        return self.next - 1 - self.match < limits.WINDOW_ENTRIES_MAX and self.in_flight_bytes < window_bytes
-
-    def heard_age_s(self, now_s: float) -> float:
-        """Return the age of the newest acknowledged heartbeat round, or inf if it has not responded yet."""
-        return now_s - self.heard_s if self.round else math.inf
-
-    def awaits_commit_notice(self, commit: int) -> bool:
-        """Return whether the follower must be notified immediately that the log is committed up to `commit`."""
-        return self.commit_sent < commit and not self.notice_can_wait
-
-    @property
-    def is_idle(self) -> bool:
-        return self.next - 1 == self.match
-
-    @property
-    def snapshot_bytes(self) -> int:
-        """Return the size of the snapshot that is being sent, or 0 if there is none."""
-        return 0 if self.snapshot is None else self.snapshot.total_bytes
-
-    @property
-    def snapshot_sent_bytes(self) -> int:
-        """Return how many bytes of that snapshot the follower has."""
-        return 0 if self.snapshot is None else self.offset
-
-    def sent(self, last: int, size_bytes: int, now_s: float) -> None:
-        """Note that a message with entries up to `last` was sent."""
-        if self.is_idle:
-            self.sent_s = now_s
-        self.next = last + 1
-        self.in_flight.append((last, size_bytes))
-        self.in_flight_bytes += size_bytes
-
-    def matched(self, index: int, now_s: float) -> None:
-        """Note that the follower has the leader's log up to `index` on its disk."""
-        if index > self.match:
-            self.match = index
-            self.acked_s = now_s
-        while self.in_flight and self.in_flight[0][0] <= self.match:
-            self.in_flight_bytes -= self.in_flight.popleft()[1]
-
-    def sent_large(self, size_bytes: int, now_s: float) -> None:
-        """Estimate when a large entry will have arrived. Earlier retransmissions would congest the connection."""
-        self.large_until_s = now_s + size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
-
-    def probe(self, now_s: float, *, at: int | None = None) -> None:
-        """Go back to one message in flight, from `at` or from what is known to match."""
-        self.close_snapshot()
-        self.large_until_s = 0.0
-        self.mode = Mode.PROBE
-        self.next = self.match + 1 if at is None else at
-        self.due_s = now_s
-        self.in_flight.clear()
-        self.in_flight_bytes = 0
-
-    def replicate(self, now_s: float) -> None:
-        """Open the window: several messages may be in flight."""
-        self.mode = Mode.REPLICATE
-        self.next = self.match + 1
-        self.sent_s = now_s
-        self.in_flight.clear()
-        self.in_flight_bytes = 0
-
-    def install(self, snapshot: Snapshot, now_s: float) -> None:
-        """Send a snapshot from its beginning."""
-        self.mode = Mode.INSTALL
-        self.snapshot = snapshot
-        self.offset = 0
-        self.due_s = now_s
-
-    def close_snapshot(self) -> None:
-        """Unpin the snapshot's files."""
-        if self.snapshot is not None:
-            self.snapshot.close()
-            self.snapshot = None
 
 
 @dataclass(slots=True)
@@ -169,8 +50,9 @@ class _Removal:
 class Replicator:
     """Sends the log to the followers. It does nothing unless this member is the leader."""
 
-    def __init__(self, core: RaftCore, window_bytes: int) -> None:
+    def __init__(self, core: RaftCore, window_bytes: int, supports_incremental: Callable[[int], bool]) -> None:
         self._core = core
+        self._supports_incremental = supports_incremental
         self._window_bytes = window_bytes
         self.progress: dict[int, Progress] = {}  # by follower; empty unless this member is the leader
         self._connected: set[int] = set()
@@ -203,6 +85,9 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is not None:
             progress.due_s = 0.0
+            is_full_transfer = progress.transfer is not None and progress.transfer.snapshot.base == NO_ENTRY
+            if progress.mode is Mode.INSTALL and not is_full_transfer and not self._supports_incremental(peer):
+                progress.probe(0.0)  # it was downgraded
 
     def disconnected(self, peer: int) -> None:
         """A peer's connection closed, so the messages in flight to it are lost."""
@@ -210,7 +95,8 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is not None:
             progress.heard_s = -math.inf
-            if progress.match or progress.snapshot is not None:  # an open snapshot keeps old files on the disk
+            progress.resume_until_s = self._core.now_s() + limits.INSTALL_RESUME_S
+            if progress.match and progress.transfer is None:
                 progress.probe(self._core.now_s())
 
     def on_caller_waiting(self, peer: int) -> None:
@@ -266,6 +152,8 @@ class Replicator:
         for peer, progress in self.progress.items():
             if peer in self._connected:
                 self._send_due(peer, progress, now_s, is_round=is_round)
+            elif progress.transfer is not None and (now_s >= progress.resume_until_s or self._core.journal.is_full):
+                progress.probe(now_s)  # an open snapshot keeps old files on the disk
         if not self._has_deferred_notice:
             self.notice_due_s = math.inf
         elif self.notice_due_s == math.inf:
@@ -284,19 +172,17 @@ class Replicator:
             if now_s - max(progress.acked_s, progress.sent_s) > timeout_s:
                 progress.probe(now_s)  # a message was lost
         if progress.mode is not Mode.INSTALL and progress.next < journal.first:
-            progress.install(journal.open_snapshot(), now_s)
+            progress.install(None if self._supports_incremental(peer) else self._open_transfer(NO_ENTRY), now_s)
         if progress.mode is Mode.REPLICATE:
             self._fill_window(peer, progress, now_s, is_round=is_round)
+        elif progress.mode is Mode.INSTALL:
+            self._send_snapshot(peer, progress, now_s, is_round=is_round)
         elif now_s >= progress.due_s:
             progress.due_s = now_s + retry_s
-            if progress.mode is Mode.INSTALL:
-                self._send_chunk(peer, progress, now_s)
-            elif now_s >= progress.large_until_s:
+            if now_s >= progress.large_until_s:
                 self._send_entries(peer, progress, now_s, commit=commit)
             else:
                 self._send_append(peer, progress, (), commit=commit)
-        elif is_round and progress.mode is Mode.INSTALL:
-            self._send_chunk(peer, progress, now_s, is_heartbeat=True)
         elif is_round:
             self._send_append(peer, progress, (), commit=commit)
 
@@ -340,25 +226,24 @@ class Replicator:
         prev_term = core.journal.term(prev)
         core.post(peer, Append(core.term, prev, prev_term, commit, self.round, entries, is_silent))
 
-    def _send_chunk(self, peer: int, progress: Progress, now_s: float, *, is_heartbeat: bool = False) -> None:
-        """Send the next snapshot chunk. It is empty as a heartbeat, and for a follower without disk space."""
-        snapshot = progress.snapshot
-        assert snapshot is not None
-        size = min(limits.INSTALL_CHUNK_BYTES, snapshot.total_bytes - progress.offset)
-        if is_heartbeat or now_s < progress.paused_until_s:
-            size = 0
-        data = snapshot.read(progress.offset, size) if size else b""
-        chunk = SnapshotChunk(
-            self._core.term,
-            snapshot.index,
-            snapshot.term,
-            snapshot.snapshot_id,
-            snapshot.total_bytes,
-            progress.offset,
-            self.round,
-            data,
-        )
-        self._core.post(peer, chunk)
+    def _open_transfer(self, base: EntryId) -> SnapshotTransfer:
+        return SnapshotTransfer(self._core.journal.open_snapshot(base), self._window_bytes)
+
+    def _send_snapshot(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
+        """Send the chunks that fit into the window, or else a heartbeat if one is due."""
+        core, transfer = self._core, progress.transfer
+        is_due = is_round or now_s >= progress.due_s
+        progress.due_s = math.inf
+        if transfer is None:
+            if is_due:
+                core.post(peer, BaseRequest(core.term, core.commit_index, self.round))
+            return
+        if now_s >= progress.paused_until_s:
+            for chunk in transfer.next_chunks(core.term, self.round):
+                core.post(peer, chunk)
+                is_due = False
+        if is_due:
+            core.post(peer, transfer.chunk(core.term, self.round))
 
     def has_work(self) -> bool:
         """Return whether `replicate` would now send entries, or a commit notification that a follower waits for."""
@@ -369,16 +254,6 @@ class Replicator:
             ):
                 return True
         return False
-
-    def is_replicating_before(self, index: int) -> bool:
-        """Return whether a responsive follower still lacks entries before `index`, or is receiving a snapshot."""
-        now_s = self._core.now_s()
-        return any(
-            now_s - progress.heard_s < limits.FED_HEARD_S_MAX
-            and now_s >= progress.paused_until_s
-            and (progress.snapshot is not None or 0 < progress.match < index - 1)
-            for progress in self.progress.values()
-        )
 
     # --- responses; `RaftNode.on_message` handles those of a newer term ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> bool:
@@ -407,32 +282,33 @@ class Replicator:
             progress.probe(now_s, at=next_index)
         return message.ok
 
+    def on_base_reply(self, peer: int, message: BaseReply, now_s: float) -> None:
+        """Begin a snapshot on the follower's base, or replace one whose base it has withdrawn."""
+        progress = self._progress_of(peer, message.term, message.round, 0)
+        if progress is None or progress.mode is not Mode.INSTALL:
+            return
+        base = EntryId(message.base_term, message.base_index)
+        if self._core.journal.has_entry(base.log_index, base.term):  # it has more than it had acknowledged
+            progress.probe(now_s, at=base.log_index + 1)
+        elif progress.transfer is None or progress.transfer.snapshot.base not in (NO_ENTRY, base):
+            progress.install(self._open_transfer(base), now_s)
+
     def on_chunk_reply(self, peer: int, message: SnapshotReply, now_s: float) -> None:
-        """Note how much of the snapshot a follower has, and send the next chunk."""
+        """Note how much of the snapshot a follower has. The next tick sends more."""
         progress = self._progress_of(peer, message.term, message.round, message.match)
         if progress is None:
             return
         progress.matched(message.match, now_s)
-        snapshot = progress.snapshot
-        if progress.mode is not Mode.INSTALL or snapshot is None:
+        journal, transfer = self._core.journal, progress.transfer
+        if transfer is None:
             return
-        if progress.match >= snapshot.index or progress.match + 1 >= self._core.journal.first:
+        transfer.on_reply(message)
+        if progress.match >= transfer.snapshot.index or progress.match + 1 >= journal.first:
             progress.probe(now_s)
         elif message.pause_ms:
-            self._pause_snapshot(progress, message.pause_ms, now_s)
-        elif message.snapshot_id == snapshot.snapshot_id and progress.offset != message.offset <= snapshot.total_bytes:
-            progress.offset = message.offset
-            progress.due_s = now_s + self._core.timing.retry_s
-            self._send_chunk(peer, progress, now_s)
-
-    def _pause_snapshot(self, progress: Progress, pause_ms: int, now_s: float) -> None:
-        """Restart the transfer later with the newest snapshot, because an older one pins unneeded files."""
-        journal = self._core.journal
-        progress.paused_until_s = now_s + pause_ms / 1000
-        progress.offset = 0
-        if progress.snapshot is not None and progress.snapshot.index < journal.checkpoint_index:
-            progress.close_snapshot()
-            progress.install(journal.open_snapshot(), progress.paused_until_s)
+            progress.paused_until_s = now_s + message.pause_ms / 1000
+            if transfer.snapshot.index < journal.checkpoint_index:  # an older snapshot pins unneeded files
+                progress.install(self._open_transfer(transfer.snapshot.base), progress.paused_until_s)
 
     def _progress_of(self, peer: int, term: int, round_: int, match: int) -> Progress | None:
         """Return the progress of a follower whose response counts, and record the heartbeat round it acknowledges."""

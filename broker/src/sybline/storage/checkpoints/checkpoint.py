@@ -24,6 +24,7 @@ from sybline.storage.checkpoints.page_files import PageFileInfo, page_file_name
 from sybline.storage.errors import CorruptData, check_format_version
 from sybline.storage.files import Files, ReadableFiles, number_in
 from sybline.storage.identity import FileOwner
+from sybline.storage.log.log_index import EntryId
 
 __all__ = ["PAGE_NUMBERS", "Page", "SavedState", "StateCapture"]
 
@@ -80,6 +81,8 @@ PREFIX = "checkpoint-"
 _HEADER = struct.Struct("<8sIH16sIQQQIIIQ")
 _SUMMED_FROM = 12
 _NEEDED = struct.Struct("<QQ")  # first and last segment
+# A row with this bit in its first number is a term and its last index. Releases up to 0.4.0 read it as an empty range.
+_TERM_BIT = 1 << 63
 _FILE = struct.Struct("<QQI")  # number, bytes, checksum
 
 
@@ -95,6 +98,7 @@ class CheckpointInfo:
     needed: tuple[tuple[int, int], ...] = ()
     files: tuple[PageFileInfo, ...] = ()
     next_page: int = 1  # larger than the number of every page
+    term_ends: tuple[EntryId, ...] = ()  # the last entry of recent terms, up to the index; some may be missing
 
     @property
     def total_bytes(self) -> int:
@@ -130,6 +134,7 @@ def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo,
     Raises:
         OSError, CorruptData: the file did not get its name.
     """
+    rows = [*((term | _TERM_BIT, last) for term, last in info.term_ends), *info.needed]
     rest = _HEADER.pack(
         MAGIC,
         0,
@@ -140,12 +145,12 @@ def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo,
         info.term,
         info.next_page,
         len(info.configuration),
-        len(info.needed),
+        len(rows),
         len(info.files),
         len(state),
     )[_SUMMED_FROM:]
     rest += info.configuration
-    rest += b"".join(_NEEDED.pack(*row) for row in info.needed)
+    rest += b"".join(_NEEDED.pack(*row) for row in rows)
     rest += b"".join(_FILE.pack(f.number, f.total_bytes, f.checksum) for f in info.files)
     head = MAGIC + struct.pack("<I", crc32(state, crc32(rest))) + rest
     temporary = path.with_name(path.name + ".tmp")
@@ -181,13 +186,15 @@ def load_root(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[Check
         raise CorruptData(path, min(total, len(data)), f"{len(data)} bytes, the header says {total}")
     if crc32(memoryview(data)[_SUMMED_FROM:]) != crc:
         raise CorruptData(path, 0, "the checkpoint fails its checksum")
+    rows = list(_NEEDED.iter_unpack(data[needed_at:files_at]))
     info = CheckpointInfo(
         index,
         term,
         total,
         data[_HEADER.size : needed_at],
-        tuple(_NEEDED.iter_unpack(data[needed_at:files_at])),
+        tuple(row for row in rows if not row[0] & _TERM_BIT),
         tuple(PageFileInfo(*row) for row in _FILE.iter_unpack(data[files_at:state_at])),
         next_page,
+        tuple(EntryId(first ^ _TERM_BIT, last) for first, last in rows if first & _TERM_BIT),
     )
     return info, data[state_at:]

@@ -36,6 +36,7 @@ from sybline.storage.checkpoints.page_files import (
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, Files, ReadableFiles
 from sybline.storage.identity import FileOwner
+from sybline.storage.log.log_index import EntryId
 
 LOOSE_SHARE: Final = 8  # unneeded pages may always take this part of a page file
 
@@ -115,6 +116,7 @@ class CheckpointJob:
     needed: tuple[tuple[int, int], ...]
     capture: StateCapture
     slice_bytes: int
+    term_ends: tuple[EntryId, ...]
     batch: list[Page] = field(default_factory=list)  # collected, but not written yet
     written: list[PageFileInfo] = field(default_factory=list)
     names: list[str] = field(default_factory=list)  # of the page files that this job wrote
@@ -183,11 +185,18 @@ class CheckpointStore:
     # ------------------------------------------------------------------ writing
 
     def begin(
-        self, index: int, term: int, capture: StateCapture, *, configuration: bytes, needed: tuple[tuple[int, int], ...]
+        self,
+        index: int,
+        term: int,
+        capture: StateCapture,
+        *,
+        configuration: bytes,
+        needed: tuple[tuple[int, int], ...],
+        term_ends: tuple[EntryId, ...] = (),
     ) -> CheckpointJob:
         """Begin a checkpoint, and collect the first slice of the state."""
         slice_bytes = min(limits.CHECKPOINT_SLICE_BYTES, self._file_bytes)
-        job = CheckpointJob(index, term, configuration, needed, capture, slice_bytes)
+        job = CheckpointJob(index, term, configuration, needed, capture, slice_bytes, term_ends)
         job.collect()
         return job
 
@@ -236,7 +245,9 @@ class CheckpointStore:
             # Names may reach the disk in any order. The root's name must not be there before those of its page files.
             self._files.sync_directory(self._path)
         next_page = max(self.next_page, job.capture.next_page)
-        info = CheckpointInfo(job.index, job.term, 0, job.configuration, job.needed, (*kept, *job.written), next_page)
+        info = CheckpointInfo(
+            job.index, job.term, 0, job.configuration, job.needed, (*kept, *job.written), next_page, job.term_ends
+        )
         path = self._path / checkpoint_name(job.index)
         job.info = write_root(self._files, path, self._owner, info, job.capture.root())
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from zlib_ng.zlib_ng import crc32
 
+from sybline.storage.cold.stored_column import BLOCK_NUMBERS, NUMBER_BYTES, StoredColumn
 from sybline.storage.errors import CorruptData, check_format_version
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, replace_file
 from sybline.storage.identity import FileOwner
@@ -91,8 +92,8 @@ class ColdFile:
     seed: int
     length: int  # valid bytes
     base: int  # index of its first entry
-    offsets: "array[int]"
-    indexes: "array[int] | None"  # of its entries, relative to `base`, or None if they are consecutive
+    offsets: "array[int] | StoredColumn"
+    indexes: "array[int] | StoredColumn | None"  # of its entries, relative to `base`; None if they are consecutive
     has_sidecar: bool
     allocated: int  # size on disk
     weight: int  # `record_bytes` when it was rewritten; the size of the file if it never was
@@ -107,7 +108,7 @@ class ColdFile:
     def sidecar_bytes(self) -> int:
         """Return the size of the sidecar."""
         columns = 1 if self.indexes is None else 2
-        return _SIDECAR.size + columns * len(self.offsets) * self.offsets.itemsize + _CRC.size
+        return _SIDECAR.size + columns * len(self.offsets) * NUMBER_BYTES + _CRC.size
 
     @property
     def next_index(self) -> int:
@@ -135,13 +136,26 @@ class ColdFile:
                 return None
         return number if 0 <= number < len(self.offsets) else None
 
+    def count_before(self, index: int) -> int:
+        """Return how many of its entries are before an index."""
+        number = max(0, index - self.base)
+        return min(number, len(self.offsets)) if self.indexes is None else bisect_left(self.indexes, number)
+
     def cut_at(self, index: int) -> None:
         """Remove the entries from `index` on, because later files have the ones that replaced them."""
-        keep = max(0, index - self.base)
+        keep = self.count_before(index)
         if self.indexes is not None:
-            keep = bisect_left(self.indexes, keep)
             del self.indexes[keep:]
         del self.offsets[keep:]
+
+    def use_sidecar(self, files: ReadableFiles) -> None:
+        """Note that the sidecar is on disk, and read a large index from there instead of keeping it in memory."""
+        self.has_sidecar = True
+        if isinstance(self.offsets, array) and len(self.offsets) > BLOCK_NUMBERS:
+            self.offsets = StoredColumn(files, self.sidecar_path, _SIDECAR.size, self.offsets)
+            if isinstance(self.indexes, array):
+                at = _SIDECAR.size + len(self.offsets) * NUMBER_BYTES
+                self.indexes = StoredColumn(files, self.sidecar_path, at, self.indexes)
 
     @classmethod
     def of_segment(cls, segment: Segment) -> "ColdFile":
@@ -238,9 +252,10 @@ def write_sidecar(files: Files, owner: FileOwner, cold: ColdFile) -> None:
         len(cold.offsets),
         indexes is None,
     )
-    data = head + column_bytes(cold.offsets)
-    if indexes is not None:
-        data += column_bytes(indexes)
+    data = head
+    for column in (cold.offsets,) if indexes is None else (cold.offsets, indexes):
+        assert isinstance(column, array), "the file has a sidecar already"
+        data += column_bytes(column)
     replace_file(files, cold.sidecar_path, [data, _CRC.pack(crc32(data))])
 
 
@@ -262,7 +277,7 @@ def load_sidecar(
     magic, version, *whose, first, last, its_seed, length, weight, base, entries, consecutive = _SIDECAR.unpack_from(
         data
     )
-    row_bytes = array(NUMBERS).itemsize * (1 if consecutive else 2)
+    row_bytes = NUMBER_BYTES * (1 if consecutive else 2)
     if (
         (magic, version, *whose) != (SIDECAR_MAGIC, FORMAT_VERSION, owner.cluster, owner.group)
         or (first, last, its_seed) != (name.first, name.last, seed)
@@ -272,9 +287,11 @@ def load_sidecar(
         return None
     numbers = column_from(NUMBERS, data[_SIDECAR.size : end])
     indexes = None if consecutive else numbers[entries:]
-    return ColdFile(
+    cold = ColdFile(
         path, name, seed, length, base, numbers[:entries], indexes, has_sidecar=True, allocated=size, weight=weight
     )
+    cold.use_sidecar(files)
+    return cold
 
 
 # ---------------------------------------------------------------------- verifying

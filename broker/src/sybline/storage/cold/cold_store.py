@@ -319,15 +319,6 @@ class ColdStore:
 
     # ------------------------------------------------------------------ what is known
 
-    def rows(self) -> list[tuple[str, int]]:
-        """Return the names and sizes of all files, for a snapshot."""
-        rows: list[tuple[str, int]] = []
-        for file in self.tier:
-            rows.append((file.path.name, file.length))
-            if file.has_sidecar:
-                rows.append((file.sidecar_path.name, file.sidecar_bytes))
-        return rows
-
     def dead_bytes(self, checkpoint_index: int) -> int:
         """Return how many bytes are unneeded and can be freed only after a new checkpoint.
 

@@ -129,4 +129,4 @@ def write_sidecar_if_room(files: Files, owner: FileOwner, cold: ColdFile) -> Non
         if files.exists(temporary):
             files.remove(temporary)
         return
-    cold.has_sidecar = True
+    cold.use_sidecar(files)

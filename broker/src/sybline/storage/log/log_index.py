@@ -5,10 +5,21 @@ An entry costs four bytes for its offset. Terms are stored as runs, because a te
 
 from bisect import bisect_right
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from sybline.storage.errors import LogRangeError
 from sybline.storage.log.records import Entry
 from sybline.storage.log.segment import Segment
+
+
+class EntryId(NamedTuple):
+    """Identifies an entry. Two logs that have it are equal up to there (Raft's log matching property)."""
+
+    term: int
+    log_index: int
+
+
+NO_ENTRY = EntryId(0, 0)
 
 
 class TermRuns:
@@ -50,6 +61,11 @@ class TermRuns:
         if not self._starts[0] <= index <= self.last:
             raise LogRangeError(f"no term for index {index}, known are {self._starts[0]} to {self.last}")
         return self._terms[bisect_right(self._starts, index) - 1]
+
+    def ends(self, last: int) -> list[EntryId]:
+        """Return the last entry of each term, in the log up to `last`."""
+        indexes = [start - 1 for start in self._starts[1:] if start <= last]
+        return [EntryId(self.term(index), index) for index in (*indexes, last) if index]
 
     def start_of_run(self, index: int) -> int:
         """Return the first known index of the consecutive entries that have the same term as `index`."""

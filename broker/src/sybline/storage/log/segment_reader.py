@@ -6,7 +6,6 @@ the loop looks for the entry again and verifies it.
 """
 
 import contextlib
-from array import array
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -64,6 +63,14 @@ WINDOW_BYTES = 1024 * 1024
 GUESS_BYTES = 64 * 1024  # first read of a record whose size is not known
 
 
+class Offsets(Protocol):
+    """The offsets of a file's records, in memory or on disk."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, at: int, /) -> int: ...
+
+
 class RecordFile(Protocol):
     """A segment or cold file, and where its records are."""
 
@@ -77,7 +84,7 @@ class RecordFile(Protocol):
     def length(self) -> int: ...
 
     @property
-    def offsets(self) -> "array[int]": ...
+    def offsets(self) -> Offsets: ...
 
     def at(self, index: int) -> int | None:
         """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""

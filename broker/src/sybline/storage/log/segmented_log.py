@@ -187,6 +187,10 @@ class SegmentedLog(ABC):
         """
         return self._terms.term(index)
 
+    def has_entry(self, index: int, term: int) -> bool:
+        """Return whether this entry is in the log, or just before it."""
+        return self.first - 1 <= index <= self.last and self._terms.term(index) == term
+
     def start_of_term(self, index: int) -> int:
         """Return the first known index of the consecutive entries with the same term, as a hint after a conflict.
 
@@ -404,6 +408,10 @@ class SegmentedLog(ABC):
         assert self._index.segments[: len(leading)] == list(leading)
         del self._index.segments[: len(leading)]
         self._terms.drop_before(self.first)
+
+    def bytes_before(self, index: int) -> int:
+        """Return the size of the segments that have only entries before an index."""
+        return sum(segment.length for segment in self._leading(index))
 
     def margin_floor(self, index: int) -> int:
         """Return the first entry to keep for members that lag behind, within the limits of entries and bytes."""

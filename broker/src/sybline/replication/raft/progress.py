@@ -1,0 +1,146 @@
+"""What the leader knows about one follower: what it has on disk, and what is in flight to it."""
+
+import math
+from collections import deque
+from enum import Enum
+
+from sybline import limits
+from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
+
+
+class Mode(Enum):
+    """How the leader sends to a follower (rule 8)."""
+
+    PROBE = "probe"  # one message in flight, and only its response counts
+    REPLICATE = "replicate"  # a window of messages in flight
+    INSTALL = "install"  # a snapshot; without a transfer, the leader is asking for its base
+
+
+class Progress:
+    """The leader's knowledge about one follower. `match` falls only if the follower's disk was rolled back."""
+
+    __slots__ = (
+        "acked_s",
+        "commit_sent",
+        "due_s",
+        "had_snapshot",
+        "heard_s",
+        "in_flight",
+        "in_flight_bytes",
+        "is_reported",
+        "large_until_s",
+        "match",
+        "mode",
+        "next",
+        "notice_can_wait",
+        "paused_until_s",
+        "resume_until_s",
+        "round",
+        "sent_s",
+        "transfer",
+    )
+
+    def __init__(self, next_index: int, now_s: float) -> None:
+        self.match = 0
+        self.next = next_index
+        self.mode = Mode.PROBE
+        self.due_s = 0.0  # when the next message is sent at the latest
+        self.sent_s = now_s  # when the oldest unacknowledged message was sent
+        self.acked_s = now_s  # when `match` last advanced
+        self.heard_s = now_s  # when the newest acknowledged heartbeat round began
+        self.round = 0  # newest acknowledged heartbeat round
+        self.commit_sent = 0
+        self.notice_can_wait = False  # no caller at that member waits for a commit, as of its last response
+        self.transfer: SnapshotTransfer | None = None
+        self.had_snapshot = False  # whether this leader has begun a transfer to it
+        self.resume_until_s = 0.0  # without a connection, the transfer is kept until then
+        self.paused_until_s = 0.0  # no snapshot data until then
+        self.in_flight: deque[tuple[int, int]] = deque()  # last index, bytes
+        self.in_flight_bytes = 0
+        self.large_until_s = 0.0  # a large entry may be on its way until then
+        self.is_reported = False  # whether `follower_diverged` was already logged for this follower
+
+    def has_room(self, window_bytes: int) -> bool:
+        """Return whether the window has room for another message in REPLICATE mode."""
+        return self.next - 1 - self.match < limits.WINDOW_ENTRIES_MAX and self.in_flight_bytes < window_bytes
+
+    def heard_age_s(self, now_s: float) -> float:
+        """Return the age of the newest acknowledged heartbeat round, or inf if it has not responded yet."""
+        return now_s - self.heard_s if self.round else math.inf
+
+    def awaits_commit_notice(self, commit: int) -> bool:
+        """Return whether the follower must be notified immediately that the log is committed up to `commit`."""
+        return self.commit_sent < commit and not self.notice_can_wait
+
+    @property
+    def is_idle(self) -> bool:
+        return self.next - 1 == self.match
+
+    @property
+    def snapshot_bytes(self) -> int:
+        """Return the size of the snapshot that is being sent, or 0 if there is none."""
+        return 0 if self.transfer is None else self.transfer.snapshot.total_bytes
+
+    @property
+    def snapshot_sent_bytes(self) -> int:
+        """Return how many bytes of that snapshot the follower has."""
+        return 0 if self.transfer is None else self.transfer.acked
+
+    @property
+    def first_needed(self) -> int:
+        """Return the first entry that it will need from the log. This is a guess until it has responded."""
+        if self.transfer is not None:
+            return self.transfer.snapshot.index + 1
+        return self.match + 1 if self.match else self.next
+
+    def sent(self, last: int, size_bytes: int, now_s: float) -> None:
+        """Note that a message with entries up to `last` was sent."""
+        if self.is_idle:
+            self.sent_s = now_s
+        self.next = last + 1
+        self.in_flight.append((last, size_bytes))
+        self.in_flight_bytes += size_bytes
+
+    def matched(self, index: int, now_s: float) -> None:
+        """Note that the follower has the leader's log up to `index` on its disk."""
+        if index > self.match:
+            self.match = index
+            self.acked_s = now_s
+        while self.in_flight and self.in_flight[0][0] <= self.match:
+            self.in_flight_bytes -= self.in_flight.popleft()[1]
+
+    def sent_large(self, size_bytes: int, now_s: float) -> None:
+        """Estimate when a large entry will have arrived. Earlier retransmissions would congest the connection."""
+        self.large_until_s = now_s + size_bytes / limits.LARGE_ENTRY_BYTES_PER_S
+
+    def probe(self, now_s: float, *, at: int | None = None) -> None:
+        """Go back to one message in flight, from `at` or from what is known to match."""
+        self.close_snapshot()
+        self.large_until_s = 0.0
+        self.mode = Mode.PROBE
+        self.next = self.match + 1 if at is None else at
+        self.due_s = now_s
+        self.in_flight.clear()
+        self.in_flight_bytes = 0
+
+    def replicate(self, now_s: float) -> None:
+        """Open the window: several messages may be in flight."""
+        self.mode = Mode.REPLICATE
+        self.next = self.match + 1
+        self.sent_s = now_s
+        self.in_flight.clear()
+        self.in_flight_bytes = 0
+
+    def install(self, transfer: SnapshotTransfer | None, now_s: float) -> None:
+        """Send a snapshot from its beginning. With None, ask for its base first."""
+        self.close_snapshot()
+        self.mode = Mode.INSTALL
+        self.transfer = transfer
+        self.had_snapshot = True
+        self.due_s = now_s
+
+    def close_snapshot(self) -> None:
+        """Unpin the snapshot's files."""
+        if self.transfer is not None:
+            self.transfer.snapshot.close()
+            self.transfer = None

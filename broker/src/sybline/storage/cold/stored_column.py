@@ -1,0 +1,67 @@
+"""A column of a sidecar that stays on disk, so that memory does not grow with the number of cold entries.
+
+It is read in blocks, through one cache for all files. Memory holds only a checksum of each block. Any thread may read.
+"""
+
+import contextlib
+from array import array
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+from zlib_ng.zlib_ng import crc32
+
+from sybline.storage.errors import CorruptData
+from sybline.storage.files import ReadableFiles
+from sybline.util.binary import NUMBERS, column_bytes, column_from
+
+NUMBER_BYTES: Final = array(NUMBERS).itemsize
+BLOCK_NUMBERS: Final = 1_024
+CACHED_BLOCKS: Final = 1_024  # 4 MiB
+
+
+class StoredColumn:
+    """Numbers in a file, by position."""
+
+    def __init__(self, files: ReadableFiles, path: Path, offset: int, numbers: "array[int]") -> None:
+        """The file has `numbers` at `offset`."""
+        self._files = files
+        self._path = path
+        self._offset = offset
+        self._stored = self._length = len(numbers)
+        self._last = numbers[-1]  # it is asked for often, even after the file was removed
+        blocks = (numbers[at : at + BLOCK_NUMBERS] for at in range(0, len(numbers), BLOCK_NUMBERS))
+        self._checksums = array(NUMBERS, (crc32(column_bytes(block)) for block in blocks))
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __getitem__(self, at: int) -> int:
+        """Return the number at a position, or the last one for -1.
+
+        Raises:
+            CorruptData, OSError: the file was damaged after it was loaded.
+        """
+        if not -1 <= at < self._length:
+            raise IndexError(at)
+        return self._last if at < 0 else _cached_block(self, at // BLOCK_NUMBERS)[at % BLOCK_NUMBERS]
+
+    def __delitem__(self, tail: slice) -> None:
+        """Drop the numbers from `tail.start` on. The file does not change."""
+        self._length = min(self._length, tail.start)
+        self._last = self[self._length - 1]
+
+    def read_block(self, number: int) -> "array[int]":
+        """Read and verify one block."""
+        first = number * BLOCK_NUMBERS
+        offset = self._offset + first * NUMBER_BYTES
+        with contextlib.closing(self._files.open(self._path)) as file:
+            data = file.read_at(offset, min(BLOCK_NUMBERS, self._stored - first) * NUMBER_BYTES)
+        if crc32(data) != self._checksums[number]:
+            raise CorruptData(
+                self._path, offset, "the index is damaged", "Check the disk. A restart rebuilds the file."
+            )
+        return column_from(NUMBERS, data)
+
+
+_cached_block = lru_cache(CACHED_BLOCKS)(StoredColumn.read_block)

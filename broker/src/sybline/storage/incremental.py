@@ -1,0 +1,139 @@
+"""Completes a received incremental snapshot with the message bodies that this member has already (ADR-0030).
+
+The result is an ordinary generation. Its files are, in the order of their entries:
+
+1. hard links to this member's files up to the base, all as cold files;
+2. the rest of the sender's file that contains the base, as a rewritten cold file;
+3. the sender's later files. Each member numbers its own segments, so these are renumbered.
+
+Nothing here changes the generation in use. The caller syncs and verifies the new one before it switches.
+"""
+
+import contextlib
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root, write_root
+from sybline.storage.cold.cold_file import (
+    COLD_HEADER_BYTES,
+    ColdFile,
+    ColdName,
+    encode_cold_header,
+    load_cold_header,
+    write_sidecar,
+)
+from sybline.storage.cold.cold_store import needed_ranges
+from sybline.storage.cold.rewrite import WRITE_BYTES
+from sybline.storage.errors import BadSnapshot, CorruptData
+from sybline.storage.files import DISK_ERRORS, Files, ReadableFile
+from sybline.storage.generation import list_generation
+from sybline.storage.identity import FileOwner
+from sybline.storage.log.records import ENTRY, PACKED, RECORD_BYTES, payload_bytes_at, scan_records
+from sybline.storage.log.segment import load_header
+from sybline.storage.snapshot import PARTIAL_NAME, SnapshotHeader
+from sybline.util.binary import KEYS, NUMBERS
+
+
+def complete_generation(
+    files: Files, path: Path, owner: FileOwner, header: SnapshotHeader, own: Sequence[ColdFile]
+) -> None:
+    """Join the received files in `path` with `own`, this member's files up to the snapshot's base.
+
+    Raises:
+        CorruptData, BadSnapshot: a file is damaged, or the file system has no hard links.
+    """
+    root = path / checkpoint_name(header.index)
+    if not files.exists(root):
+        raise BadSnapshot("the snapshot has no checkpoint")
+    checkpoint, state = load_root(files, root, owner)
+    # No segment gets this number, because recovery expects consecutive segments to come from one log.
+    seam = own[-1].name.last + 1
+    listed = list_generation(files, path)
+    received = sorted([*listed.cold, *(ColdName(each, each) for each in listed.segments)], key=lambda name: name.first)
+    shift = max(0, seam + 1 - received[0].first)
+    names = [_renumber(files, path, owner, name, shift) for name in reversed(received)]  # so each new name is free
+    if files.exists(path / PARTIAL_NAME):
+        names.append(ColdName(seam, seam, 1))
+        _rewrite_partial(files, path, owner, names[-1], header.partial_seed)
+    for file in reversed(own):
+        _link(files, path, owner, file)
+        names.append(file.name)
+    first_of_log = checkpoint.needed[-1][0] + shift
+    needed = needed_ranges((name for name in reversed(names) if name.first < first_of_log), first_of_log)
+    files.remove(root)
+    write_root(files, root, owner, replace(checkpoint, needed=needed), state)
+
+
+def _renumber(files: Files, path: Path, owner: FileOwner, name: ColdName, shift: int) -> ColdName:
+    """Add `shift` to the segment numbers in a file's header and name, and return the new name."""
+    if not shift:
+        return name
+    place, shifted = path / str(name), ColdName(name.first + shift, name.last + shift, name.number)
+    with contextlib.closing(files.open(place, writable=True)) as file:
+        if name.number:
+            data = encode_cold_header(owner, shifted, load_cold_header(file, place, owner, name))
+        else:
+            header = load_header(file, place, cluster=owner.cluster, group=owner.group)
+            data = replace(header, sequence=header.sequence + shift).encode()
+        file.write_at(0, [data])
+    files.rename(place, path / str(shifted))
+    return shifted
+
+
+def _rewrite_partial(files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int) -> None:
+    """Turn the records of the partial file into a cold file, which may contain only entries."""
+    place = path / PARTIAL_NAME
+    with contextlib.closing(files.open(place)) as source, contextlib.closing(files.create(path / str(name))) as target:
+        target.write_at(0, [encode_cold_header(owner, name, seed)])
+        at = COLD_HEADER_BYTES
+        for batch in _batches(source, _entry_offsets(source, place, seed)):
+            target.write_at(at, [batch])
+            at += len(batch)
+    files.remove(place)
+
+
+def _entry_offsets(file: ReadableFile, path: Path, seed: int) -> "array[int]":
+    """Verify all records, and return the offsets of the entries that no later one has replaced."""
+    offsets, indexes = array(NUMBERS), array(KEYS)
+
+    def visit(kind: int, _entry_kind: int, index: int, _term: int, offset: int) -> None:
+        if kind in (ENTRY, PACKED):
+            kept = bisect_left(indexes, index)
+            del offsets[kept:], indexes[kept:]
+            offsets.append(offset)
+            indexes.append(index)
+
+    end = scan_records(file, seed=seed, start=0, end=file.size(), visit=visit)
+    if end != file.size():
+        raise CorruptData(path, end, "a bad record")
+    return offsets
+
+
+def _batches(file: ReadableFile, offsets: Sequence[int]) -> Iterator[bytes]:
+    """Yield the records at these offsets, many at a time, because each read makes the thread wait for the GIL."""
+    first = 0
+    while first < len(offsets):
+        start = offsets[first]
+        end = bisect_left(offsets, start + WRITE_BYTES)
+        data = file.read_at(start, (offsets[end] if end < len(offsets) else file.size()) - start)
+        places = (offset - start for offset in offsets[first:end])
+        yield b"".join(data[at : at + RECORD_BYTES + payload_bytes_at(data, at)] for at in places)
+        first = end
+
+
+def _link(files: Files, path: Path, owner: FileOwner, file: ColdFile) -> None:
+    """Give a file a second name in the new generation. Its sidecar says how much of it counts."""
+    linked = replace(file, path=path / file.path.name)
+    try:
+        files.link(file.path, linked.path)
+        if linked.has_sidecar:
+            files.link(file.sidecar_path, linked.sidecar_path)
+    except OSError as error:
+        if error.errno in DISK_ERRORS:
+            raise
+        raise BadSnapshot(f"cannot make a hard link: {error}") from error
+    if not linked.has_sidecar:
+        write_sidecar(files, owner, linked)

@@ -1,0 +1,218 @@
+"""Receives a snapshot, and installs it.
+
+The receiver writes the files into a new generation, beside the one in use, and verifies all of them. Then `CURRENT` is
+switched to the new generation. After a crash before that, the old generation is unchanged, and the next start removes
+the new one.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from sybline.storage.checkpoints.checkpoint import SavedState
+from sybline.storage.cold.cold_file import ColdFile
+from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
+from sybline.storage.files import File, Files
+from sybline.storage.generation import is_kept_name
+from sybline.storage.identity import FileOwner
+from sybline.storage.incremental import complete_generation
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
+from sybline.storage.snapshot import (
+    FIXED_BYTES,
+    PARTIAL_NAME,
+    SnapshotHeader,
+    Verified,
+    decode_header,
+    header_bytes,
+    verify_received,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Announced:
+    """The description of a snapshot, which its sender sends first."""
+
+    index: int
+    term: int
+    total_bytes: int
+    snapshot_id: int
+
+
+class Adopt(Protocol):
+    """The journal's decision on a verified generation."""
+
+    def __call__(self, installation: "Installation", verified: Verified) -> bool:
+        """Switch to the generation and return True, or return False if it is not needed."""
+
+
+class Installation:
+    """A snapshot that is being received."""
+
+    def __init__(
+        self,
+        files: Files,
+        path: Path,
+        owner: FileOwner,
+        announced: Announced,
+        *,
+        adopt: Adopt,
+        own_files: Callable[[EntryId], Sequence[ColdFile]],
+        ended: Callable[["Installation"], None],
+    ) -> None:
+        """`own_files` returns this member's files up to an entry, or none if it cannot build on that entry."""
+        self.index = announced.index
+        self.term = announced.term
+        self.total_bytes = announced.total_bytes
+        self.snapshot_id = announced.snapshot_id
+        self.received = 0
+        self.path = path
+        self._files = files
+        self._owner = owner
+        self._adopt = adopt
+        self._own_files = own_files
+        self._reused: Sequence[ColdFile] = ()
+        self._ended = ended
+        self._head = b""
+        # The files that are not begun yet, the next one last.
+        self._parts: list[tuple[Path, int]] = []
+        self._header: SnapshotHeader | None = None
+        self._file: File | None = None
+        self._at = 0  # offset in the current file
+        self._left = 0
+        self._verified: Verified | None = None
+        self._is_open = True
+        files.make_directory(path)
+
+    @property
+    def base(self) -> EntryId:
+        """Return the entry that an incremental snapshot builds on, or NO_ENTRY."""
+        return NO_ENTRY if self._header is None else self._header.base
+
+    def write(self, offset: int, data: bytes) -> None:
+        """Write the next bytes of the stream. They are durable after `run_verify`.
+
+        From the last bytes until then, no file of the generation in use may be removed.
+
+        Raises:
+            LogRangeError: the offset is not `received`, or there are more bytes than announced.
+            BadSnapshot: the stream is not the announced snapshot.
+            OSError: the disk failed. The old generation is still in use, so the snapshot may be abandoned.
+        """
+        if offset != self.received or offset + len(data) > self.total_bytes or not self._is_open:
+            raise LogRangeError(f"{len(data)} bytes at {offset}, received are {self.received}")
+        self.received += len(data)
+        rest = data
+        if self._header is None:
+            rest = self._take_header(data)
+        while rest:
+            rest = self._write_file_part(rest)
+        if self.received == self.total_bytes and self.base != NO_ENTRY:
+            self._reused = self._own_files(self.base)
+
+    def _take_header(self, data: bytes) -> bytes:
+        """Collect the header, and return the bytes behind it."""
+        self._head += data
+        if len(self._head) < FIXED_BYTES:
+            return b""
+        size = header_bytes(self._head[:FIXED_BYTES], self._owner)
+        if size > self.total_bytes:
+            raise BadSnapshot("the header is longer than the snapshot")
+        if len(self._head) < size:
+            return b""
+        header, rest = decode_header(self._head[:size]), self._head[size:]
+        self._head = b""
+        if (header.index, header.term) != (self.index, self.term):
+            raise BadSnapshot(f"the snapshot is of index {header.index}, term {header.term}")
+        if size + header.content_bytes != self.total_bytes:
+            raise BadSnapshot("the sizes in the snapshot do not add up")
+        self._plan(header)
+        self._header = header
+        return rest
+
+    def _plan(self, header: SnapshotHeader) -> None:
+        foreign = [name for name, _ in header.files if not is_kept_name(name) and name != PARTIAL_NAME]
+        if foreign:
+            raise BadSnapshot(f"the snapshot has a foreign file, {foreign[0]!r}")
+        self._parts = [(self.path / name, size) for name, size in reversed(header.files)]
+        self._next_file()
+
+    def _next_file(self) -> None:
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+        if self._parts:
+            path, self._left = self._parts.pop()
+            self._file, self._at = self._files.create(path), 0
+
+    def _write_file_part(self, data: bytes) -> bytes:
+        """Write to the current file, and return the bytes that belong to the next one."""
+        while self._left == 0 and self._file is not None:
+            self._next_file()
+        if self._file is None:
+            raise BadSnapshot("bytes behind the end of the snapshot")
+        part = data[: self._left]
+        self._file.write_at(self._at, [part])
+        self._at += len(part)
+        self._left -= len(part)
+        return data[len(part) :]
+
+    def run_verify(self) -> None:
+        """Make the files durable and verify all of them, as a start does. May run in a thread, before `finish`.
+
+        Raises:
+            BadSnapshot: the snapshot is incomplete or damaged; it may be abandoned.
+            OSError: the disk failed.
+        """
+        if self._header is None or self.received != self.total_bytes or self._left or self._parts:
+            raise BadSnapshot(f"{self.received} of {self.total_bytes} bytes were received")
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+        try:
+            if self._reused:
+                complete_generation(self._files, self.path, self._owner, self._header, self._reused)
+            elif self.base != NO_ENTRY:
+                raise BadSnapshot(f"this member cannot build on entry {self.base.log_index}")
+            self._verified = verify_received(self._files, self.path, self._owner, index=self.index, term=self.term)
+        except CorruptData as error:
+            raise BadSnapshot(str(error)) from error
+
+    def finish(self, restore: Callable[[SavedState], None]) -> None:
+        """Switch to the new generation durably, and give its state to `restore`. Verify it first if that was not done.
+
+        If the log already has the last entry of the snapshot, the log stays in use and only the state is restored.
+
+        Raises:
+            BadSnapshot: the snapshot is incomplete or damaged. It is abandoned, and nothing has changed.
+            OSError: the member must stop.
+        """
+        try:
+            if self._verified is None:
+                self.run_verify()
+        except BadSnapshot:
+            self.abandon()
+            raise
+        verified = self._verified
+        assert verified is not None
+        if self._adopt(self, verified):
+            self._is_open = False
+            restore(verified.state)
+            verified.state.close()
+            self._ended(self)
+        else:
+            verified.state.is_kept = False
+            restore(verified.state)
+            self.abandon()
+
+    def abandon(self) -> None:
+        """Stop receiving; may be called again. The journal then removes the files."""
+        if not self._is_open:
+            return
+        self._is_open = False
+        if self._file is not None:
+            self._file.close()
+        if self._verified is not None:
+            self._verified.tail.close()
+            self._verified.state.close()
+        self._ended(self)
