@@ -10,7 +10,7 @@ what was not synced is lost. The seed fixes the faults and their order, not the 
 three users, each with its own connection and one message at a time. With `--features`, it uses all delivery features at
 once and has a checker of its own; its full run has ten rounds. With `--amqp`, the clients speak AMQP, and the full run
 has 18 rounds. With `--conservation`, clients use random options under the conservation checker, for nine rounds. A run
-without any of these five flags ends with that one.
+without any of these five flags ends with that one. A run with power loss ends with `catch_up.py`.
 """
 
 import argparse
@@ -22,7 +22,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.chaos import amqp_run, conservation, features
+from tests.chaos import amqp_run, catch_up, conservation, features
 from tests.chaos.fleet import FLEET_LOAD, FleetSize
 from tests.chaos.rounds import LEADERS, POWER, POWER_QUICK, QUICK, Plan
 from tests.chaos.run import run_chaos
@@ -74,6 +74,8 @@ def main() -> int:
         outcome = asyncio.run(conservation.run_conservation(directory / "conservation", plan, arguments.seed))
         print(outcome.summary())
         is_good = is_good and outcome.is_clean
+    if arguments.power_loss:
+        asyncio.run(catch_up.run_catch_up(directory / "catch-up", arguments.seed, rounds=1 + plan.kills // 15))
     verdict = "clean" if is_good else "NOT CLEAN"
     print(f"{verdict}: seed {arguments.seed}, {time.monotonic() - began:.0f} s")
     return 0 if is_good else 1

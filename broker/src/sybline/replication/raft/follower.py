@@ -59,6 +59,7 @@ class Follower:
         self._installation: Installation | None = None
         self.is_verifying = False
         self._no_room_until_s = -math.inf  # no snapshot is accepted before this time, because the disk is full
+        self.last_installed = (0, NO_ENTRY)  # the size and the base of the newest installed snapshot
         self._failed_base = NO_ENTRY  # an incremental snapshot on this entry could not be installed
         self.leader_commit = 0  # the highest index that is known to be committed; used for readiness only
 
@@ -260,6 +261,7 @@ class Follower:
         index = installation.index
         self._installation = None
         installation.finish(self._state.restore)
+        self.last_installed = installation.total_bytes, installation.base
         core.start_at(index)
         if core.journal.checkpoint_index == index:  # otherwise the log had this index already, and stays
             core.reload_configurations()
