@@ -1,0 +1,248 @@
+"""OpenTelemetry tracing for the Python client: `sybline.tracing.instrument()`.
+
+Like OpenTelemetry's own instrumentations, it wraps the client's methods. So the client has no tracing code, and pays
+nothing while tracing is off. Spans follow the semantic conventions for messaging.
+"""
+
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import wraps
+from typing import Any, Final, TypeAlias
+
+from sybline import limits
+from sybline.client import base_broker, handlers
+from sybline.client.blocking import BlockingPublisher
+from sybline.client.blocking_consumer import BlockingMessage
+from sybline.client.errors import BrokerError
+from sybline.client.headers import NO_HEADERS, Headers
+from sybline.client.message import Message
+from sybline.client.payload import Body, to_batch
+from sybline.client.publish_options import PublishOptions
+from sybline.client.publisher import Publisher
+
+try:
+    from opentelemetry import propagate, trace
+    from opentelemetry.context import Context, attach, detach, get_current
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError("tracing needs OpenTelemetry: install sybline[opentelemetry]", name=error.name) from error
+
+__all__ = ["instrument", "uninstrument"]
+
+_Call: TypeAlias = Callable[..., Any]
+_Message: TypeAlias = Message | BlockingMessage
+_Attributes: TypeAlias = dict[str, str | int | bool]
+_ROUTING_KEY: Final = "messaging.sybline.destination.routing_key"
+_installed: Final = ExitStack()
+
+
+def instrument(tracer_provider: trace.TracerProvider | None = None) -> None:
+    """Trace the publishes and message handlers of all brokers in this process. A second call replaces the first.
+
+    Args:
+        tracer_provider: Default: the global one.
+    """
+    uninstrument()
+    spans = _Spans(trace.get_tracer("sybline", tracer_provider=tracer_provider))
+    publishing, processing = _PublishWrappers(spans), _ProcessWrappers(spans)
+    _wrap(Publisher, "publish_checked", publishing.publish)
+    _wrap(Publisher, "publish_many", publishing.publish_many)
+    _wrap(Publisher, "send", publishing.send)
+    _wrap(BlockingPublisher, "send", publishing.send_blocking)
+    _wrap(base_broker, "publish_idempotently", publishing.publish_idempotently)
+    _wrap(Message, "__aenter__", processing.enter)
+    _wrap(Message, "__aexit__", processing.exit)
+    _wrap(BlockingMessage, "__enter__", processing.enter)
+    _wrap(BlockingMessage, "__exit__", processing.exit)
+    _wrap(handlers, "handle_async", processing.handle)
+    _wrap(handlers, "handle_blocking", processing.handle_blocking)
+
+
+def uninstrument() -> None:
+    """Stop tracing."""
+    _installed.close()
+
+
+def _wrap(owner: object, name: str, wrapper: _Call) -> None:
+    """Replace a function by a wrapper, whose first argument is the original."""
+    original = getattr(owner, name)
+    setattr(owner, name, wraps(original)(lambda *values, **options: wrapper(original, *values, **options)))
+    _installed.callback(setattr, owner, name, original)
+
+
+class _Spans:
+    """Makes the two kinds of spans."""
+
+    def __init__(self, tracer: trace.Tracer) -> None:
+        self._tracer = tracer
+        self._processing: set[_Message] = set()
+
+    @contextmanager
+    def publish(self, key: str, exchange: str, headers: Headers, count: int | None = None) -> Iterator[Headers]:
+        """Trace a publish, and yield its headers with the trace context. A context that they have already stays."""
+        attributes: _Attributes = {"messaging.operation.type": "send", _ROUTING_KEY: key}
+        if count is not None:
+            attributes["messaging.batch.message_count"] = count
+        is_valid = isinstance(headers, Mapping)  # Otherwise the client raises its own error.
+        links = _link_to(_extract(headers)) if is_valid else []
+        kind = trace.SpanKind.CLIENT if links else trace.SpanKind.PRODUCER
+        with self._span("publish", str(exchange or key), attributes, kind, links):
+            yield _inject(headers) if is_valid and not links else headers
+
+    @contextmanager
+    def process(self, message: _Message) -> Iterator[None]:
+        """Trace the handling of a message, in the trace of its publish."""
+        if message in self._processing:  # A handler of `run` has a `with message:` block.
+            yield
+            return
+        queue = (message._message if isinstance(message, BlockingMessage) else message)._stream.queue
+        attributes: _Attributes = {
+            "messaging.operation.type": "process",
+            "messaging.message.id": str(message.id),
+            "messaging.message.body.size": len(message.body),
+            "messaging.sybline.message.delivery_count": message.deliveries,
+            _ROUTING_KEY: message.routing_key,
+        }
+        published = _extract(message.headers)
+        with ExitStack() as stack:
+            if links := _link_to(published):
+                links += _link_to(get_current())
+                stack.callback(detach, attach(published))  # It has the baggage too.
+            self._processing.add(message)
+            stack.callback(self._processing.discard, message)
+            with self._span("process", queue, attributes, trace.SpanKind.CONSUMER, links):
+                yield
+
+    @contextmanager
+    def _span(
+        self, operation: str, destination: str, attributes: _Attributes, kind: trace.SpanKind, links: list[trace.Link]
+    ) -> Iterator[None]:
+        name = f"{operation} {destination}"
+        attributes |= {
+            "messaging.system": "sybline",
+            "messaging.operation.name": operation,
+            "messaging.destination.name": destination,
+        }
+        if destination.startswith((limits.REPLY_QUEUE_PREFIX, "amq.gen-", "amq.rabbitmq.reply-to")):
+            name, attributes["messaging.destination.temporary"] = operation, True  # Span names must not be random.
+        with self._tracer.start_as_current_span(name, kind=kind, attributes=attributes, links=links) as span:
+            try:
+                yield
+            except BaseException as error:
+                if isinstance(error, Exception):  # A cancellation is no error.
+                    reason = error.reason if isinstance(error, BrokerError) else ""
+                    span.set_attribute("error.type", reason or type(error).__qualname__)
+                raise
+
+
+def _extract(headers: Headers) -> Context:
+    """Return the trace context of a message. Some AMQP clients send its headers as bytes."""
+    texts = {name: each.decode("latin-1") if isinstance(each, bytes) else str(each) for name, each in headers.items()}
+    return propagate.extract(texts, Context())
+
+
+def _inject(headers: Headers) -> Headers:
+    """Return the headers with the current trace context, if a message may have that many."""
+    traced = dict(headers)
+    propagate.inject(traced)
+    return traced if len(traced) <= limits.HEADERS_MAX else headers
+
+
+def _link_to(context: Context) -> list[trace.Link]:
+    span = trace.get_current_span(context).get_span_context()
+    return [trace.Link(span)] if span.is_valid else []
+
+
+class _PublishWrappers:
+    """The wrappers of the ways to publish. Requests, replies and the blocking API pass through these too."""
+
+    def __init__(self, spans: _Spans) -> None:
+        self._span = spans.publish
+
+    async def publish(
+        self,
+        call: _Call,
+        publisher: Publisher,
+        key: str,
+        body: Body,
+        headers: Headers,
+        options: PublishOptions | None,
+        timeout: float | None,
+    ) -> Any:
+        with self._span(key, options.exchange if options else "", headers or NO_HEADERS) as traced:
+            return await call(publisher, key, body, traced, options, timeout)
+
+    async def publish_many(
+        self,
+        call: _Call,
+        publisher: Publisher,
+        key: str,
+        bodies: Iterable[Body],
+        headers: Headers = NO_HEADERS,
+        **options: Any,
+    ) -> Any:
+        batch = to_batch(bodies)
+        with self._span(key, options.get("exchange", ""), headers or NO_HEADERS, len(batch)) as traced:
+            return await call(publisher, key, batch, traced, **options)
+
+    async def send(
+        self, call: _Call, publisher: Publisher, key: str, body: Body, headers: Headers = NO_HEADERS, **options: Any
+    ) -> None:
+        with self._span(key, options.get("exchange", ""), headers or NO_HEADERS) as traced:
+            await call(publisher, key, body, traced, **options)
+
+    def send_blocking(
+        self, call: _Call, publisher: object, key: str, body: Body, headers: Headers = NO_HEADERS, **options: Any
+    ) -> None:
+        with self._span(key, options.get("exchange", ""), headers or NO_HEADERS) as traced:
+            call(publisher, key, body, traced, **options)
+
+    async def publish_idempotently(
+        self,
+        call: _Call,
+        connection: object,
+        key: str,
+        body: Body,
+        headers: Headers,
+        options: PublishOptions,
+        **more: Any,
+    ) -> Any:
+        """Leave the headers alone: a retry would have another context, and be rejected as a different message."""
+        with self._span(key, options.exchange, headers):
+            return await call(connection, key, body, headers, options, **more)
+
+
+class _ProcessWrappers:
+    """The wrappers of `with message:` and of the handlers of `run`."""
+
+    def __init__(self, spans: _Spans) -> None:
+        self._span = spans.process
+        self._blocks: dict[_Message, list[AbstractContextManager[None]]] = {}
+
+    def enter(self, call: _Call, message: _Message) -> Any:
+        span = self._span(message)
+        span.__enter__()
+        self._blocks.setdefault(message, []).append(span)
+        return call(message)
+
+    def exit(self, call: _Call, message: _Message, *exception: Any) -> Any:
+        if spans := self._blocks.get(message):
+            spans.pop().__exit__(*exception)
+            if not spans:
+                del self._blocks[message]
+        return call(message, *exception)
+
+    async def handle(self, call: _Call, message: Message, handle: _Call, *values: Any) -> None:
+        async def traced(_: Message) -> Any:
+            with self._span(message):
+                result = handle(message)
+                return await result if inspect.isawaitable(result) else result
+
+        await call(message, traced, *values)
+
+    def handle_blocking(self, call: _Call, message: _Message, handle: _Call, *values: Any, **options: Any) -> None:
+        def traced(_: _Message) -> Any:
+            with self._span(message):
+                return handle(message)
+
+        call(message, traced, *values, **options)
