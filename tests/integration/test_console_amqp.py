@@ -35,6 +35,8 @@ async def test_the_selector_keeps_every_page_and_action_in_its_virtual_host(page
     await expect(cells).to_contain_text([TENANT, HOSTILE, "1no limit", "1of 2", "3 Bno limit"])
 
     await page.get_by_role("link", name="Queues").click()
+    await expect(page.locator("tbody small.in")).to_have_text([TENANT, "/"])
+    await selector.select_option(label="/")
     ready = page.get_by_role("row", name="orders").get_by_role("cell").nth(1)
     await expect(ready).to_have_text("1")
     await selector.select_option(label=TENANT)
@@ -64,6 +66,58 @@ async def test_the_selector_keeps_every_page_and_action_in_its_virtual_host(page
     await page.go_back()
     await move_to(page, "queues?vhost=gone")
     await expect(page.get_by_role("heading", level=1)).to_have_text("No virtual host gone")
+
+
+async def fill_two_tenants(amqp: Amqp) -> None:
+    """In `eu`, a queue is full and the virtual host at its limit. In `us`, a consumer has rejected one of two."""
+    async with administer(amqp.api) as call:
+        await call("Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name="eu", limits={"max_queues": 1}))
+        await call("Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name="us"))
+    eu, us = await amqp.channel(virtual_host="eu"), await amqp.channel(virtual_host="us")
+    limited = {"x-max-length": 2, "x-overflow": "reject-publish"}
+    await us.call("queue.declare", queue="failed", durable=True)
+    for channel, arguments in (
+        (eu, limited),
+        (us, {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"}),
+    ):
+        await channel.call("queue.declare", queue="orders", durable=True, arguments=arguments)
+        channel.publish("orders", b"1")
+        channel.publish("orders", b"2")
+        await channel.call("basic.qos")
+    await us.call("basic.consume", queue="orders")
+    first, _ = await us.receive(), await us.receive()
+    us.send("basic.reject", delivery_tag=first["delivery_tag"], requeue=False)
+
+
+async def test_the_console_opens_on_all_virtual_hosts_with_their_problems(page: Page, amqp: Amqp) -> None:
+    await fill_two_tenants(amqp)
+    await log_in(page)
+    await page.mouse.move(0, 0)  # Rows under the pointer are not redrawn.
+    await expect(page.get_by_role("heading", name="2 queues need attention")).to_be_visible()
+    summary = page.get_by_role("region", name="Virtual hosts").locator("tbody tr")
+    await expect(summary).to_contain_text(["eumax_queues: 1 of 1 · full: 1", "usdead letters: 1", "/none"])
+    await move_to(page, "vhosts")
+    await expect(page.get_by_role("row", name="eu")).to_contain_text("full: 1")
+    await move_to(page, "users?vhost=us")
+    await expect(page.get_by_text("ROOT (in all virtual hosts)")).to_be_visible()
+    await move_to(page, "dead-letters")
+    await page.get_by_role("row", name="1 rejected by a consumer").get_by_role("button", name="Redrive").click()
+    await expect(page.locator("dialog .command code")).to_have_text("sybline queues redrive failed --vhost us")
+    await fill(page, "Redrive", "1 message moved.")
+
+
+async def test_a_monitor_sees_the_clients_and_members_and_can_change_nothing(page: Page, amqp: Amqp) -> None:
+    await fill_two_tenants(amqp)
+    await amqp.api.add_user("ann")
+    async with administer(amqp.api) as call:
+        await call("Accounts.SetUserTags", accounts_pb2.SetUserTagsRequest(username="ann", tags=["monitoring"]))
+    await log_in(page, "ann", "ann")
+    await expect(page.locator("nav li")).to_have_count(9)  # All but the users.
+    for name, text in (("Members", "Log size"), ("Consumers", "1 of orders in us"), ("Connections", "1 channel")):
+        await page.get_by_role("link", name=name, exact=True).click()
+        await expect(page.get_by_text(text).first).to_be_visible()
+        await expect(page.get_by_role("button", name=re.compile("Close|End|Make leader"))).to_have_count(0)
+    await expect(page.locator("tbody small.in")).to_have_count(2)
 
 
 async def test_a_tenant_starts_in_its_virtual_host_and_sees_no_other(page: Page, api: Api) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -21,7 +22,6 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sybline import limits
 from sybline.client.errors import read_reason
-from sybline.client.listing import list_all
 from sybline.clock import Clock
 from sybline.console.assets import Assets
 from sybline.console.browser import (
@@ -32,9 +32,10 @@ from sybline.console.browser import (
     find_cookie,
 )
 from sybline.console.gateway import CALL_S, Gateway, UserSession
-from sybline.console.history import Histories, History, ShownQueue
+from sybline.console.history import Histories, History, ShownQueue, add_series
 from sybline.console.members import show_members
-from sybline.console.troubles import severity
+from sybline.console.troubles import describe_vhost_limits, severity
+from sybline.console.vhosts import Listing, list_everywhere, list_selected, list_vhosts
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
 from sybline.rest.calls import SERVICES, STATUSES, read_body
@@ -42,7 +43,7 @@ from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
 from sybline.service.errors import CallError, Word
 from sybline.service.validation import invalid
-from sybline.v1 import accounts_pb2, mq_pb2, vhosts_pb2
+from sybline.v1 import accounts_pb2, mq_pb2
 from sybline.v1 import queues_pb2 as pb
 
 # As in main.js.
@@ -70,6 +71,7 @@ _HEADERS: Final = (
 )
 _NO_CACHE: Final = (b"cache-control", b"no-cache")
 _VHOST: Final = "vhost"  # A query parameter of every route. Without it, a call acts in the default virtual host.
+_ALL: Final = "all"  # A query parameter of the listings. With it, they cover all virtual hosts.
 _FIRST_PAGE_SIZE: Final = 100  # The queues page shows this many until the full list has loaded.
 _SMALL_BYTES: Final = limits.UNAUTHENTICATED_REQUEST_BYTES_MAX  # Request body limit without a session.
 _LOGIN_FIELDS: Final = {"user": str, "password": str}
@@ -104,10 +106,10 @@ class Console:
             "/logout": {"POST": operation(self._log_out)},
             "/me": {"GET": operation(self._me)},
             "/members": {"GET": operation(self._members)},
-            "/traffic": {"GET": operation(self._traffic)},
-            "/queues": {"GET": operation(self._queues)},
+            "/traffic": {"GET": operation(self._traffic, query=(_ALL, _VHOST))},
+            "/queues": {"GET": operation(self._queues, query=(_ALL, _VHOST))},
             "/first-queues": {"GET": operation(self._first_queues)},
-            "/dead-letters": {"GET": operation(self._dead_letters)},
+            "/dead-letters": {"GET": operation(self._dead_letters, query=(_ALL, _VHOST))},
             "/queue": {"GET": operation(self._queue, query=("name", _VHOST))},
             "/call/{service}/{method}": {"POST": operation(self._call, reads_body=True)},
         }
@@ -165,7 +167,7 @@ class Console:
         """
         session, vhosts = self._session(request), []
         try:
-            vhosts = await _list_vhosts(session)
+            vhosts = [{"name": each.name, "is_default": each.is_default} for each in await list_vhosts(session)]
             if all(each["name"] != session.vhost for each in vhosts):
                 session = session.for_cluster()
             response = await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
@@ -182,9 +184,9 @@ class Console:
         vhost = request.query_params.get(_VHOST, "")
         return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "", vhost)
 
-    def _history(self, request: Request) -> History:
-        """Return the samples of the request's virtual host. Call it only after a member has confirmed that one."""
-        return self._histories.of(request.query_params.get(_VHOST, ""), self._clock.monotonic_s())
+    def _history(self, vhost: str) -> History:
+        """Return the samples of a virtual host. Call it only after a member has confirmed that one."""
+        return self._histories.of(vhost, self._clock.monotonic_s())
 
     # --- reads ---
     async def _members(self, request: Request) -> Response:
@@ -197,43 +199,52 @@ class Console:
         await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())  # fails without a leader
         return JSONResponse({"members": [], "has_leader": True})
 
+    async def _list(self, request: Request) -> list[Listing]:
+        session = self._session(request)
+        return await list_everywhere(session) if _ALL in request.query_params else [await list_selected(session)]
+
+    async def _list_rows(self, request: Request) -> list[ShownQueue]:
+        return [row for each in await self._list(request) for row in self._show(each.selector, each.queues)]
+
     async def _queues(self, request: Request) -> Response:
-        queues = await _list_queues(self._session(request))
-        return JSONResponse({"queues": self._show(request, queues), "total": len(queues)})
+        rows = await self._list_rows(request)
+        return JSONResponse({"queues": rows, "total": len(rows)})
 
     async def _first_queues(self, request: Request) -> Response:
         """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
-        call_request = pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
-        page: pb.ListQueuesResponse = await self._session(request).call("Queues.ListQueues", call_request)
-        return JSONResponse({"queues": self._show(request, page.queues), "total": page.total})
+        session, call_request = self._session(request), pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
+        page: pb.ListQueuesResponse = await session.call("Queues.ListQueues", call_request)
+        return JSONResponse({"queues": self._show(session.vhost, page.queues), "total": page.total})
 
-    def _show(self, request: Request, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
+    def _show(self, vhost: str, queues: Sequence[pb.Queue]) -> list[ShownQueue]:
         """Sample these queues and return their rows."""
-        history = self._history(request)
+        history = self._history(vhost)
         history.take(queues, self._clock.monotonic_s())
-        return [history.show(queue) for queue in queues]
+        return [history.show(queue) | {"vhost": vhost} for queue in queues]
 
     async def _dead_letters(self, request: Request) -> Response:
         """Return the queues that hold dead letters."""
-        queues = await _list_queues(self._session(request))
-        shown = self._show(request, queues)
+        shown = await self._list_rows(request)
         holding = [each for each in shown if each["ready"] and (each["origin"] is not None or each["dead_letters"])]
-        return JSONResponse({"queues": holding, "total": len(queues)})
+        return JSONResponse({"queues": holding, "total": len(shown)})
 
     async def _traffic(self, request: Request) -> Response:
-        """Return the recent traffic of all queues combined, and the queues that most need attention."""
-        queues = await _list_queues(self._session(request))
-        troubled = [shown for shown in self._show(request, queues) if shown["trouble"]]
+        """Return the recent traffic of all queues combined, those that most need attention, and each virtual host."""
+        listings = await self._list(request)
+        rows = [self._show(each.selector, each.queues) for each in listings]
+        troubled = [shown for some in rows for shown in some if shown["trouble"]]
         troubled.sort(key=lambda shown: (severity([shown["trouble"]]), -shown["ready"]))
-        ready, rates_in, rates_out = self._history(request).sums(queues)
-        queues_shown = {"total": len(queues), "troubled": len(troubled), "first": troubled[:_TROUBLED_MAX]}
-        return JSONResponse({**queues_shown, "ready": ready, "ins": rates_in, "outs": rates_out})
+        ready, rates_in, rates_out = add_series([self._history(each.selector).sums(each.queues) for each in listings])
+        queues = {"total": sum(map(len, rows)), "troubled": len(troubled), "first": troubled[:_TROUBLED_MAX]}
+        vhosts = list(map(_summarise, listings, rows))
+        return JSONResponse({**queues, "vhosts": vhosts, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     async def _queue(self, request: Request) -> Response:
         call_request = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
-        response: pb.GetQueueResponse = await self._session(request).call("Queues.GetQueue", call_request)
-        [shown] = self._show(request, [response.queue])
-        ready, rates_in, rates_out = self._history(request).rings(response.queue.name)
+        session = self._session(request)
+        response: pb.GetQueueResponse = await session.call("Queues.GetQueue", call_request)
+        [shown] = self._show(session.vhost, [response.queue])
+        ready, rates_in, rates_out = self._history(session.vhost).rings(response.queue.name)
         queue = message_to_json(response.queue)
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
 
@@ -253,21 +264,15 @@ class Console:
         return JSONResponse(message_to_json(await session.call(name, call_request, within_s=CALL_S)))
 
 
-async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
-    """Return all queues that the user may see."""
-    found = await list_all(session.call, "Queues.ListQueues", pb.ListQueuesRequest(), pb.ListQueuesResponse())
-    return found.queues
-
-
-async def _list_vhosts(session: UserSession) -> list[dict[str, str | bool]]:
-    """Return the virtual hosts that the user may use; none if the member is older than release 0.4.0."""
-    try:
-        found = await session.for_cluster().call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
-    except grpc.aio.AioRpcError as error:
-        if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-            raise
-        return []
-    return [{"name": each.name, "is_default": each.is_default} for each in found.vhosts]
+def _summarise(listing: Listing, rows: Sequence[ShownQueue]) -> dict[str, object]:
+    """Return the sums and the problems of a virtual host."""
+    return {
+        "name": listing.vhost.name,
+        "queues": len(rows),
+        **{key: sum(row[key] or 0 for row in rows) for key in ("ready", "in", "out")},
+        "troubles": Counter(row["trouble"] for row in rows if row["trouble"]),
+        "limits": describe_vhost_limits(listing.vhost),
+    }
 
 
 async def _read_login(request: Request) -> tuple[str, str]:

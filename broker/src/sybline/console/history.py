@@ -4,7 +4,7 @@ A queue is sampled only while a page shows it, so its history may be short.
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, Final
@@ -16,6 +16,7 @@ EVERY_S: Final = 2.0
 KEPT: Final = 90  # Samples per queue.
 _FORGOTTEN_S: Final = 600.0  # A queue that no page has shown for this long is dropped.
 _TREND: Final = 30  # Samples in a list's sparkline: the last minute.
+Series = tuple[list[float], list[float], list[float]]  # Ready messages and both rates, oldest first.
 ShownQueue = dict[str, Any]  # A queue as the pages receive it in JSON.
 
 
@@ -117,33 +118,35 @@ class History:
         )
         return find_troubles(queue, trend)
 
-    def rings(self, name: str) -> tuple[list[float], list[float], list[float]]:
+    def rings(self, name: str) -> Series:
         """Return ready messages and both rates of a queue, oldest first. The rates begin one sample later."""
         known = self._queues[name]
         return list(known.ready), list(known.rates_in), list(known.rates_out)
 
-    def sums(self, queues: Iterable[pb.Queue]) -> tuple[list[float], list[float], list[float]]:
+    def sums(self, queues: Iterable[pb.Queue]) -> Series:
         """Return the series of these queues, summed. A queue counts as empty before its first sample."""
-        series = [self.rings(queue.name) for queue in queues]
-        ready, rates_in, rates_out = (
-            [
-                round(sum(samples), 1)
-                for samples in zip_longest(*(reversed(each[column]) for each in series), fillvalue=0.0)
-            ][::-1]
-            for column in range(3)
-        )
-        return ready, rates_in, rates_out
+        return add_series([self.rings(queue.name) for queue in queues])
+
+
+def add_series(series: Sequence[Series]) -> Series:
+    """Return the sums of series that end at the same time."""
+    ready, rates_in, rates_out = (
+        [round(sum(samples), 1) for samples in zip_longest(*(reversed(each[column]) for each in series), fillvalue=0.0)]
+        for column in range(3)
+    )
+    return ready[::-1], rates_in[::-1], rates_out[::-1]
 
 
 class Histories:
     """The samples of each virtual host. Two of them may have queues of the same name."""
 
     def __init__(self) -> None:
-        self._vhosts: dict[str, tuple[float, History]] = {}  # With the time of the last use.
+        self._vhosts: dict[str, tuple[float, History]] = {}  # With the time of the last use, the oldest first.
 
     def of(self, vhost: str, now_s: float) -> History:
         """Return the samples of a virtual host, and drop those that no page has shown for long."""
-        history = self._vhosts[vhost][1] if vhost in self._vhosts else History()
-        self._vhosts = {name: each for name, each in self._vhosts.items() if now_s - each[0] <= _FORGOTTEN_S}
+        history = self._vhosts.pop(vhost)[1] if vhost in self._vhosts else History()
         self._vhosts[vhost] = now_s, history
+        while now_s - self._vhosts[oldest := next(iter(self._vhosts))][0] > _FORGOTTEN_S:
+            del self._vhosts[oldest]
         return history

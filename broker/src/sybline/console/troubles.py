@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from sybline.queue_options import count_messages, fill_ratios
 from sybline.v1 import queues_pb2 as pb
+from sybline.v1 import vhosts_pb2
 
 ALMOST_FULL: Final = 0.9  # of either limit
 REJECTED_WITHIN_S: Final = 300  # Older rejections are no longer reported.
@@ -59,6 +60,14 @@ def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
     return [*_capacity_troubles(queue, trend), *_consumer_troubles(queue, trend)]
 
 
+def describe_vhost_limits(vhost: vhosts_pb2.Vhost) -> list[str]:
+    """Return the limits that a virtual host has almost reached. At them, it rejects clients whose queues look fine."""
+    usage = (
+        (each.name, getattr(vhost, each.name.removeprefix("max_")), most) for each, most in vhost.limits.ListFields()
+    )
+    return [f"{name}: {used:,} of {most:,}" for name, used, most in usage if used >= most * ALMOST_FULL]
+
+
 def severity(kinds: Iterable[TroubleKind]) -> int:
     """Return a sort key that puts queues with the most severe trouble first, and those without any last."""
     return min((_RANKS[kind] for kind in kinds), default=len(_RANKS))
@@ -101,7 +110,8 @@ def _consumer_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
         yield Trouble(TroubleKind.OLD_UNACKED, text)
     if not ready:
         return
-    if not queue.routing_keys:  # Only a dead-letter queue has none.
+    # Only a built-in dead-letter queue has no routing key. Any queue can get dead letters through an exchange.
+    if not queue.routing_keys or (queue.counts.dead_letters >= ready and not queue.counts.consumers):
         yield Trouble(TroubleKind.DEAD_LETTERS, f"{_messages(ready)} to inspect, and then to redrive or delete.")
     elif not queue.counts.consumers:
         yield Trouble(TroubleKind.NO_CONSUMER, f"No consumer fetches its {_messages(ready)}.")

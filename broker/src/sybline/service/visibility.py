@@ -3,10 +3,17 @@
 from typing import Final
 
 from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS, Action
+from sybline.state_machine.commands import Caller
+from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.read_vhost import VhostReads
 
 _MANAGING: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.MANAGE_QUEUE_ACCESS, Action.MANAGE_CLUSTER)
 _USING: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, Action.REDRIVE_QUEUE)
+
+
+def is_monitor(machine: StateMachine, caller: Caller) -> bool:
+    """Return whether a tag lets the caller see the members and the clients of the whole cluster."""
+    return machine.has_session(caller) and machine.vhost(caller.vhost).is_monitor(caller.user)
 
 
 def manages(vhost: VhostReads, user: str, name: str) -> bool:

@@ -427,26 +427,30 @@ class Channel(_message.Message):
     def __init__(self, number: _Optional[int] = ..., prefetch: _Optional[int] = ..., shared_prefetch: _Optional[int] = ..., mode: _Optional[_Union[ChannelMode, str]] = ..., consumers: _Optional[int] = ..., unacked: _Optional[int] = ...) -> None: ...
 
 class HeldMessages(_message.Message):
-    __slots__ = ("queue", "messages", "held_ms")
+    __slots__ = ("queue", "messages", "held_ms", "vhost")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     HELD_MS_FIELD_NUMBER: _ClassVar[int]
+    VHOST_FIELD_NUMBER: _ClassVar[int]
     queue: str
     messages: int
     held_ms: int
-    def __init__(self, queue: _Optional[str] = ..., messages: _Optional[int] = ..., held_ms: _Optional[int] = ...) -> None: ...
+    vhost: str
+    def __init__(self, queue: _Optional[str] = ..., messages: _Optional[int] = ..., held_ms: _Optional[int] = ..., vhost: _Optional[str] = ...) -> None: ...
 
 class ListSessionsRequest(_message.Message):
-    __slots__ = ("username", "page_size", "page_token", "with_channels")
+    __slots__ = ("username", "page_size", "page_token", "with_channels", "all_vhosts")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     WITH_CHANNELS_FIELD_NUMBER: _ClassVar[int]
+    ALL_VHOSTS_FIELD_NUMBER: _ClassVar[int]
     username: str
     page_size: int
     page_token: str
     with_channels: bool
-    def __init__(self, username: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., with_channels: _Optional[bool] = ...) -> None: ...
+    all_vhosts: bool
+    def __init__(self, username: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., with_channels: _Optional[bool] = ..., all_vhosts: _Optional[bool] = ...) -> None: ...
 
 class ListSessionsResponse(_message.Message):
     __slots__ = ("sessions", "next_page_token", "total")

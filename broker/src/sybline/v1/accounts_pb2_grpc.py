@@ -254,7 +254,8 @@ class AccountsServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListSessions(self, request, context):
-        """Lists active sessions. Listing those of other users requires ListAccounts.
+        """Lists active sessions. Listing those of other users requires ListAccounts. With only the tag `monitoring`, it lists
+        the connections, and the sessions with unacked messages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -19,6 +19,8 @@ from sybline.service.error_mapping import rejection_error, unknown_user_named
 from sybline.service.errors import Word, build_text, call_error
 from sybline.service.gate import Gate, require_token
 from sybline.service.validation import check_role_document, check_user_name, invalid
+from sybline.service.vhosts import VhostOperations
+from sybline.service.visibility import is_monitor
 from sybline.state_machine.accounts.expressions import NO_PERMISSIONS
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
@@ -52,6 +54,7 @@ class AccountAdministration:
         self._gate = gate
         self._activity = activity
         self._accounts = accounts
+        self._vhosts = VhostOperations(api_context, gate)
         self._changes = AccountOperations(gate)
 
     # --- the caller ---
@@ -230,18 +233,29 @@ class AccountAdministration:
     # --- sessions ---
     async def list_sessions(self, call: Call, request: pb.ListSessionsRequest) -> bytes:
         """Return a page of the sessions, sorted by user. The consumers of a connection follow it."""
-        await self._admit_about(call, request.username, Action.LIST_ACCOUNTS)
-        found = {_session_key(each): each for each in self._machine().sessions(request.username)}
+        found = {_session_key(each): each for each in await self._find_sessions(call, request.username)}
         page, following = paginate_names(sorted(found), request.page_size, request.page_token)
         members = member_names(self._log)
-        shown = [self._show_session(found[key], members, call.caller.vhost) for key in page]
+        vhosts = {call.caller.vhost: self._api_context.vhost_name(call.caller.vhost)}
+        if request.all_vhosts:
+            vhosts = {number: name for name, number in self._vhosts.list_visible(call).items()}
+        shown = [self._show_session(found[key], members, vhosts) for key in page]
         if request.with_channels:
-            await self._add_channels(call, shown)
+            await self._add_channels(call, shown, set(vhosts.values()))
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()
 
-    async def _add_channels(self, call: Call, sessions: list[pb.Session]) -> None:
-        vhost = self._api_context.vhost_name(call.caller.vhost)
-        own = [each for each in sessions if each.connection.session == each.id and each.connection.vhost == vhost]
+    async def _find_sessions(self, call: Call, user: str) -> Iterable[ListedSession]:
+        """Return the sessions that the caller may see. A monitor sees the clients, as in the management API."""
+        await self._gate.catch_up(call)
+        machine = self._machine()
+        if user == call.caller.user or (denied := machine.authorise(call.caller, Action.LIST_ACCOUNTS, ())) is None:
+            return machine.sessions(user)
+        if not is_monitor(machine, call.caller):
+            raise rejection_error(denied)
+        return [each for each in machine.sessions(user) if each.connection or each.held]
+
+    async def _add_channels(self, call: Call, sessions: list[pb.Session], vhosts: set[str]) -> None:
+        own = [each for each in sessions if each.connection.session == each.id and each.connection.vhost in vhosts]
         connections = {bytes.fromhex(each.id): each.connection for each in own}
         for session, found in (await self._activity.find_channels(call, list(connections))).items():
             connections[session].channel_count = found.total
@@ -259,8 +273,10 @@ class AccountAdministration:
         ended = await self._changes.end_sessions(call, user, consumer)
         return pb.EndSessionsResponse(ended=ended).SerializeToString()
 
-    def _show_session(self, session: ListedSession, members: Mapping[int, str], vhost: int) -> pb.Session:
-        """Return a session with what it leases in one virtual host."""
+    def _show_session(
+        self, session: ListedSession, members: Mapping[int, str], vhosts: Mapping[int, str]
+    ) -> pb.Session:
+        """Return a session with what it leases in these virtual hosts."""
         now_ms, connection = self._log.now_ms(), session.connection
         return pb.Session(
             id=session.consumer.hex(),
@@ -268,9 +284,14 @@ class AccountAdministration:
             ends_in_ms=self._left_ms(session.live_until_ms) if connection is None else 0,
             used_ms_ago=max(0, now_ms - session.used_ms),
             held=(
-                pb.HeldMessages(queue=each.queue, messages=each.messages, held_ms=max(0, now_ms - each.since_ms))
+                pb.HeldMessages(
+                    queue=each.queue,
+                    messages=each.messages,
+                    held_ms=max(0, now_ms - each.since_ms),
+                    vhost=vhosts[each.vhost],
+                )
                 for each in session.held
-                if each.vhost == vhost
+                if each.vhost in vhosts
             ),
             connection=None
             if connection is None

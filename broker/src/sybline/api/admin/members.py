@@ -44,6 +44,7 @@ from sybline.service.error_mapping import (
 )
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
+from sybline.service.visibility import is_monitor
 from sybline.state_machine.actions import Action
 from sybline.v1 import admin_pb2 as admin
 
@@ -71,7 +72,7 @@ class Members:
             await self._admit_also_without_leader(call)
             view = self._log.membership()
         else:
-            await self._gate.admit(call, Action.MANAGE_CLUSTER)
+            await self._admit_reading(call)
             view = await self._ask_leader(call)
         shown = show_membership(view, self._heard_s, is_confirmed=not request.own_view)
         return admin.ListMembersResponse(membership=shown).SerializeToString()
@@ -223,7 +224,7 @@ class Members:
 
     # --- helpers ---
     async def _admit_also_without_leader(self, call: Call) -> None:
-        """Check that the caller may manage the cluster, by its session or by the first administrator's password.
+        """Check that the caller may see the members, by its session or by the first administrator's password.
 
         The password is compared with the settings, because a login needs a leader.
         """
@@ -231,7 +232,13 @@ class Members:
         if call.is_by_password and shown is not None:
             await self._credentials.check_first_admin(call, *shown)
         else:
-            await self._gate.admit(call, Action.MANAGE_CLUSTER)
+            await self._admit_reading(call)
+
+    async def _admit_reading(self, call: Call) -> None:
+        caller, action = call.caller, Action.MANAGE_CLUSTER
+        await self._gate.admit_by(
+            call, lambda machine: None if is_monitor(machine, caller) else machine.authorise(caller, action, ())
+        )
 
     async def _admit_change(self, call: Call) -> None:
         """Check that the caller may manage the cluster. Catch up first, because apply does not check again (A-3)."""

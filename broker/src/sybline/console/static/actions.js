@@ -1,6 +1,6 @@
 // The dialogs of the actions on a queue.
 import { go, link } from "./address.js";
-import { call, encodeBody } from "./api.js";
+import { call, encodeBody, showsAll, vhostName } from "./api.js";
 import { ask, command, compare, listed } from "./dialog.js";
 import { age, messages } from "./dom.js";
 import { policyFields, policyFlags, policyOf } from "./options.js";
@@ -33,6 +33,7 @@ export async function createQueue() {
   const defaults = Object.fromEntries(LIMITS.filter(defaultOf).map((field) => [field.name, defaultOf(field)]));
   ask({
     title: "New queue",
+    text: showsAll() ? `It is created in the virtual host ${vhostName()}. For another one, select that first.` : "",
     fields: [
       { name: "name", label: "Name", required: true },
       ...limitFields(defaultOf),

@@ -11,7 +11,7 @@ export const namedPage = () => location.pathname.split("/").at(-1);
 /** Return the queue or exchange that the address bar names, if any. */
 export const namedObject = () => parameter("name");
 
-/** Return the virtual host that the address bar names; "" for the default one. So each tab has its own. */
+/** Return the virtual host that the address bar names, so each tab has its own. "" is all, or the default one. */
 export const namedVhost = () => parameter("vhost") ?? "";
 
 /** Return the address of a page or a route, by default in the current virtual host. Empty parameters are left out. */
@@ -21,13 +21,13 @@ export function link(path, parameters) {
 }
 
 /** Return the address of a queue's page. A name such as ".." would get lost in the path. */
-export const pathOf = (queue) => link("queues", { name: queue });
+export const pathOf = (queue, vhost) => link("queues", { name: queue, vhost });
 
 /** Return the address of an exchange's page. */
 export const pathOfExchange = (exchange) => link("exchanges", { name: exchange });
 
-/** Return the address of a page in a virtual host, given as in ListVhosts. */
-export const pathIn = (vhost, path) => link(path || "./", { vhost: vhost.is_default ? "" : vhost.name });
+/** Return the address of a page in a virtual host, given as in ListVhosts; without one, in all. */
+export const pathIn = (vhost, path) => link(path || "./", { vhost: vhost?.name ?? "" });
 
 /** Open the page at an address. */
 export function go(path) {

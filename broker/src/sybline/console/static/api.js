@@ -1,10 +1,11 @@
 // Calls to the console's API, and the user's permissions.
-import { BASE, link, namedVhost } from "./address.js";
+import { BASE, link, namedObject, namedPage, namedVhost } from "./address.js";
 
 const TIMEOUT_MS = 8000; // Timeout of a page's poll.
 
 const NOBODY = { username: "", rights: [], tags: [], cluster: "", problem: "", vhost: "", vhosts: [] };
 const ME = `me ${BASE}`; // Consoles under different paths of one host share their storage.
+const PAGES_OF_ALL = ["", "overview", "queues", "dead-letters", "consumers", "connections", "members", "vhosts"];
 let user = NOBODY;
 
 /**
@@ -38,20 +39,20 @@ async function read(route, options) {
 /** Fetch the data of a page, such as "members". */
 export const fetchData = (what, query) => read(what, { query, signal: AbortSignal.timeout(TIMEOUT_MS) });
 
-/** Call a method of the gRPC API by its name, such as "Queues/PurgeQueue". */
-export const call = (method, request = {}) =>
-  read(`call/${method}`, { method: "POST", body: JSON.stringify(request) });
+/** Call a method of the gRPC API by its name, such as "Queues/PurgeQueue", by default in the current virtual host. */
+export const call = (method, request = {}, vhost) =>
+  read(`call/${method}`, { method: "POST", body: JSON.stringify(request), query: { vhost } });
 
 /** Return a text as the value of a `bytes` field. */
 export const encodeBody = (text) =>
   btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
 
 /** Return all entries of a list that comes in pages: listAll("Accounts/ListUsers", "users"). */
-export async function listAll(method, field, request) {
+export async function listAll(method, field, request, vhost) {
   const found = [];
   let page = { next_page_token: "" };
   do {
-    page = await call(method, { ...request, page_size: 1000, page_token: page.next_page_token });
+    page = await call(method, { ...request, page_size: 1000, page_token: page.next_page_token }, vhost);
     found.push(...page[field]);
   } while (page.next_page_token);
   return found;
@@ -78,8 +79,20 @@ export const knownVhosts = () => user.vhosts;
 /** Return the name of the virtual host that the pages show; "" at members of release 0.3.0. */
 export const vhostName = () => user.vhost;
 
+/** Return whether the page of the address bar can show several virtual hosts together. */
+export const canShowAll = () => user.vhosts.length > 1 && PAGES_OF_ALL.includes(namedPage());
+
+/** Return whether it does. */
+export const showsAll = () => canShowAll() && !namedVhost() && !namedObject();
+
+/** Fetch a listing of the virtual hosts that the page shows. */
+export const fetchListing = (what) => fetchData(what, { all: showsAll() });
+
+/** Return the name of a listed queue's virtual host if the page shows several, and otherwise "". */
+export const vhostOf = ({ vhost }) => (showsAll() ? vhost || user.vhost : "");
+
 /** Return whether the user may use the virtual host of the address bar. */
-export const hasVhost = () => (user.vhosts.length ? user.vhosts.some(isCurrentVhost) : !namedVhost());
+export const hasVhost = () => showsAll() || (user.vhosts.length ? user.vhosts.some(isCurrentVhost) : !namedVhost());
 
 /** Return whether one of `knownVhosts` is that of the address bar. */
 export const isCurrentVhost = (vhost) => (namedVhost() ? vhost.name === namedVhost() : vhost.is_default);

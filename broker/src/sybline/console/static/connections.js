@@ -1,4 +1,5 @@
 // The connections page: all AMQP connections with their channels, whether they publish, consume or idle.
+import { vhostOf } from "./api.js";
 import { button, count, h, put, setText, table } from "./dom.js";
 import { describeUnacked, endButton, watchSessions } from "./sessions.js";
 
@@ -12,6 +13,7 @@ const cellsOf = ({ username, connection }) => [
   connection.client_name || "–",
   connection.address,
   connection.member,
+  vhostOf(connection),
 ];
 
 const describePrefetch = ({ prefetch, shared_prefetch: shared }) =>
@@ -44,7 +46,7 @@ const drawChannels = ({ address, channels, channel_count: total }) =>
 
 /** Return the row of a connection, and that of its channels. `opened` has the sessions that show theirs. */
 function drawRows(session, opened) {
-  const [user, client, address, member] = cellsOf(session),
+  const [user, client, address, member, vhost] = cellsOf(session),
     total = session.connection.channel_count; // It is absent until the member has reported it.
   let channels = total && opened.has(session.id) ? drawChannels(session.connection) : null;
   const toggle = button(`${count(total)} ${total === 1 ? "channel" : "channels"}`, () => {
@@ -57,7 +59,7 @@ function drawRows(session, opened) {
   toggle.setAttribute("aria-expanded", String(channels !== null));
   const row = h(
     "tr",
-    h("td", user),
+    h("td", user, h("small.in", vhost)),
     h("td.wide", client),
     h("td", address),
     h("td.wide", member),

@@ -20,7 +20,7 @@ const describeUse = (msAgo) => (msAgo < 1000 ? "now" : `${age(msAgo / 1000)} ago
 export function consumersPage(main) {
   const rows = h("tbody"),
     rest = h("p.none"),
-    holding = h("input", { type: "checkbox", checked: true, onchange: draw });
+    holding = h("input", { type: "checkbox", onchange: draw });
   let sessions = [];
   main.append(
     h("header.head", h("h1", "Consumers"), h("label.check", holding, h("span", "Only with unacked messages"))),
@@ -35,7 +35,7 @@ export function consumersPage(main) {
   }
 
   return watchSessions((found) => {
-    sessions = found;
+    sessions = found.toSorted((a, b) => Boolean(b.held.length) - Boolean(a.held.length));
     draw();
   }, rows);
 }

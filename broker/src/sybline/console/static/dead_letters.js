@@ -1,6 +1,6 @@
 // The dead letters page: the queues that hold dead letters, with their source queues and reasons.
-import { pathOf } from "./address.js";
-import { call, can, fetchData } from "./api.js";
+import { namedVhost, pathOf } from "./address.js";
+import { call, can, fetchListing, vhostOf } from "./api.js";
 import { age, button, count, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 import { countRedrivable, explain, redriveDialog } from "./redrive.js";
@@ -8,6 +8,9 @@ import { countRedrivable, explain, redriveDialog } from "./redrive.js";
 const COLUMNS = { Queue: "name", From: "wide", Messages: "n", Reason: "", Oldest: "n wide", "": "" };
 const PEEKED_MAX = 1000; // Messages to peek per queue, to count the reasons.
 const SOURCES_SHOWN = 3;
+
+/** The permissions in other virtual hosts are not known here, so there the members decide. */
+const mayTry = (action, { name, vhost }) => vhost !== namedVhost() || can(action, name);
 
 export function deadLettersPage(main) {
   const rows = h("tbody"),
@@ -19,11 +22,12 @@ export function deadLettersPage(main) {
   );
 
   /** Return where the messages of a queue come from, and why. */
-  async function explainAll({ name, ready, origin }) {
+  async function explainAll({ name, ready, origin, vhost }) {
     const peeked = Math.min(ready, PEEKED_MAX),
-      known = reasons.get(name);
+      path = pathOf(name, vhost),
+      known = reasons.get(path);
     if (known?.peeked === peeked) return known;
-    const { messages } = await call("Queues/PeekMessages", { name, page_size: PEEKED_MAX, body_bytes_max: 1 });
+    const { messages } = await call("Queues/PeekMessages", { name, page_size: PEEKED_MAX, body_bytes_max: 1 }, vhost);
     const letters = messages.filter((message) => origin !== null || message.dead_letter);
     const found = Map.groupBy(letters, (message) => message.dead_letter?.reason ?? "");
     const text = [...found]
@@ -31,31 +35,32 @@ export function deadLettersPage(main) {
       .join(", ");
     const sources = [...new Set(letters.flatMap((message) => message.dead_letter?.queue ?? []))];
     const from = sources.slice(0, SOURCES_SHOWN).join(", ") + (sources.length > SOURCES_SHOWN ? ", …" : "");
-    reasons.set(name, { peeked, text, from });
-    return reasons.get(name);
+    reasons.set(path, { peeked, text, from });
+    return reasons.get(path);
   }
 
   async function find() {
-    const found = await fetchData("dead-letters");
+    const found = await fetchListing("dead-letters");
     const why = await Promise.all(
       found.queues.map((queue) =>
-        can("PeekQueue", queue.name) ? explainAll(queue).catch((error) => ({ text: error.message })) : {},
+        mayTry("PeekQueue", queue) ? explainAll(queue).catch((error) => ({ text: error.message })) : {},
       ),
     );
     return { ...found, why };
   }
 
   function drawRow(queue, { from, text }) {
-    const { name, origin } = queue,
-      total = countRedrivable(queue);
+    const { name, origin, vhost } = queue,
+      total = countRedrivable(queue),
+      redrive = () => redriveDialog({ queue: name, origin, total, vhost });
     return h(
       "tr",
-      h("td.name", h("a", { href: pathOf(name), title: name }, name)),
+      h("td.name", h("a", { href: pathOf(name, vhost), title: name }, name), h("small.in", vhostOf(queue))),
       h("td.wide", origin || from || "–"),
       h("td.n", count(total)),
       h("td", text),
       h("td.n.wide", age(queue.oldest_s)),
-      h("td.do", can("RedriveQueue", name) && button("Redrive", () => redriveDialog({ queue: name, origin, total }))),
+      h("td.do", mayTry("RedriveQueue", queue) && button("Redrive", redrive)),
     );
   }
 

@@ -1,9 +1,12 @@
 // Polls for data while the page is visible, also after a failure.
+import { knownVhosts, showsAll } from "./api.js";
 import { isUsed, setText } from "./dom.js";
 
 const EVERY_MS = 2000;
 const LISTED = 1000; // Page size of members' lists. Longer lists are polled proportionally less often.
+const VHOST_WEIGHT = 20; // Each virtual host takes a call, which counts as this many rows.
 
+const weigh = (data) => (data?.total ? data.total + (showsAll() ? knownVhosts().length * VHOST_WEIGHT : 0) : 0);
 const problem = document.getElementById("problem");
 const showError = (text) => setText(problem, text);
 
@@ -32,7 +35,7 @@ export function watch(ask, take, { still, failed = showError } = {}) {
       error = thrown;
     }
     if (ended || number < polls) return; // An event may have started a newer poll meanwhile.
-    timer = setTimeout(poll, EVERY_MS * Math.max(1, Math.ceil((data?.total ?? 0) / LISTED)));
+    timer = setTimeout(poll, EVERY_MS * Math.max(1, Math.ceil(weigh(data) / LISTED)));
     if (error) return failed(error.message);
     showError("");
     const snapshot = still && JSON.stringify(data);

@@ -1,6 +1,6 @@
 // The frame around every page: navigation, shortcuts, theme, login and routing.
 import { go, link, namedObject, namedPage, namedVhost, pathIn } from "./address.js";
-import { canAny, clusterName, forget, hasVhost, identify, knownVhosts, renew, send } from "./api.js";
+import { canAny, clusterName, forget, hasTag, hasVhost, identify, knownVhosts, renew, send } from "./api.js";
 import { connectionsPage } from "./connections.js";
 import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
@@ -29,6 +29,10 @@ const PAGES = [
   ["users", "Users", usersPage, ["ListAccounts"]],
   ["vhosts", "Virtual hosts", vhostsPage],
 ];
+// The pages that a tag opens too.
+const LISTS = ["exchanges", "policies", "dead-letters"];
+const MONITORED = [...LISTS, "consumers", "connections", "members"];
+const TAGS = { management: LISTS, policymaker: LISTS, monitoring: MONITORED, administrator: MONITORED };
 const PAGES_OF_ONE = { queues: queuePage, exchanges: exchangePage };
 const RENEW_MS = 300_000;
 const main = document.getElementById("main");
@@ -61,8 +65,14 @@ const drawFoot = (user) =>
     button([icon("leave"), h("span", `Log out ${user}`)], logOut, "quiet"),
   );
 
+const isOpenedByTag = (path) => Object.entries(TAGS).some(([tag, paths]) => hasTag(tag) && paths.includes(path));
+
+/** Until a virtual host is selected, only the permissions in the default one are known. */
+const mayBeOpenElsewhere = (path) => LISTS.includes(path) && !namedVhost() && knownVhosts().length > 1;
+
 /** Return the pages that the user may use. */
-const usable = () => PAGES.filter(([, , , needed]) => !needed || canAny(needed));
+const usable = () =>
+  PAGES.filter(([path, , , needed]) => !needed || canAny(needed) || isOpenedByTag(path) || mayBeOpenElsewhere(path));
 
 /** Return the entry of PAGES that the address bar names, or else the first. */
 const findPage = () => usable().find(([path]) => path === namedPage()) ?? PAGES[0];

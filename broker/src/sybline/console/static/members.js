@@ -1,5 +1,5 @@
 // The members page: health, lag, disk, and whether each member is safe to stop.
-import { call, fetchData } from "./api.js";
+import { call, can, fetchData } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { age, button, bytes, count, h, setText } from "./dom.js";
 import { watch } from "./live.js";
@@ -111,7 +111,11 @@ export function membersPage(main) {
               "dl",
               detailsOf(member).map(([label, value]) => h("div", h("dt", label), h("dd", value))),
             ),
-            !member.leads && member.ready && data.has_leader && button("Make leader", () => transferLeadership(member)),
+            can("ManageCluster") &&
+              !member.leads &&
+              member.ready &&
+              data.has_leader &&
+              button("Make leader", () => transferLeadership(member)),
           ),
         ),
       );

@@ -1,10 +1,11 @@
 // The overview: cluster health, queues that need attention, traffic and members.
 import { link, pathOf } from "./address.js";
-import { fetchData } from "./api.js";
+import { fetchData, fetchListing, vhostOf } from "./api.js";
 import { depthChart, flowChart, sparkline } from "./chart.js";
 import { age, bytes, count, h, isUsed, put, setText } from "./dom.js";
 import { watch } from "./live.js";
 import { memberCard, verdict } from "./members.js";
+import { vhostSummary } from "./vhosts.js";
 
 /** Describe a member's state in one line. */
 const describe = ({ ready, why_not: whyNot, disk_free: free, lag, version }) =>
@@ -34,11 +35,13 @@ export function overviewPage(main) {
     membersTitle = h("h2.over", { hidden: true }, "Members");
   const flow = flowChart(),
     depth = depthChart("Ready in all queues"),
+    vhosts = vhostSummary(),
     title = h("h2");
   main.append(
     banner,
     h("section.card.list", title, todo),
     h("div.charts", flow.figure, depth.figure),
+    vhosts.section,
     membersTitle,
     members,
     backup,
@@ -50,11 +53,13 @@ export function overviewPage(main) {
     setText(more, meaning);
   }
 
-  function drawTraffic({ total, troubled, first, ready, ins, outs }) {
+  function drawTraffic({ total, troubled, first, ready, ins, outs, vhosts: sums }) {
+    vhosts.draw(sums);
     flow.draw([ins, outs]);
     depth.draw([ready]);
     const needing = troubled ? `${count(troubled)} ${troubled === 1 ? "queue needs" : "queues need"} attention` : "";
-    setText(title, needing || (total ? "No queue needs attention" : "There are no queues yet"));
+    const limited = sums.some(({ limits }) => limits.length) && "A virtual host is at or near a limit";
+    setText(title, needing || limited || (total ? "No queue needs attention" : "There are no queues yet"));
     const others = troubled - first.length,
       href = link("queues", { show: "attention" }),
       rest = others > 0 && h("li", h("a", { href }, `and ${count(others)} more`));
@@ -65,7 +70,8 @@ export function overviewPage(main) {
     const spark = sparkline();
     spark.draw(q.trend);
     const advice = h("span", q.troubles.map(({ text }) => text).join(" "));
-    return h("li", h("a", { href: pathOf(q.name) }, h("b", q.name), h("span.warn", q.trouble), advice, spark.svg));
+    const name = h("b", q.name, h("small.in", vhostOf(q)));
+    return h("li", h("a", { href: pathOf(q.name, q.vhost) }, name, h("span.warn", q.trouble), advice, spark.svg));
   }
 
   const stops = [
@@ -79,7 +85,7 @@ export function overviewPage(main) {
       },
       { failed: (text) => judge(["bad", "No response", text]) },
     ),
-    watch(() => fetchData("traffic"), drawTraffic, {
+    watch(() => fetchListing("traffic"), drawTraffic, {
       failed: () => setText(title, "Queue statistics are unavailable without a leader"),
     }),
   ];

@@ -1,7 +1,7 @@
 // The queues page: depth and rates of all queues, and which ones need attention.
 import { createQueue } from "./actions.js";
 import { go, pathOf } from "./address.js";
-import { canAny, fetchData } from "./api.js";
+import { canAny, fetchData, fetchListing, showsAll, vhostOf } from "./api.js";
 import { sparkline } from "./chart.js";
 import { age, button, count, h, isCommand, isUsed, rate, setText, short } from "./dom.js";
 import { watch } from "./live.js";
@@ -30,17 +30,18 @@ const VIEWS = [
   ["No consumer", has("no consumer")],
   ["Growing", has("growing")],
   ["Busy", (q) => q.in + q.out > 100],
-  ["Dead letters", (q) => q.origin !== null],
+  ["Dead letters", (q) => q.origin !== null || q.dead_letters],
   ["Empty", (q) => q.ready + q.leased + q.delayed + q.scheduled === 0],
 ];
 
+const keyOf = (q) => JSON.stringify([q.vhost, q.name]);
 const signed = (n) => (n < 0 ? "−" : "+") + count(Math.abs(n));
 
 export function queuesPage(main) {
   let sort = "ready",
     down = true,
     view = new URLSearchParams(location.search).get("show") === "attention" ? 1 : 0;
-  let queues = new Map(); // by name
+  let queues = new Map(); // by `keyOf`
   let missing; // Number of queues that have not loaded yet.
   let matching = []; // The queues that match the filter, sorted.
   let shown = []; // Those of them that are drawn.
@@ -114,14 +115,14 @@ export function queuesPage(main) {
   /** The row of a queue, made when it is first shown. */
   function viewOf(q) {
     if (q.view) return q.view;
-    const path = pathOf(q.name),
+    const path = pathOf(q.name, q.vhost),
       spark = sparkline(),
       note = h("small.warn"),
       ready = h("span"),
       held = h("small"),
       moves = h("small.moves");
     const cells = Object.fromEntries(COLUMNS.map(([key, , kind]) => [key, h("td", { class: kind })]));
-    cells.name.append(h("a", { href: path, title: q.name }, q.name), note, moves);
+    cells.name.append(h("a", { href: path, title: q.name }, q.name), h("small.in", vhostOf(q)), note, moves);
     cells.ready.append(ready, held);
     cells.trend.append(spark.svg);
     const row = h("tr", { onclick: (event) => event.target.closest("a") || go(path) }, Object.values(cells));
@@ -147,7 +148,7 @@ export function queuesPage(main) {
   function take({ queues: listed, total }, isAsked) {
     // Rows stay where they are while a pointer or the keyboard is among them, so that no click opens the wrong queue.
     const isHeld = !isAsked && missing === 0 && isUsed(body);
-    queues = new Map(listed.map((given) => [given.name, Object.assign(queues.get(given.name) ?? {}, given)]));
+    queues = new Map(listed.map((given) => [keyOf(given), Object.assign(queues.get(keyOf(given)) ?? {}, given)]));
     missing = total - queues.size;
     if (!missing) drawTotals([...queues.values()]);
     if (isHeld) shown.forEach(draw);
@@ -178,7 +179,7 @@ export function queuesPage(main) {
     VIEWS.forEach(([, fits], i) => setText(chips[i].lastChild, count(all.filter(fits).length)));
   }
 
-  /** Choose the queues to show, and their order. They come by name, which remains the order among equals. */
+  /** Choose the queues to show, and their order. They come by virtual host and name, which remains the order among equals. */
   function arrange() {
     const words = filter.value.toLowerCase();
     matching = [...queues.values()].filter((q) => VIEWS[view][1](q) && q.name.toLowerCase().includes(words));
@@ -238,7 +239,7 @@ export function queuesPage(main) {
   scrolled.observe(rest);
   // All queues may take seconds. Until they are there, the page shows the first ones, which often are all.
   let stop = watch(
-    () => fetchData("first-queues"),
+    () => (showsAll() ? fetchListing("queues") : fetchData("first-queues")),
     (some, isAsked) => {
       take(some, isAsked);
       if (!missing) return;

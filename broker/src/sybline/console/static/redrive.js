@@ -1,6 +1,7 @@
 // The redrive dialog. It moves dead letters in batches and shows the progress.
+import { namedVhost } from "./address.js";
 import { call } from "./api.js";
-import { ask, command } from "./dialog.js";
+import { ask, clusterCommand } from "./dialog.js";
 import { count, messages } from "./dom.js";
 
 const STEP = 1000;
@@ -29,7 +30,7 @@ function describeTarget(origin) {
  * Open the dialog for a queue with dead letters. `done` is called after messages moved.
  * origin: the queue that they came from; "" if it is deleted, and null if they came through an exchange.
  */
-export function redriveDialog({ queue, origin, total, done }) {
+export function redriveDialog({ queue, origin, total, done, vhost = namedVhost() }) {
   const [where, hint] = describeTarget(origin);
   ask({
     title: `Redrive dead letters ${where}`,
@@ -59,18 +60,20 @@ export function redriveDialog({ queue, origin, total, done }) {
     ],
     action: "Redrive",
     shown: ({ count: wanted, target, reason }) =>
-      command(
+      clusterCommand(
         "queues redrive",
         queue,
         ["--count", Number(wanted) === total ? "" : wanted],
         ["--to", target],
         ["--reason", reason],
+        ["--vhost", vhost],
       ),
     async run({ count: wanted, target, reason }, say) {
       let moved = 0;
       while (moved < Number(wanted)) {
         const step = Math.min(STEP, Number(wanted) - moved);
-        const response = await call("Queues/RedriveMessages", { name: queue, count: String(step), target, reason });
+        const request = { name: queue, count: String(step), target, reason };
+        const response = await call("Queues/RedriveMessages", request, vhost);
         if (response.moved === "0") break;
         moved += Number(response.moved);
         if (!say(`${count(moved)} of ${count(Number(wanted))} moved …`)) break;

@@ -1,11 +1,14 @@
 // What the pages of consumers and of connections share: the list of sessions, and ending one.
-import { call, can, listAll, vhostName } from "./api.js";
+import { call, can, listAll, showsAll, vhostName, vhostOf } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, count } from "./dom.js";
 import { watch } from "./live.js";
 
-const describe = ({ queue, messages, held_ms: ms }) =>
-  `${count(Number(messages))} of ${queue}${Number(ms) < 1000 ? "" : ` for ${age(Number(ms) / 1000)}`}`;
+function describe(held) {
+  const seconds = Number(held.held_ms) / 1000,
+    place = showsAll() ? ` in ${vhostOf(held)}` : "";
+  return `${count(Number(held.messages))} of ${held.queue}${place}${seconds < 1 ? "" : ` for ${age(seconds)}`}`;
+}
 
 /** Describe a session's unacked messages. A growing age reveals a consumer that hangs. */
 export const describeUnacked = (held) => held.map(describe).join(", ") || "–";
@@ -23,13 +26,13 @@ function joinConnections(sessions) {
 }
 
 /** A login belongs to no virtual host, but a connection does. */
-const isHere = ({ connection }) => !connection?.vhost || connection.vhost === vhostName();
+const isHere = ({ connection }) => showsAll() || !connection?.vhost || connection.vhost === vhostName();
 
 /** Poll the sessions for `take`, and return a function that stops polling. For `still`, see `watch`. */
 export const watchSessions = (take, still, request) =>
   watch(
     async () => {
-      const found = await listAll("Accounts/ListSessions", "sessions", request);
+      const found = await listAll("Accounts/ListSessions", "sessions", { ...request, all_vhosts: showsAll() });
       return { sessions: found, total: found.length };
     },
     ({ sessions }) => take(joinConnections(sessions.filter(isHere))),

@@ -1,5 +1,5 @@
 // The users page: users, roles and their permissions, and an access check.
-import { call, can, knownVhosts, listAll, me, vhostName } from "./api.js";
+import { call, can, isCurrentVhost, knownVhosts, listAll, me, vhostName } from "./api.js";
 import { ask, clusterCommand, command, compare, listed } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
@@ -57,6 +57,19 @@ function describe(rights) {
   );
 }
 
+/** Return the users, each with the roles that it has here because it has them in the default virtual host. */
+async function listUsers() {
+  const home = knownVhosts().find((vhost) => vhost.is_default);
+  const [here, there] = await Promise.all([
+    listAll("Accounts/ListUsers", "users"),
+    home && !isCurrentVhost(home) ? listAll("Accounts/ListUsers", "users", {}, "") : [],
+  ]);
+  const everywhere = (roles) =>
+    roles.filter((role) => Object.hasOwn(BUILT_IN, role)).map((role) => `${role} (in all virtual hosts)`);
+  const inherited = new Map(there.map(({ name, roles }) => [name, everywhere(roles)]));
+  return here.map((one) => ({ ...one, inherited: inherited.get(one.name) ?? [] }));
+}
+
 export function usersPage(main) {
   const maySetPasswords = can("AssignRole") && can("CreateUser") && can("DeleteUser");
   const mayPermit = can("AssignRole") && can("CreateRole");
@@ -79,7 +92,7 @@ export function usersPage(main) {
       h("td.name", one.name, one.owner && h("div.soft", `managed by ${one.owner.name}`)),
       h(
         "td",
-        one.roles.join(", ") || (one.permissions ? "" : "none"),
+        [...one.roles, ...one.inherited].join(", ") || (one.permissions ? "" : "none"),
         showPermissions(one, known, mayPermit),
         one.tags?.length > 0 && h("div.soft", `tags: ${showTags(one)}`),
       ),
@@ -309,10 +322,7 @@ export function usersPage(main) {
   );
   return watch(
     async () => {
-      const [accounts, known] = await Promise.all([
-        listAll("Accounts/ListUsers", "users"),
-        listAll("Accounts/ListRoles", "roles"),
-      ]);
+      const [accounts, known] = await Promise.all([listUsers(), listAll("Accounts/ListRoles", "roles")]);
       return { accounts, known, total: accounts.length + known.length };
     },
     ({ accounts, known }) => {

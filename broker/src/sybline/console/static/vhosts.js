@@ -1,8 +1,8 @@
 // The selector of the virtual host, and the page of all virtual hosts with their usage and limits.
-import { go, namedPage, namedVhost, pathIn } from "./address.js";
-import { call, can, isCurrentVhost, knownVhosts } from "./api.js";
+import { go, link, namedPage, namedVhost, pathIn } from "./address.js";
+import { call, can, canShowAll, fetchData, isCurrentVhost, knownVhosts, showsAll } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
-import { button, bytes, count, h, put, table } from "./dom.js";
+import { button, bytes, count, h, isUsed, put, rate, table } from "./dom.js";
 import { watch } from "./live.js";
 
 const LIMITS = [
@@ -13,12 +13,14 @@ const LIMITS = [
   ["max_share", "share", "Share in percent", (percent) => `${percent}%`],
 ];
 const COLUMNS = { "Virtual host": "", Description: "wide", Connections: "n", Queues: "n", Size: "n", Share: "n", "": "" };
+const SUMMARY = { "Virtual host": "", Problems: "", Queues: "n wide", Ready: "n", "In / s": "n wide", "Out / s": "n wide" };
+const SUMMARY_ROWS = 10;
 const ALMOST_FULL = 0.9; // as in troubles.py
 
 /** Return the selector, unless there is nothing to choose. It keeps the page, but not its queue or exchange. */
 export function vhostSelector() {
   const vhosts = knownVhosts(),
-    current = vhosts.findIndex(isCurrentVhost);
+    current = showsAll() ? "all" : vhosts.findIndex(isCurrentVhost);
   if (vhosts.length === 0 || (vhosts.length === 1 && vhosts[0].is_default && current === 0)) return null;
   return h(
     "label.vhost",
@@ -26,10 +28,44 @@ export function vhostSelector() {
     h(
       "select",
       { onchange: (event) => go(pathIn(vhosts[event.target.value], namedPage())) },
+      canShowAll() && h("option", { value: "all", selected: showsAll() }, "All"),
       current < 0 && h("option", { selected: true, disabled: true }, namedVhost()),
       vhosts.map(({ name }, i) => h("option", { value: i, selected: i === current }, name)),
     ),
   );
+}
+
+const describeProblems = ({ limits, troubles }) =>
+  [...limits, ...Object.entries(troubles).map(([kind, queues]) => `${kind}: ${count(queues)}`)].join(" · ");
+
+const drawSummary = (vhost) =>
+  h(
+    "tr",
+    h("td.text", h("a", { href: pathIn(vhost, "queues") }, vhost.name)),
+    h("td.text", describeProblems(vhost) ? h("span.warn", describeProblems(vhost)) : "none"),
+    h("td.n.wide", count(vhost.queues)),
+    h("td.n", count(vhost.ready)),
+    h("td.n.wide", rate(vhost.in)),
+    h("td.n.wide", rate(vhost.out)),
+  );
+
+/** Return the overview's section on virtual hosts, and `draw(vhosts)`. Those with problems are first. */
+export function vhostSummary() {
+  const rows = h("tbody"),
+    rest = h("p.none"),
+    section = h("section.card.table.dense.summary", { "aria-label": "Virtual hosts" }, table(SUMMARY, rows), rest);
+  const urgency = ({ limits, troubles }) => (limits.length || troubles.full || troubles.rejecting ? 2 : 0);
+  const rank = (vhost) => urgency(vhost) + Boolean(describeProblems(vhost));
+  section.hidden = true;
+  function draw(vhosts) {
+    if (isUsed(section)) return;
+    section.hidden = vhosts.length < 2 && !vhosts[0]?.limits.length;
+    const sorted = vhosts.toSorted((a, b) => rank(b) - rank(a) || b.ready - a.ready),
+      others = vhosts.length - SUMMARY_ROWS;
+    put(rows, sorted.slice(0, SUMMARY_ROWS).map(drawSummary));
+    put(rest, others > 0 && h("a", { href: link("vhosts") }, `and ${count(others)} more`));
+  }
+  return { section, draw };
 }
 
 /** Open the dialog for a new virtual host, or for the settings of one that exists. */
@@ -110,7 +146,12 @@ function drawUsage(vhost, [limit, usage, , format]) {
 const drawRow = (vhost) =>
   h(
     "tr",
-    h("td.text", h("a", { href: pathIn(vhost, "queues") }, vhost.name), vhost.is_default && h("small", " default")),
+    h(
+      "td.text",
+      h("a", { href: pathIn(vhost, "queues") }, vhost.name),
+      vhost.is_default && h("small", " default"),
+      vhost.problems && h("div", h("small.warn", vhost.problems)),
+    ),
     h("td.wide.text", [vhost.description, ...vhost.tags].filter(Boolean).join(" · ") || "–"),
     LIMITS.map((limit) => drawUsage(vhost, limit)),
     h(
@@ -122,6 +163,12 @@ const drawRow = (vhost) =>
     ),
   );
 
+async function listWithProblems() {
+  const [{ vhosts }, traffic] = await Promise.all([call("Vhosts/ListVhosts"), fetchData("traffic", { all: true })]);
+  const problems = new Map(traffic.vhosts.map((each) => [each.name, describeProblems(each)]));
+  return { vhosts: vhosts.map((each) => ({ ...each, problems: problems.get(each.name) })), total: traffic.total };
+}
+
 export function vhostsPage(main) {
   const rows = h("tbody");
   main.append(
@@ -132,9 +179,5 @@ export function vhostsPage(main) {
     ),
     h("section.card.table.dense", table(COLUMNS, rows)),
   );
-  return watch(
-    () => call("Vhosts/ListVhosts"),
-    ({ vhosts }) => put(rows, vhosts.map(drawRow)),
-    { still: rows },
-  );
+  return watch(listWithProblems, ({ vhosts }) => put(rows, vhosts.map(drawRow)), { still: rows });
 }

@@ -1,0 +1,66 @@
+"""Lists the queues of one virtual host, or of all that a user may see."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+import grpc
+
+from sybline.client.errors import read_reason
+from sybline.client.listing import list_all
+from sybline.console.gateway import UserSession
+from sybline.v1 import queues_pb2 as pb
+from sybline.v1 import vhosts_pb2
+
+_LISTED_AT_ONCE: Final = 16
+
+
+class Listing(NamedTuple):
+    """The queues of one virtual host."""
+
+    selector: str  # What selects it in a call or an address; "" is the default one.
+    vhost: vhosts_pb2.Vhost
+    queues: Sequence[pb.Queue]
+
+
+async def list_vhosts(session: UserSession) -> Sequence[vhosts_pb2.Vhost]:
+    """Return the virtual hosts that the user may use; none if the member is older than release 0.4.0."""
+    try:
+        found = await session.for_cluster().call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
+    except grpc.aio.AioRpcError as error:
+        if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
+            raise
+        return []
+    return list(found.vhosts)
+
+
+async def list_selected(session: UserSession) -> Listing:
+    """Return the queues that the user may see in the session's virtual host."""
+    queues, vhosts = await _list_queues(session), await list_vhosts(session)
+    selected = (each for each in vhosts if (each.name == session.vhost if session.vhost else each.is_default))
+    return Listing(session.vhost, next(selected, vhosts_pb2.Vhost()), queues)
+
+
+async def list_everywhere(session: UserSession) -> list[Listing]:
+    """Return the queues that the user may see in each virtual host."""
+    vhosts, listings = await list_vhosts(session), []
+    for at in range(0, len(vhosts), _LISTED_AT_ONCE):
+        listings += await asyncio.gather(*(_list_in(session, each) for each in vhosts[at : at + _LISTED_AT_ONCE]))
+    return listings
+
+
+async def _list_in(session: UserSession, vhost: vhosts_pb2.Vhost) -> Listing:
+    selector = "" if vhost.is_default else vhost.name
+    try:
+        queues = await _list_queues(replace(session, vhost=selector)) if vhost.queues else ()
+    except grpc.aio.AioRpcError as error:
+        if read_reason(error) != "VHOST_NOT_FOUND":  # Otherwise it has just been deleted.
+            raise
+        queues = ()
+    return Listing(selector, vhost, queues)
+
+
+async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
+    found = await list_all(session.call, "Queues.ListQueues", pb.ListQueuesRequest(), pb.ListQueuesResponse())
+    return found.queues
