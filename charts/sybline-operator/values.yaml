@@ -37,6 +37,9 @@ prometheusRule:        # alerts about the operator and all clusters, in files/al
   enabled: false
   labels: {}
   docs: ""             # URL of the folder that contains docs/; prefix of the alerts' runbook_url
+rabbitmqMetrics:       # recording rules with the names of RabbitMQ's metrics, in files/rabbitmq-metrics.yaml
+  enabled: false
+  labels: {}
 dashboards:            # one ConfigMap each; Grafana's sidecar selects them by label and must watch this namespace
   enabled: false
   labels: {grafana_dashboard: "1"}

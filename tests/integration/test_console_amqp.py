@@ -97,7 +97,7 @@ async def test_the_console_opens_on_all_virtual_hosts_with_their_problems(page: 
     summary = page.get_by_role("region", name="Virtual hosts").locator("tbody tr")
     await expect(summary).to_contain_text(["eumax_queues: 1 of 1 · full: 1", "usdead letters: 1", "/none"])
     await move_to(page, "vhosts")
-    await expect(page.get_by_role("row", name="eu")).to_contain_text("full: 1")
+    await expect(page.get_by_role("row", name="eu max_queues")).to_contain_text("full: 1")
     await move_to(page, "users?vhost=us")
     await expect(page.get_by_text("ROOT (in all virtual hosts)")).to_be_visible()
     await move_to(page, "dead-letters")

@@ -1,58 +1,21 @@
 """A real Prometheus scrapes real members, which report that, and evaluates examples/keda-prometheus.yaml's query."""
 
-import asyncio
-import json
-import shutil
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from urllib.parse import urlencode
 
 import pytest
 import yaml
 
 import sybline
 from sybline.v1.admin_pb2 import MemberStatusRequest, MemberStatusResponse
-from tests.support import needs
 from tests.support.admin_cli import ask
-from tests.support.cluster import ADMIN_PASSWORD, ROOT, Cluster, http_get
-from tests.support.ports import free_port
+from tests.support.cluster import ADMIN_PASSWORD, ROOT, Cluster
+from tests.support.prometheus import expect, prometheus
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
 (TRIGGER,) = yaml.safe_load((ROOT / "examples/keda-prometheus.yaml").read_text())["spec"]["triggers"]
-
-
-@contextmanager
-def prometheus(cluster: Cluster, directory: Path) -> Iterator[str]:
-    """Scrape the members with the labels that a PodMonitor gives them, and yield the URL of the example's query."""
-    program = shutil.which("prometheus") or needs.missing("no prometheus in PATH")
-    targets = [
-        {
-            "targets": [f"127.0.0.1:{cluster[member].http_port}"],
-            "labels": {"namespace": "shop", "sybline_io_cluster": "orders", "pod": f"orders-{member - 1}"},
-        }
-        for member in (1, 2, 3)
-    ]
-    job = {"job_name": "sybline", "scrape_interval": "1s", "static_configs": targets}
-    (directory / "prometheus.yaml").write_text(json.dumps({"scrape_configs": [job]}))
-    address = f"127.0.0.1:{free_port()}"
-    options = ["--config.file=prometheus.yaml", f"--web.listen-address={address}", "--storage.tsdb.path=tsdb"]
-    with subprocess.Popen([program, *options], cwd=directory) as server:
-        try:
-            yield f"http://{address}/api/v1/query?{urlencode({'query': TRIGGER['metadata']['query']})}"
-        finally:
-            server.kill()
-
-
-async def expect(url: str, values: list[int]) -> None:
-    async def has_them() -> bool:
-        status, text = await asyncio.to_thread(http_get, url, None)
-        return status == 200 and [int(each["value"][1]) for each in json.loads(text)["data"]["result"]] == values
-
-    await wait_until(has_them, what=f"the query's result {values}", poll_s=0.2)
+QUERY = TRIGGER["metadata"]["query"]
 
 
 async def test_a_member_reports_the_scrapes_of_prometheus_and_no_other_reads(tmp_path: Path) -> None:
@@ -84,16 +47,16 @@ async def test_the_query_gives_the_backlog_once_and_nothing_without_a_quorum(tmp
             for queue in ("orders", "other"):
                 await broker.create_queue(queue)
             await broker.publish("other", b"not counted")
-            await expect(url, [0])
+            await expect(url, QUERY, [0])
             for _ in range(5):
                 await broker.publish("orders", b"work")
-            await expect(url, [5])
+            await expect(url, QUERY, [5])
             async with broker.consume("orders") as consumer:
                 await (await consumer.receive(60)).ack()
                 await consumer.receive(60)
-                await expect(url, [4])  # one of them, at least, is unacked
+                await expect(url, QUERY, [4])  # one of them, at least, is unacked
         leader = await cluster.wait_leader()
         for follower in {1, 2, 3} - {leader}:
             cluster[follower].kill()
-        await expect(url, [])
+        await expect(url, QUERY, [])
         assert (await cluster.metrics(leader))['sybline_queue_backlog{queue="orders"}'] == 4

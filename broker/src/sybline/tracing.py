@@ -167,7 +167,7 @@ class _PublishWrappers:
         body: Body,
         headers: Headers,
         options: PublishOptions | None,
-        timeout: float | None,
+        timeout: float | None,  # noqa: ASYNC109 - as in the wrapped method
     ) -> Any:
         with self._span(key, options.exchange if options else "", headers or NO_HEADERS) as traced:
             return await call(publisher, key, body, traced, options, timeout)

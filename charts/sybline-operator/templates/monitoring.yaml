@@ -25,6 +25,17 @@ spec:
   {{- $links := ternary (printf "runbook_url: %s/docs/" $docs) "runbook_url: docs/" (ne $docs "") }}
   {{- .Files.Get "files/alerts.yaml" | replace "runbook_url: docs/" $links | nindent 2 }}
 {{- end }}
+{{- if (.Values.rabbitmqMetrics).enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ .Release.Name }}-rabbitmq-metrics
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- merge (include "operator.labels" . | fromYaml) (.Values.rabbitmqMetrics.labels | default dict) | toYaml | nindent 4 }}
+spec:
+  {{- .Files.Get "files/rabbitmq-metrics.yaml" | nindent 2 }}
+{{- end }}
 {{- if .Values.dashboards.enabled }}
 {{- range $path, $_ := .Files.Glob "files/dashboards/*.json" }}
 ---

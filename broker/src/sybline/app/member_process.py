@@ -275,6 +275,7 @@ class MemberProcess:
     def _watch_parts(self) -> None:
         """Register the parts whose state the metrics report."""
         self._metrics.watch(self._member)
+        self._metrics.watch_consumers(self._api.services.directory.count_local)
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)
         self._metrics.name_grpc_engine(self._api.engine.name, self._api.engine.version)

@@ -176,6 +176,10 @@ class ConsumerDirectory:
         return self._reported.on_note(note)
 
     # --- listing ---
+    def count_local(self, queue: QueueKey) -> int:
+        """Return the number of this member's consumers of a queue that do not poll."""
+        return self._stream_counts[queue]
+
     async def count_streams(self, call: Call, queue: QueueKey) -> int:
         """Catch up with the leader, and return the number of consumers of a queue that do not poll.
 

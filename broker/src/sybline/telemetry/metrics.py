@@ -15,6 +15,7 @@ from prometheus_client.platform_collector import PlatformCollector
 from prometheus_client.process_collector import ProcessCollector
 
 from sybline.clock import Clock, SystemClock
+from sybline.state_machine.names import QueueKey
 from sybline.telemetry.amqp_metrics import AmqpCounts, write_amqp
 from sybline.telemetry.calls import GrpcCalls, HttpRequests
 from sybline.telemetry.exposition import Durations, Family, label_text, write_family, write_histograms
@@ -132,6 +133,10 @@ class Metrics:
     def watch(self, member: MetricsSource) -> None:
         """Include this member's state in every scrape."""
         self._member = member
+
+    def watch_consumers(self, count: Callable[[QueueKey], int]) -> None:
+        """Include the consumers that this member serves in every scrape."""
+        self._queues.count_consumers = count
 
     def watch_tls(self, sources: Sequence[TlsSource]) -> None:
         """Include these certificates in every scrape."""

@@ -16,6 +16,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.queue_options import fill_ratios
+from sybline.state_machine.names import QueueKey, queue_key
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.enqueue.overflow import SKIPPED
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
@@ -40,6 +41,11 @@ _UNACKED_AGE: Final = Family(
     "sybline_queue_oldest_unacked_age_seconds",
     "gauge",
     "Time since the oldest unacked message was delivered, or 0 without one. Lease renewals do not reset it.",
+)
+_PUSH_CONSUMERS: Final = Family(
+    "sybline_queue_push_consumers",
+    "gauge",
+    "Consumers that are connected to this member, even idle ones, except those that poll. Sum it over the members.",
 )
 _FILL: Final = Family(
     "sybline_queue_fill_ratio",
@@ -123,6 +129,7 @@ class QueueTable:
     """Renders the queue metrics, and keeps the counters of `_other` between scrapes."""
 
     def __init__(self) -> None:
+        self.count_consumers: Callable[[QueueKey], int] = lambda _: 0
         self._others = _OtherCounters()
         self._labels: dict[int, str] = {}  # Of the queues that had series at the last scrape, by number.
         self._deleted: dict[str, tuple[int, dict[str, int]]] = {}  # By labels: until when to show its removals.
@@ -150,10 +157,12 @@ class QueueTable:
         removed |= {labels: reasons for labels, (_, reasons) in self._deleted.items()}
         removed[_OTHER_LABELS] = _NO_REMOVALS | counters.removed  # It never vanishes, as temporary queues come and go.
         fills = [sample for labels, queue in rows for sample in _fill_samples(labels, [queue])]
+        consumers = [(labels, self._consumers_of(queue)) for labels, queue in rows]
         if others:
+            consumers.append((_OTHER_LABELS, sum(map(self._consumers_of, others))))
             rows.append((_OTHER_LABELS, _sum(others, counters)))
             fills += _fill_samples(_OTHER_LABELS, others)
-        parts = [write_family(_MESSAGES, _state_samples(rows))]
+        parts = [write_family(_MESSAGES, _state_samples(rows)), write_family(_PUSH_CONSUMERS, consumers)]
         for family, value_of in _PLAIN:
             parts.append(write_family(family, [(labels, value_of(queue)) for labels, queue in rows]))
         ages = [(labels, _age_s(queue.oldest_ms, now_ms)) for labels, queue in rows]
@@ -166,6 +175,9 @@ class QueueTable:
             (f"{labels},{label_text(reason=why)}", n) for labels, each in removed.items() for why, n in each.items()
         )
         return "".join([*parts, write_family(_REMOVED, samples)])
+
+    def _consumers_of(self, queue: QueueStats) -> int:
+        return self.count_consumers(queue_key(queue.vhost, queue.name))
 
     def _keep_deleted(self, rows: _Rows, deleted: Mapping[int, QueueCounters], now_ms: int) -> dict[int, QueueCounters]:
         """Keep the removals of deleted queues under their names if possible, and return the counters of the others."""
