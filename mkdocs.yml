@@ -45,6 +45,8 @@ nav:
   - Guide:
       - index.md
       - getting-started.md
+      - tutorials/worker.md
+      - tutorials/kubernetes.md
       - docker.md
       - queues.md
       - publishing.md
@@ -63,6 +65,7 @@ nav:
       - comparison.md
   - Clients:
       - clients.md
+      - tracing.md
       - amqp.md
       - amqp-differences.md
       - management-api.md
@@ -95,6 +98,7 @@ nav:
       - operations/README.md
       - operations/install.md
       - operations/monitoring.md
+      - operations/rabbitmq-metrics.md
       - operations/troubleshooting.md
       - operations/failover.md
       - operations/upgrade.md
@@ -117,6 +121,7 @@ nav:
       - reference/python.md
       - reference/commands.md
       - reference/queue-options.md
+      - reference/actions.md
       - reference/settings.md
       - reference/metrics.md
       - reference/limits.md

@@ -37,6 +37,7 @@ _VERSIONED: Final = (
     "charts/*/values.yaml",
     "compose.yaml",
     "docs/docker.md",
+    "docs/tutorials/kubernetes.md",
     "docs/**/install.md",
     "examples/*.yaml",
 )

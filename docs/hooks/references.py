@@ -14,6 +14,8 @@ from sybline import limits
 from sybline.cli.main import build_parser
 from sybline.config.settings import KEYS
 from sybline.queue_options import FIELDS, Duration, Limit, Number, QueueField
+from sybline.state_machine import actions
+from sybline.state_machine.accounts.roles import built_in_roles
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import KIND
 from sybline_operator.resource.definitions import build_crds
@@ -51,8 +53,8 @@ _LIMITS: Final = (
     ("Unacked messages of a consumer that fetches", "LEASED_PER_CONSUMER_MAX"),
     ("Messages in one fetch", "FETCH_AMOUNT_MAX"),
     ("Ids in one batch ack or nack", "BATCH_IDS_MAX"),
-    ("Streams and long polls of a member", "LONG_CALLS_MAX"),
-    ("Streams and long polls of one user on a member", "LONG_CALLS_PER_USER_MAX"),
+    ("Streaming RPCs and long polls of a member", "LONG_CALLS_MAX"),
+    ("Streaming RPCs and long polls of one user on a member", "LONG_CALLS_PER_USER_MAX"),
     ("AMQP connections of a member, by default (`amqp.max_connections`)", "AMQP_CONNECTIONS_DEFAULT"),
     ("AMQP connections of a member, at the highest setting", "AMQP_CONNECTIONS_MAX"),
     ("AMQP connections of a member that have not logged in", "AMQP_LOGINS_MAX"),
@@ -69,8 +71,8 @@ _LIMITS: Final = (
     ("Idempotency key", "IDEMPOTENCY_KEY_BYTES_MAX"),
     ("Idempotency keys that are remembered", "IDEMPOTENCY_KEYS_MAX"),
     ("Deduplication by idempotency key", "IDEMPOTENCY_WINDOW_MS"),
-    ("Stream producers that are remembered", "PRODUCERS_MAX"),
-    ("Deduplication for an idle stream producer", "PRODUCER_IDLE_MS"),
+    ("gRPC producers that are remembered", "PRODUCERS_MAX"),
+    ("Deduplication for an idle gRPC producer", "PRODUCER_IDLE_MS"),
     ("Users", "USERS_MAX"),
     ("Roles", "ROLES_MAX"),
     ("Roles of a user in one virtual host", "ROLES_PER_USER_MAX"),
@@ -224,11 +226,30 @@ def _fields(schema: dict[str, Any], prefix: str) -> Iterator[tuple[str, ...]]:
         yield from _fields(field.get("items", {}), f"{prefix}{name}[].")
 
 
+def _actions() -> Iterator[str]:
+    scopes = {
+        **dict.fromkeys(actions.Action, "a virtual host"),
+        **dict.fromkeys(actions.CLUSTER_ACTIONS, "the cluster"),
+        **dict.fromkeys(actions.QUEUE_ACTIONS, "queues, by name"),
+        **dict.fromkeys(actions.KEY_ACTIONS, "routing keys, by name"),
+        **dict.fromkeys(actions.NAMED_ACTIONS, "queues, exchanges and keys, by name"),
+    }
+    allowed = [
+        (name, each.action) for name, role in built_in_roles().items() for each in role.permissions if each.allow
+    ]
+    rows = (
+        (operation, f"`{action}`", scopes[action], ", ".join(role for role, each in allowed if each == action))
+        for action, operation in actions.OPERATIONS.items()
+    )
+    yield _table(("operation", "action", "applies to", "built-in roles"), rows)
+
+
 def _read_yaml(path: str) -> Any:
     return yaml.safe_load((ROOT / path).read_text(encoding="utf-8"))
 
 
 REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
+    "actions": _actions,
     "commands": _commands,
     "settings": _settings,
     "metrics": _metrics,

@@ -1,6 +1,7 @@
 """The README's five commands, run as they are written there: `python -m tests.e2e.readme`, as a part of `make e2e`.
 
-The commands below them must open the console. Then operator/install.yaml installs the operator instead of Helm, and is
+The commands below them must open the console. The Kubernetes tutorial follows on the same cluster, and must print what
+it shows. Then operator/install.yaml installs the operator instead of Helm, and is
 removed again, by the commands at its top.
 
 Only the commands that build the images and load them into kind are left out, because tests/e2e/cluster.py has done so
@@ -18,6 +19,8 @@ import tempfile
 import traceback
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
+from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +38,7 @@ from tests.e2e.life import CLUSTER, SETTLED_S, is_at_rest
 from tests.e2e.rights import TOO_MUCH, problems
 from tests.support.console_login import log_in_to_console
 from tests.support.ports import free_port
+from tests.support.transcripts import is_as_shown, read_blocks
 
 HEADING: Final = "five commands"
 DONE_HERE: Final = re.compile(r"^(make (image|operator-image)\b|docker build|kind (create|load) )")
@@ -60,9 +64,25 @@ def play(kubeconfig: str) -> str:
     return _type_in(found, kubeconfig)
 
 
-def open_console(kubeconfig: str) -> None:
+def follow_tutorial(kubeconfig: str) -> None:
+    """Run the Kubernetes tutorial. Its last block opens the console."""
+    blocks = read_blocks(ROOT / "docs/tutorials/kubernetes.md")
+    *steps, console = [each.commands() for each in blocks if each.language in ("sh", "console")]
+    for command, shown in chain.from_iterable(steps):
+        if command.startswith("kubectl get"):  # A status follows a moment later.
+            wait_for(f"{command} prints\n{shown}", partial(_prints, command, shown, kubeconfig), deadline_s=SETTLED_S)
+        else:
+            assert _prints(command, shown, kubeconfig), f"{command} should print\n{shown}"
+    open_console([command for command, _ in console], kubeconfig)
+
+
+def _prints(command: str, shown: str, kubeconfig: str) -> bool:
+    return is_as_shown(_type_in([command], kubeconfig), shown)
+
+
+def open_console(found: list[str], kubeconfig: str) -> None:
     """Run the commands for the console, on a free port, and log in with the password that they print."""
-    *setup, forward = commands((ROOT / "README.md").read_text(), block=1)
+    *setup, forward = found
     password, port = _type_in(setup, kubeconfig, shows_output=False).strip(), free_port()
     command = ["env", f"KUBECONFIG={kubeconfig}", *forward.replace("8080:", f"{port}:").split()]
     with subprocess.Popen(command) as forwarding:
@@ -129,7 +149,8 @@ def main() -> int:
         with tempfile.TemporaryDirectory(prefix="sybline-readme-") as directory, nothing_forbidden(operator.namespace):
             kubeconfig = _kubeconfig(Path(directory), here.namespace)
             printed = play(kubeconfig)
-            open_console(kubeconfig)
+            open_console(commands((ROOT / "README.md").read_text(), block=1), kubeconfig)
+            follow_tutorial(kubeconfig)
         assert printed.splitlines()[-3:] == MESSAGES, printed
         replace_helm(operator, here)
     except (Failed, AssertionError):

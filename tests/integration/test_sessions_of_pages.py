@@ -15,15 +15,6 @@ from tests.support.pages import session, type_in
 pytestmark = pytest.mark.integration
 
 PAGE: Final = "docs/administration.md"
-# What a command asks a person at a terminal, and lists that never end.
-ANSWERS: Final = {
-    "users add ": "users add --new-password-file shop.txt ",
-    "users set-password ": "users set-password --new-password-file shop.txt ",
-    "queues purge ": "queues purge --yes ",
-    "users disable ": "users disable --yes ",
-    "sessions end ": "sessions end --yes ",
-    " --watch": "",
-}
 _MESSAGING = 'curl -u "sybline:$SYB_PASSWORD" $SYB/Messaging/'
 
 
@@ -49,24 +40,11 @@ async def test_a_message_is_published_fetched_and_settled_with_curl(member: Memb
     assert '{"status":true}' in printed, "acked"
 
 
-async def test_an_administrator_types_the_page_from_top_to_bottom(member: Member, tmp_path: Path) -> None:
+async def test_an_administrator_logs_in_and_applies_the_example_file(member: Member, tmp_path: Path) -> None:
     (tmp_path / "shop.txt").write_text("battery staple")
     (tmp_path / "admin.txt").write_text(ADMIN_PASSWORD)
     printed = await type_in(f"sybline login --server {member.address} --password-file admin.txt", member, tmp_path)
     assert "is logged in" in printed
-    for page, beginning, wanted in (
-        ("docs/getting-started.md", "sybline publish", "hello\nworld\n"),
-        (PAGE, "sybline queues create", "two"),
-        ("docs/dead-letters.md", "sybline queues peek orders-dlq", "0 messages deleted"),
-        ("docs/security.md", "sybline users add shop", "yes: user 'shop' may do it"),
-        ("docs/permissions.md", "sybline roles put workers", "only shop may publish; only role:workers may consume"),
-        (PAGE, "sybline definitions export", "nothing to change"),
-    ):
-        lines = session(page, beginning)
-        for asked, answered in ANSWERS.items():
-            lines = lines.replace(asked, answered)
-        assert wanted in await type_in(lines, member, tmp_path)
-
     example = re.search(r"```yaml\n(queues:.*?)```", (ROOT / PAGE).read_text(encoding="utf-8"), flags=re.DOTALL)
     assert example is not None
     (tmp_path / "cluster.yaml").write_text(example[1])

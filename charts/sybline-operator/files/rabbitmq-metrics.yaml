@@ -36,12 +36,14 @@ groups:
         expr: sum without (vhost) (sybline_vhost_queues) and on (job, instance) instance:sybline_raft_term:leader
 
       # Rates. They stay apart by queue, because a sum would fall when a queue is deleted, and look like a restart.
-      - record: rabbitmq_queue_messages_published_total
+      - record: rabbitmq_global_messages_routed_total
         expr: >-
           label_replace(sybline_messages_published_total
           and on (job, instance) instance:sybline_raft_term:leader, "vhost", "/", "vhost", "")
-      - record: rabbitmq_global_messages_routed_total
-        expr: rabbitmq_queue_messages_published_total and on (job, instance) instance:sybline_raft_term:leader
+      - record: rabbitmq_queue_messages_published_total
+        expr: >-
+          label_replace(rabbitmq_global_messages_routed_total
+          and on (job, instance) instance:sybline_raft_term:leader, "queue_vhost", "$1", "vhost", "(.*)")
       - record: rabbitmq_global_messages_delivered_total
         expr: >-
           label_replace(sybline_messages_delivered_total
@@ -57,6 +59,8 @@ groups:
       - record: rabbitmq_channels
         expr: sybline_amqp_channels
       - record: rabbitmq_consumers
+        expr: sum without (vhost, queue) (sybline_queue_push_consumers)
+      - record: rabbitmq_global_consumers
         expr: sum without (vhost, queue) (sybline_queue_push_consumers)
 
       # Alarms and resources.

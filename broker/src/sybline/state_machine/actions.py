@@ -39,6 +39,31 @@ class Action(StrEnum):
     MANAGE_CLUSTER = "ManageCluster"
 
 
+# For `sybline roles --help` and the manual.
+OPERATIONS: Final = {
+    Action.SUBMIT_BATCHED_MESSAGES: "publish",
+    Action.SUBMIT_MESSAGE: "publish one plain message by a unary call, as `sybline publish` does",
+    Action.GET_MESSAGES: "consume or fetch",
+    Action.BATCH_ACK: "ack or nack",
+    Action.ACK: "ack or nack one fetched message by a unary call",
+    Action.PEEK_QUEUE: "read messages without consuming them",
+    Action.PURGE_QUEUE: "delete messages",
+    Action.REDRIVE_QUEUE: "move dead letters back",
+    Action.CREATE_QUEUE: "create or change a queue or an exchange",
+    Action.DELETE_QUEUE: "delete a queue or an exchange",
+    Action.ADD_ROUTING_KEY: "bind",
+    Action.DELETE_ROUTING_KEY: "unbind",
+    Action.MANAGE_QUEUE_ACCESS: "change the access lists of queues",
+    Action.LIST_ACCOUNTS: "list users, roles and sessions",
+    Action.CREATE_USER: "create a user",
+    Action.DELETE_USER: "delete a user, or end its sessions",
+    Action.CREATE_ROLE: "create a role",
+    Action.DELETE_ROLE: "delete a role",
+    Action.ASSIGN_ROLE: "assign a role, or set tags",
+    Action.UNASSIGN_ROLE: "unassign a role, or clear expressions",
+    Action.CHANGE_PASSWORD: "change your own password",
+    Action.MANAGE_CLUSTER: "manage members, settings, virtual hosts and operator policies",
+}
 QUEUE_ACTIONS: Final = (
     Action.GET_MESSAGES,
     Action.ACK,

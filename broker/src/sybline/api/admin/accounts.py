@@ -90,7 +90,7 @@ class AccountAdministration:
         check_user_name(user)
         action = _ACTIONS.get(request.action)
         if action is None:
-            raise invalid("action", "there is no action {}; a role document names them", request.action)
+            raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
         await self._admit_about(call, user, Action.LIST_ACCOUNTS)
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
@@ -316,6 +316,8 @@ class AccountAdministration:
 def parse_rights(role: str, rights: Iterable[pb.Right]) -> tuple[str, RoleDocument]:
     """Validate the permissions of a role like a role document, and return its text and content."""
     permissions = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in rights]
+    if unknown := [each.action for each in permissions if each.action not in _ACTIONS]:
+        raise invalid("rights", "invalid field found: {}; `sybline roles --help` lists the actions", unknown[0])
     try:
         raw = write_role_document(role, permissions)
         check_role_document(raw)

@@ -10,6 +10,7 @@ from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table
 from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
+from sybline.state_machine.actions import OPERATIONS
 from sybline.v1 import accounts_pb2 as pb
 
 ROLES: Final = CommandGroup(
@@ -19,9 +20,11 @@ examples:
   sybline roles put auditor --allow 'PeekQueue:*' --deny PeekQueue:salaries --allow ListAccounts
   sybline users assign ann auditor
 
-ACTION is an action such as SubmitMessage. NAME is a queue, an exchange, a routing key or EXCHANGE/KEY; `a*` matches all
-names that begin with a.
-""",
+NAME is a queue, an exchange, a routing key or EXCHANGE/KEY; `a*` matches all names that begin with a.
+
+actions:
+"""
+    + "".join(f"  {action:<23}{operation}\n" for action, operation in OPERATIONS.items()),
     in_vhost=False,
 )
 SESSIONS: Final = CommandGroup(
@@ -44,7 +47,7 @@ def _parse_permission(text: str) -> tuple[str, str]:
 
 
 def _permissions(verdict: str) -> AddArguments:
-    text = f"{verdict} an action, on all names or on NAME; repeatable"
+    text = f"{verdict} an action, on all names or on NAME; repeatable (`sybline roles --help` lists the actions)"
     return repeatable(f"--{verdict}", type=_parse_permission, metavar="ACTION[:NAME]", help=text)
 
 
