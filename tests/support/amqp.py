@@ -270,12 +270,13 @@ async def serving_amqp(
     body_bytes_max: int = limits.BODY_BYTES_DEFAULT,
     budget: MemoryBudget | None = None,
     cluster_id: str = CLUSTER_ID,
+    logins: Mapping[str, object] | None = None,
 ) -> AsyncIterator[Amqp]:
     """Serve AMQP and gRPC for the time of a block. It fails if the listener or the event loop has met a bug."""
     loop = asyncio.get_running_loop()
     unhandled: list[dict[str, Any]] = []
     async with (
-        serving_api(body_bytes_max=body_bytes_max, budget=budget, cluster_id=cluster_id) as api,
+        serving_api(body_bytes_max=body_bytes_max, budget=budget, cluster_id=cluster_id, logins=logins) as api,
         contextlib.AsyncExitStack() as stack,
     ):
         stack.callback(loop.set_exception_handler, loop.get_exception_handler())

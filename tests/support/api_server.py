@@ -5,7 +5,7 @@ import contextlib
 import gc
 import threading
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from unittest import mock
 
 from sybline import limits
@@ -16,6 +16,7 @@ from sybline.auth.session_store import SessionStore, StoreOptions
 from sybline.auth.throttle import LoginThrottle
 from sybline.config import check_tree
 from sybline.config.common import EffectiveSettings
+from sybline.config.login_settings import load_token_verifier
 from sybline.delivery.in_flight import InFlight
 from sybline.delivery.polls import RecentPolls
 from sybline.service.context import ApiContext, MemberHealthInfo
@@ -79,8 +80,9 @@ class Api:
         budget: MemoryBudget | None = None,
         engine: str = ENGINE,
         connection_age_s: float = limits.CONNECTION_AGE_S_DEFAULT,
+        logins: Mapping[str, object] | None = None,
     ) -> None:
-        """`store`: where sessions are kept; None: in the log."""
+        """`store`: where sessions are kept; None: in the log. `logins`: the settings of token issuers."""
         self.clock = ManualClock()
         self.log = MemoryLog(self.clock)
         self.metrics = CountedCalls()
@@ -91,7 +93,12 @@ class Api:
         )
         self.has_shared_address = False
         self.settings = check_tree(  # of this member
-            {"development": True, "sessions": {"token_duration_s": TOKEN_S}, "queues": {"lease_s": LEASE_S}},
+            {
+                "development": True,
+                "sessions": {"token_duration_s": TOKEN_S},
+                "queues": {"lease_s": LEASE_S},
+                **(logins or {}),
+            },
             under="settings",
         )
         self.may_read = threading.Event()  # cleared by a test, for a slow disk with the settings
@@ -112,6 +119,7 @@ class Api:
             first_admin=self._read_first_admin,
             has_shared_address=lambda: self.has_shared_address,
             stored_sessions=self.stored,
+            tokens=load_token_verifier(self.settings, self.clock),
             body_bytes_max=body_bytes_max,
             in_flight=InFlight(budget or MemoryBudget()),
         )
@@ -196,6 +204,7 @@ async def serving_api(
     budget: MemoryBudget | None = None,
     engine: str = ENGINE,
     connection_age_s: float = limits.CONNECTION_AGE_S_DEFAULT,
+    logins: Mapping[str, object] | None = None,
     version: int = versions.KNOWN,
 ) -> AsyncIterator[Api]:
     """Serve for the time of a block."""
@@ -209,6 +218,7 @@ async def serving_api(
         budget=budget,
         engine=engine,
         connection_age_s=connection_age_s,
+        logins=logins,
     )
     await api.start(version)
     try:

@@ -81,6 +81,7 @@ class Authority:
         *,
         hosts: Sequence[str] = HOSTS,
         identity: str = IDENTITY,
+        common_name: str = "leaf",
         starts_s: float = -300.0,
         ends_s: float = DAY_S,
         purposes: Sequence[x509.ObjectIdentifier] = BOTH,
@@ -93,7 +94,7 @@ class Authority:
         if identity:
             names.append(x509.UniformResourceIdentifier(identity))
         builder = (
-            self._builder(_name("leaf"), key.public_key(), starts_s, ends_s)
+            self._builder(_name(common_name), key.public_key(), starts_s, ends_s)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
         )

@@ -52,9 +52,11 @@ from sybline.state_machine.commands import (
     EnqueueMoved,
     EnqueuePart,
     Expressions,
+    Identity,
     KeepExchange,
     LeaseMessages,
     Nack,
+    OpenIdentitySession,
     OpenSession,
     Owner,
     Permission,
@@ -74,8 +76,10 @@ from sybline.state_machine.commands import (
     ReplaceRole,
     ResetAccess,
     RouteDeadLetters,
+    Scope,
     SetClaim,
     SetClock,
+    SetIdentities,
     SetPassword,
     SetPermissions,
     SetQueueAccess,
@@ -84,10 +88,12 @@ from sybline.state_machine.commands import (
     SetUserTags,
     Subscribe,
     Tick,
+    TokenPermissions,
     TopicExpressions,
     UnassignRole,
     Unbind,
     Unsubscribe,
+    VerifiedLogin,
     VhostSettings,
 )
 from sybline.state_machine.declared.declarations import write_declaration
@@ -198,8 +204,9 @@ class CommandLog:
         )
         self.log.append((meta, command))
         reply = self._machine.apply(meta, command)
-        if isinstance(command, OpenSession) and isinstance(reply, SessionOpened):
-            caller = Caller(command.username, reply.consumer)
+        if isinstance(command, OpenSession | OpenIdentitySession) and isinstance(reply, SessionOpened):
+            opened = self._machine.session_caller(reply.consumer) or Caller("gone", b"")
+            caller = Caller(command.username if isinstance(command, OpenSession) else opened.user, reply.consumer)
             self._callers = [caller, *(c for c in self._callers if c != caller)][:8]
 
     def _caller(self) -> Caller:
@@ -473,6 +480,8 @@ class CommandLog:
     def _set_permissions(self) -> AnyCommand:
         if self._machine.version < SetPermissions.since:
             return Tick()
+        if self._rng.random() < 0.4:
+            return self._use_identity()
         rng, caller, user = self._rng, self._caller(), self._rng.choice(USERS)
         configure, write, read = rng.choices((".*", "", "^a", "^(?!b)", "x|default"), k=3)
         commands: tuple[AnyCommand, ...] = (
@@ -483,6 +492,16 @@ class CommandLog:
             SetPassword(caller, user, PASSWORD, keeps_sessions=True),
         )
         return rng.choices(commands, (3, 1, 3, 1, 1))[0]
+
+    def _use_identity(self) -> AnyCommand:
+        rng = self._rng
+        identity, token = Identity("https://issuer", rng.choice("uv")), rng.choice((b"jwt1", b"jwt2", b"jwt3"))
+        if rng.random() < 0.25:
+            return SetIdentities(self._caller(), rng.choice(USERS), rng.choice(((), (identity,))))
+        scopes = tuple(Scope(each, ".*", *rng.choices((".*", "a.*"), k=2)) for each in ("configure", "write", "read"))
+        claimed = TokenPermissions(f"oidc:{identity.subject}", scopes, (), ((0, rng.choice(ROLES)),), "/")
+        login = VerifiedLogin(identity, 2**60, claimed)
+        return OpenIdentitySession(login, rng.choice((500, 10**6)), token, rng.randbytes(16), 60_000, token)
 
     def _administer_people(self) -> AnyCommand:
         rng = self._rng

@@ -19,7 +19,7 @@ BODY_BYTES_MIN: Final = 1 * KIB  # The smallest value of `limits.body_bytes_max`
 MESSAGE_BYTES_MAX: Final = 4_194_304
 # The room for the other fields of a request with one body.
 MESSAGE_OVERHEAD_BYTES: Final = MESSAGE_BYTES_MAX - BODY_BYTES_DEFAULT
-METADATA_BYTES_MAX: Final = 16 * KIB  # The largest inbound gRPC metadata (wire §3).
+METADATA_BYTES_MAX: Final = 16 * KIB  # The largest inbound gRPC metadata, not counting a JWT (wire §3).
 # Oversized metadata is read up to this size, only to reject it with a reason. gRPC itself rejects anything larger with
 # RESOURCE_EXHAUSTED, which makes clients retry.
 REFUSED_METADATA_BYTES_MAX: Final = 64 * KIB
@@ -77,6 +77,11 @@ QUEUE_NAME_BYTES_MAX: Final = 255  # The longest queue name, exchange name or ro
 DEAD_LETTER_SUFFIX: Final = "-dlq"  # The suffix that names the dead-letter queue of a queue.
 USER_NAME_BYTES_MAX: Final = 128  # The longest user name.
 PASSWORD_BYTES_MAX: Final = 1024  # The longest password.
+JWT_BYTES_MAX: Final = 16 * KIB  # The longest token of an identity provider.
+SUBJECT_BYTES_MAX: Final = 512  # The longest subject or issuer of an identity.
+IDENTITIES_PER_USER_MAX: Final = 16  # The most identities that are bound to one user.
+SUBJECT_SCOPE_BYTES_MAX: Final = 16 * MIB  # The size of the scopes of all sessions of one subject.
+ALL_SCOPE_BYTES_MAX: Final = 64 * MIB  # The size of the scopes of all sessions in a cluster.
 ROLE_DOCUMENT_BYTES_MAX: Final = 64 * KIB  # The largest role document.
 OWNER_CHARACTERS_MAX: Final = 512  # The longest name of the controller that manages a queue or a user.
 PASSWORD_GRACE_MS_MAX: Final = 365 * 24 * 3_600_000  # The longest time for which a rotated password is accepted.
@@ -249,7 +254,7 @@ AMQP_HEARTBEAT_S: Final = 60  # The heartbeat timeout that a member proposes.
 AMQP_ACK_TIMEOUT_S_DEFAULT: Final = 86_400.0  # The default of `amqp.consumer_timeout_s`.
 AMQP_TABLE_DEPTH_MAX: Final = 32  # The deepest nesting of field tables and arrays.
 AMQP_PREFETCH_MAX: Final = 65_535  # The most unacked messages of a consumer, also with a prefetch of 0.
-AMQP_LOGIN_FRAME_BYTES_MAX: Final = 8 * KIB  # The largest frame before the login is complete.
+AMQP_LOGIN_FRAME_BYTES_MAX: Final = JWT_BYTES_MAX + 8 * KIB  # The largest frame before the login is complete.
 AMQP_LOGIN_BYTES_MAX: Final = 32 * KIB  # The most bytes that a client may send before it has logged in.
 AMQP_LOGIN_S_MAX: Final = 10.0  # A client has this long for the TLS handshake and the login together.
 AMQP_LOGINS_MAX: Final = 1_024  # The most connections that have not logged in. A further one replaces the oldest.

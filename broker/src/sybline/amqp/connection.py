@@ -23,8 +23,9 @@ from sybline.delivery.batcher import Outcome
 from sybline.delivery.multiplexer import resolve
 from sybline.errors import DeadlinePassed
 from sybline.service.activity import ClientDetails
-from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error
+from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error, token_expired
 from sybline.service.error_mapping import rejection_error
+from sybline.service.identity_logins import Proof
 from sybline.state_machine.read_accounts import Credential
 from sybline.util.tasks import ignore, note_outcome
 from sybline.util.turn_budget import UNDER_WAY
@@ -41,7 +42,7 @@ _CLOSE_OK_IDS: Final = IDS[methods.ConnectionCloseOk]
 class AmqpConnection:
     """The state of one client, from its first byte until its session has ended."""
 
-    _credential: Credential  # It exists after the login.
+    _credential: Credential | Proof  # It exists after the login.
     details: ClientDetails  # So does this.
 
     def __init__(self, context: AmqpContext, admit: Callable[["AmqpConnection"], None]) -> None:
@@ -60,7 +61,7 @@ class AmqpConnection:
         self._is_open = False  # The handshake is complete, and neither side has begun to close.
         self._ending: asyncio.Task[None] | None = None
         self._failure: methods.ConnectionClose | None = None
-        self._has_session = False
+        self._has_session = self._is_renewing = False
         self._closes_crossed = False  # The client has sent a close of its own, and waits for the reply.
         self._is_lingering = False  # The client has its close-ok, and gets nothing more.
         self._peer_closed = asyncio.Event()  # The client has sent close or close-ok, or has gone.
@@ -71,7 +72,7 @@ class AmqpConnection:
     # --- frames ---
     def on_protocol_header(self) -> None:
         self._expected = methods.ConnectionStartOk
-        self.client.send(0, handshake.build_start(self._context))
+        self.client.send(0, handshake.build_start(self._context, has_certificate=self.wire.has_certificate))
 
     def on_frame(self, kind: int, number: int, payload: bytes) -> None:
         if self._is_open and (channel := self.channels.get(number)) is not None and kind in CHANNEL_FRAMES:
@@ -144,7 +145,7 @@ class AmqpConnection:
             self._end(self._close_at_request())
             return
         if self._is_open and isinstance(method, methods.ConnectionUpdateSecret):
-            self.client.send(0, methods.ConnectionUpdateSecretOk())  # A connection does not expire, so it needs none.
+            self._on_update_secret(method)
             return
         if self._is_open and isinstance(method, methods.ConnectionBlocked | methods.ConnectionUnblocked):
             return  # A client that is itself a broker may report its own alarms.
@@ -179,6 +180,33 @@ class AmqpConnection:
         client.send(0, methods.ConnectionOpenOk(""))
         self._schedule_tick()
 
+    def _on_update_secret(self, method: methods.ConnectionUpdateSecret) -> None:
+        if not isinstance(self._credential, Proof):  # A connection with a password does not expire.
+            self.client.send(0, methods.ConnectionUpdateSecretOk())
+        elif self._is_renewing:
+            raise AmqpError(ReplyCode.COMMAND_INVALID, "the previous update-secret has no reply yet")
+        else:
+            self._is_renewing = True
+            self.client.spawn(self._renew(method))
+
+    async def _renew(self, method: methods.ConnectionUpdateSecret) -> None:
+        try:
+            self._credential = await handshake.update_secret(self.client, method)
+        except FAILURES as failure:
+            self.fail(failure, IDS[type(method)])
+            return
+        self._is_renewing = False
+        self.client.send(0, methods.ConnectionUpdateSecretOk())
+
+    @property
+    def _has_expired(self) -> bool:
+        is_settled = self._has_session and not self._is_renewing
+        return (
+            is_settled
+            and isinstance(self._credential, Proof)
+            and self._context.gate.identities.has_expired(self._credential)
+        )
+
     # --- heartbeats and timeouts ---
     @property
     def _tick_s(self) -> float:
@@ -200,6 +228,8 @@ class AmqpConnection:
         if timeout_s and self._silent_s >= 2 * timeout_s:
             log.info("amqp_heartbeats_missed", address=wire.address, user=self.client.login.user, timeout_s=timeout_s)
             wire.abort()
+        elif self._has_expired:
+            self.fail(token_expired(), NO_METHOD)
         elif self._context.is_cut_off:
             self.fail(no_leader_error(), NO_METHOD)
         elif (rejected := self._context.machine().authenticate(self.client.login)) is not None:
@@ -218,11 +248,12 @@ class AmqpConnection:
             return
         if self._failure is not None or self.ended.done():
             return
-        error = self.client.error(failure)
+        error = token_expired() if self._has_expired else self.client.error(failure)
         self._failure = methods.ConnectionClose(error.code, error.text, *split_ids(method_ids))
         self._context.errors[error.code] += 1
         # Anyone can cause an error before the login, and must not be able to fill the log with it.
-        write = log.info if self._has_session and error.code != ReplyCode.CONNECTION_FORCED else log.debug
+        is_notable = self._has_expired or (self._has_session and error.code != ReplyCode.CONNECTION_FORCED)
+        write = log.info if is_notable else log.debug
         write("amqp_connection_closed", address=self.wire.address, user=self.client.login.user, reason=error.text)
         for channel in self.channels.values():
             channel.abandon()

@@ -115,7 +115,7 @@ class Client(Actor):
         """Return a call with the default deadline, for the parts that all protocols share."""
         clock = self.context.api_context.clock
         call = Call(cast("Context", _PeerContext(self.wire.address)), clock, clock.monotonic_s())
-        call.caller = self.login
+        call.caller, call.login = self.login, self.machine().login_of(self.login.consumer)
         return call
 
     async def outwait_owner(self, queue: QueueKey) -> None:

@@ -1,5 +1,6 @@
 """The steps from the protocol header to an open connection: start, login, tune and open."""
 
+from functools import partial
 from typing import Any, Final
 
 from sybline import limits
@@ -11,8 +12,9 @@ from sybline.amqp_codec.properties import ORIGIN_HEADER
 from sybline.service.activity import ClientDetails
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode
 from sybline.service.errors import CallError, escape, quote
+from sybline.service.identity_logins import Proof
 from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
-from sybline.state_machine.commands import Caller, ConnectionInfo
+from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, OpenSession
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.read_accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
@@ -35,7 +37,7 @@ _PROPERTY_BYTES_MAX: Final = 150
 TUNE: Final = methods.ConnectionTune(limits.AMQP_CHANNELS_MAX, limits.AMQP_FRAME_BYTES_MAX, limits.AMQP_HEARTBEAT_S)
 
 
-def build_start(context: AmqpContext) -> methods.ConnectionStart:
+def build_start(context: AmqpContext, *, has_certificate: bool) -> methods.ConnectionStart:
     """Return the first method, which says what this member supports."""
     properties = {
         "product": "Sybline",
@@ -45,23 +47,41 @@ def build_start(context: AmqpContext) -> methods.ConnectionStart:
         "capabilities": dict.fromkeys(_CAPABILITIES, True)
         | {ORIGIN_HEADER: context.machine().version >= MOVED_MESSAGES},
     }
-    return methods.ConnectionStart(0, 9, properties, b"PLAIN AMQPLAIN", b"en_US")
+    external = b" EXTERNAL" if has_certificate and context.api_context.certificates is not None else b""
+    return methods.ConnectionStart(0, 9, properties, b"PLAIN AMQPLAIN" + external, b"en_US")
 
 
 def _refused(why: str) -> AmqpError:
     return AmqpError(ReplyCode.ACCESS_REFUSED, f"Login was refused: {why}")
 
 
-async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credential:
-    """Verify the client's password, with the hasher and the throttle of all protocols."""
+async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credential | Proof:
+    """Verify the client's password, token or certificate."""
     if client.context.needs_certificate and not client.wire.has_certificate:
         raise _refused("this member requires a client certificate")
+    gate, call = client.context.gate, client.new_call()
     try:
-        return await client.context.gate.passwords.authenticate(client.new_call(), *_read_password(method))
+        if method.mechanism == "EXTERNAL" and client.context.api_context.certificates is not None:
+            return await gate.identities.verify_certificate(call, client.wire.read_certificate())
+        username, password = _read_password(method)
+        if gate.identities.is_token(password):
+            return await gate.identities.verify_token(call, password)
+        return await gate.passwords.authenticate(call, username, password)
     except CallError as error:
         if error.code == "UNAVAILABLE":
             raise
         raise _refused(error.text) from error
+
+
+async def update_secret(client: Client, method: methods.ConnectionUpdateSecret) -> Proof:
+    """Renew the connection with a newer token (J-4)."""
+    try:
+        token = method.new_secret.decode(errors="replace")
+        return await client.context.gate.identities.renew_connection(client.new_call(), token)
+    except CallError as error:
+        if error.code == "UNAVAILABLE":
+            raise
+        raise AmqpError(ReplyCode.NOT_ALLOWED, f"New secret was refused: {error.text}") from error
 
 
 def _read_password(method: methods.ConnectionStartOk) -> tuple[str, str]:
@@ -100,7 +120,16 @@ def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
     return methods.ConnectionTune(channels, frame_bytes, method.heartbeat)
 
 
-async def open_session(client: Client, credential: Credential, method: methods.ConnectionOpen) -> Caller:
+def _build_connect(
+    client: Client, credential: Credential | Proof, info: ConnectionInfo, vhost: int, consumer: bytes
+) -> OpenSession | OpenIdentitySession:
+    """The id acts as the token, which no client receives. It cannot collide with a token hash, which is longer."""
+    if isinstance(credential, Proof):
+        return client.context.gate.identities.build_connect(credential, info, vhost, consumer)
+    return OpenSession(credential.username, credential.epoch, consumer, consumer, limits.TTL_MS_MAX, b"", info, vhost)
+
+
+async def open_session(client: Client, credential: Credential | Proof, method: methods.ConnectionOpen) -> Caller:
     """Open the session of the connection (S-13). A URL that ends with a slash gives some clients an empty host."""
     context = client.context
     client.vhost_name = method.virtual_host or context.api_context.default_vhost
@@ -108,19 +137,23 @@ async def open_session(client: Client, credential: Credential, method: methods.C
         context.api_context.find_vhost(method.virtual_host) != DEFAULT_VHOST
     ):  # It may have just been created or replaced.
         await client.catch_up()
+    user = credential.login.identity.subject if isinstance(credential, Proof) else credential.username
     # A user without a role there must not learn whether it exists (V-3).
-    text = f"vhost {quote(client.vhost_name)} not found, or user {quote(credential.username)} has no role in it"
+    text = f"vhost {quote(client.vhost_name)} not found, or user {quote(user)} has no role in it"
     if (vhost := context.api_context.find_vhost(method.virtual_host)) is None:
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
     name = client.properties.get("connection_name") or client.properties.get("product")
     name = escape(name) if isinstance(name, str) else ""
     info = ConnectionInfo("amqp", client.wire.address, name, context.api_context.log.status().member)
-    login = await context.gate.consumers.connect(credential, info, vhost)
+    login = await context.gate.consumers.connect(partial(_build_connect, client, credential, info, vhost))
     if not isinstance(login, Rejected):
         return login
+    why = "the password has changed"
+    if isinstance(credential, Proof):
+        why = context.gate.identities.report(client.new_call(), credential, login).text
     if login.reason is Reason.VHOST_NOT_FOUND:
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
     if login.reason is Reason.LIMIT and login.subject == VHOST_CONNECTIONS:
         text = f"access to vhost {quote(client.vhost_name)} refused: connection limit ({login.values[0]}) is reached"
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
-    raise _refused("the password has changed") if login.reason is Reason.INVALID_LOGIN else client.error(login)
+    raise _refused(why) if login.reason is Reason.INVALID_LOGIN else client.error(login)

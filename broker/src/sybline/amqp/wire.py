@@ -75,6 +75,10 @@ class AmqpWire(asyncio.Protocol):
         self.address = join_address(host.removeprefix("::ffff:"), port)
         self.has_certificate = bool(transport.get_extra_info("peercert"))
 
+    def read_certificate(self) -> bytes:
+        """Return the client's certificate as PEM, or b"" if it has sent none."""
+        return self._transport.get_extra_info("peercert_pem") or b""
+
     def eof_received(self) -> None:
         """Give up a client that has ended its side.
 

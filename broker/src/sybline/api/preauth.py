@@ -7,7 +7,7 @@ methods that need no session, this module limits the number of pending requests 
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -16,6 +16,8 @@ from google.protobuf.message import DecodeError
 
 from sybline import limits
 from sybline.api.statuses import abort_call
+from sybline.identities import is_jwt
+from sybline.service.call import TOKEN_KEY
 from sybline.service.errors import CallError, call_error
 from sybline.service.validation import invalid, too_large
 
@@ -68,7 +70,7 @@ def check_request_size(request: Any, bytes_max: int) -> None:
         raise too_large("request", "request of {} bytes exceeds the limit of {} bytes", len(request), bytes_max)
 
 
-def check_metadata(metadata: Iterable[tuple[str, str]]) -> None:
+def check_metadata(metadata: Sequence[tuple[str, str]]) -> None:
     """Check the size of a call's metadata.
 
     Raises:
@@ -77,9 +79,14 @@ def check_metadata(metadata: Iterable[tuple[str, str]]) -> None:
     size = 0
     for key, value in metadata:
         size += len(key) + len(value)
-    if size > limits.METADATA_BYTES_MAX:
+    if size > limits.METADATA_BYTES_MAX and size - _count_jwt_bytes(metadata) > limits.METADATA_BYTES_MAX:
         text = "metadata of {} bytes exceeds the limit of {} bytes"
         raise invalid("metadata", text, size, limits.METADATA_BYTES_MAX)
+
+
+def _count_jwt_bytes(metadata: Sequence[tuple[str, str]]) -> int:
+    secrets = (value.rpartition(" ")[2] for key, value in metadata if key in ("authorization", TOKEN_KEY))
+    return max(map(len, filter(is_jwt, secrets)), default=0)
 
 
 class PendingRequests:

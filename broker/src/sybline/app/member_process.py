@@ -20,6 +20,7 @@ from sybline.auth.throttle import LoginThrottle
 from sybline.clock import SystemClock
 from sybline.config.common import EffectiveSettings, log_overridden_settings
 from sybline.config.loader import Loaded
+from sybline.config.login_settings import build_certificate_reader, load_token_verifier
 from sybline.config.member_settings import journal_options, member_settings, memory_and_disk_marks, memory_budget
 from sybline.config.reload import LiveSettings
 from sybline.config.settings import Settings
@@ -72,6 +73,8 @@ class MemberProcess:
         self._clock = SystemClock()
         self._metrics = Metrics(clock=self._clock)
         self._tls = load_tls(settings, self._clock)
+        self._tokens = load_token_verifier(settings, self._clock)
+        self._signing_keys = [each.keys for each in self._tokens.issuers] if self._tokens else []
         earlier = loaded.earlier_secrets
         self._hasher = self._build_hasher(earlier.get("passwords.pepper", ()))
         polls = RecentPolls(self._clock)
@@ -129,6 +132,9 @@ class MemberProcess:
             if self._redis is not None:
                 await self._redis.store.look()  # Check Redis before anyone can request this member's status.
                 self._tasks.append(supervise(self._redis.follow_files(), name="files for Redis", die=end_process))
+            self._tasks += [
+                supervise(each.follow(), name="signing keys", die=end_process) for each in self._signing_keys
+            ]
             await self._api.start()
             undo.pop_all()
         because = {"because": self._api.fallback_reason} if self._api.fallback_reason else {}
@@ -279,6 +285,7 @@ class MemberProcess:
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)
         self._metrics.name_grpc_engine(self._api.engine.name, self._api.engine.version)
+        self._metrics.watch_issuers(lambda: {each.name: not each.problem for each in self._signing_keys})
         self._metrics.watch_settings(self._live)
         if self._amqp is not None:
             self._metrics.watch_amqp(self._amqp.count)
@@ -326,7 +333,9 @@ class MemberProcess:
             reflection=settings.grpc.reflection,
             engine=settings.grpc.engine,
             connection_age_s=settings.grpc.connection_age_s,
-            credentials=None if self._tls is None else self._tls.grpc_credentials(),
+            credentials=None
+            if self._tls is None
+            else self._tls.grpc_credentials(is_login=settings.tls.client_login != "none"),
             reserved_files=self._rest_capacity * count_rest_ports(settings) + self._amqp_capacity,
         )
 
@@ -349,6 +358,8 @@ class MemberProcess:
             earlier_admin_passwords=self._administrator.earlier_passwords,
             has_shared_address=lambda: self._live.effective.grpc.shared_address,
             stored_sessions=self._stored_sessions,
+            tokens=self._tokens,
+            certificates=build_certificate_reader(settings, self._tls),
             open_snapshot=self._member.open_snapshot,
             body_bytes_max=settings.limits.body_bytes_max,
             disk_headroom=lambda: self._member.resources.disk_headroom,

@@ -20,6 +20,9 @@ def build_hash(function: str, salt: bytes, digest: bytes) -> PasswordHash:
     return PasswordHash(SCHEME_PREFIX + function, salt, 0, 0, 0, digest)
 
 
+NO_PASSWORD: Final = build_hash("sha256", bytes(SALT_BYTES), bytes(DIGEST_BYTES["sha256"]))  # Nothing hashes to this.
+
+
 def read_exported_hash(text: str, algorithm: str) -> PasswordHash:
     """Parse the `password_hash` of a user in an export. Without a `hashing_algorithm`, its length tells that.
 

@@ -15,8 +15,9 @@ from sybline.celery.declarations import Declarations
 from sybline.celery.publishing import Publisher
 from sybline.celery.sharing import SharedBroker
 from sybline.client import environment
-from sybline.client.access import Access, Certificates, load_certificates
+from sybline.client.access import Access, Certificates, choose_login, load_certificates
 from sybline.client.blocking import BlockingBroker
+from sybline.client.environment import read_token_path
 from sybline.client.errors import BrokerError, ClosedError, UnavailableError
 from sybline.util.durations import to_seconds
 
@@ -79,6 +80,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         self.publisher = Publisher(self.declarations, expiry_grace_s=grace_s)
         tls, vhost = _load_tls(self.client.ssl), urls.vhost_of(self.client)
         access = Access(urls.addresses_of(self.client), *urls.credentials_of(self.client), tls=tls, vhost=vhost)
+        access = choose_login(access, options.get("token_file") or ("" if self.client.password else read_token_path()))
         self.shared = SharedBroker(access, timeout_s=self.timeout_s, connect_timeout_s=self.client.connect_timeout)
         return super().establish_connection()
 

@@ -30,6 +30,7 @@ from sybline.client import environment as variables
 from sybline.client.access import Access, Certificates, load_certificates
 from sybline.client.environment import PASSWORD_VARIABLE, USER_VARIABLE
 from sybline.client.url import Url
+from sybline.identities import is_jwt
 from sybline.util.text import trim, trim_path
 
 if TYPE_CHECKING:  # installed only with sybline[broker]
@@ -120,7 +121,7 @@ class UsageError(Exception):
 def add_connection_arguments(
     parser: argparse.ArgumentParser, *, has_several_servers: bool = False, is_login: bool = False
 ) -> None:
-    """Add the connection arguments. `has_several_servers` makes --server repeatable; `is_login` omits --token-file."""
+    """Add the connection arguments. `has_several_servers` makes --server repeatable; `is_login` takes no session."""
     group = parser.add_argument_group(
         "connection",
         description="Without --server, a command that runs in a member's container or environment connects to that\n"
@@ -141,13 +142,15 @@ def add_connection_arguments(
         metavar="FILE",
         help=f"file with the password (default: ${PASSWORD_VARIABLE}, or a prompt)",
     )
-    if not is_login:
-        group.add_argument(
-            "--token-file",
-            type=trim_path,
-            metavar="FILE",
-            help=f"file with a session token, in place of a password (default: ${TOKEN_VARIABLE})",
-        )
+    kinds = (
+        "a JWT"
+        if is_login
+        else f"a JWT or a session token (default: ${variables.TOKEN_FILE_VARIABLE}, or ${TOKEN_VARIABLE})"
+    )
+    group.add_argument(
+        "--token-file", type=trim_path, metavar="FILE", help=f"in place of a password, file with {kinds}"
+    )
+    group.add_argument("--by-cert", action="store_true", help="in place of a password, log in with --cert")
     _add_certificates(group)
     add_profile_argument(group)
 
@@ -226,16 +229,30 @@ def _load_login(
     servers = _choose_servers(arguments, own, profile, url)
     tls = _load_tls(arguments, own.tls if own else None, may_use_variable=not (own or profile))
     user = arguments.user or (profile.user if profile else _default_user(url))
-    if token := _load(arguments.token_file, TOKEN_VARIABLE):
-        if not (trimmed := trim(token)).isascii() or not trimmed.isprintable():
-            raise UsageError(f"{arguments.token_file or TOKEN_VARIABLE}: not a token")
-        return Access(servers, user, "", trimmed, tls, uses_proxy=True)
+    if (access := _without_password(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))) is not None:
+        return access
     password = _load_password(arguments, user, url)
     if not password and own and own.password and arguments.user in (None, own.user):
         return Access(servers, own.user, own.password, "", tls, uses_proxy=True)
     if not password and profile and user == profile.user:
         return _with_token(profile, servers, tls)
     return _with_password(servers, user, password or _ask(user, own, problem), tls)
+
+
+def _without_password(arguments: argparse.Namespace, access: Access) -> Access | None:
+    """Return the access with a certificate, a JWT or a session token, or None if it needs a password."""
+    if arguments.by_cert:
+        if not (access.tls and access.tls.cert):
+            raise UsageError("--by-cert needs --cert and --key")
+        return replace(access, is_certificate_login=True)
+    named = "" if arguments.password_file else variables.read_token_path()
+    path = arguments.token_file or (Path(named) if named else None)
+    token = trim(_load(path, TOKEN_VARIABLE))
+    if is_jwt(token):  # A pipe cannot be read again.
+        return replace(access, token_file=path) if path and path.is_file() else replace(access, password=token)
+    if not (token.isascii() and token.isprintable()):
+        raise UsageError(f"{path or TOKEN_VARIABLE}: not a token")
+    return replace(access, token=token) if token else None
 
 
 def load_new_login(arguments: argparse.Namespace) -> Access:
@@ -251,8 +268,14 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
         arguments.user = arguments.user or before.user
         _take_certificates(arguments, before)
     user = arguments.user or _DEFAULT_USER
-    password = _load(arguments.password_file, PASSWORD_VARIABLE) or _ask(user, None, "")
-    access = _with_password(_choose_servers(arguments, None, before), user, password, _load_tls(arguments, None))
+    servers, tls = _choose_servers(arguments, None, before), _load_tls(arguments, None)
+    if arguments.token_file or arguments.by_cert:
+        access = _without_password(arguments, Access(servers, user, "", tls=tls, uses_proxy=True))
+        if access is None or access.token:
+            raise UsageError(f"{arguments.token_file}: not a JWT")
+    else:
+        password = _load(arguments.password_file, PASSWORD_VARIABLE) or _ask(user, None, "")
+        access = _with_password(servers, user, password, tls)
     return _with_vhost(access, arguments, before, None)
 
 

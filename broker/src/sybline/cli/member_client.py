@@ -197,7 +197,8 @@ class MemberClient:
             await self.renew_session()
 
         def may_use_password(error: CallFailed) -> bool:
-            return not needs_leader and (error.failure.is_busy or error.reason == "DISK_FULL")
+            has_password = not (self.access.token_file or self.access.is_certificate_login)
+            return has_password and not needs_leader and (error.failure.is_busy or error.reason == "DISK_FULL")
 
         def is_retried(error: CallFailed) -> bool:
             nonlocal heard_s
@@ -264,15 +265,15 @@ class SessionKeeper:
             self._due_s = clock() + response.token_ends_in_ms / 2_000
 
 
-async def open_saved_session(access: Access, *, timeout_s: float) -> tuple[str, int]:
-    """Log in and leave the session open. Return its token and its lifetime in milliseconds.
+async def open_saved_session(access: Access, *, timeout_s: float) -> tuple[str, accounts_pb2.WhoAmIResponse]:
+    """Log in and leave the session open. Return its token and its description.
 
     Raises:
         CommandFailed: the login failed.
     """
     async with connected(access.for_administration(), timeout_s=timeout_s) as client:
         me = await client.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
-        return client.keep_session(), me.token_ends_in_ms
+        return client.keep_session(), me
 
 
 async def end_saved_session(access: Access, *, timeout_s: float) -> None:

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from sybline import limits
+from sybline.identities import is_jwt
+from sybline.util.text import trim
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +38,8 @@ class Access:
     is_kept: bool = False  # The token is saved for later commands, so each command renews it.
     if_session_ended: str = "the session of this token has ended: log in again"  # The error to show then.
     vhost: str = ""  # Empty for the default virtual host.
+    token_file: Path | None = None  # It has a JWT that stands for the password, and is read again when it changes.
+    is_certificate_login: bool = False  # The client certificate stands for the password.
 
     def __post_init__(self) -> None:
         # gRPC rejects oversized metadata like an overloaded server, so such a call would be retried until its timeout.
@@ -47,6 +51,35 @@ class Access:
     def for_administration(self) -> "Access":
         """Return a copy for commands that must work while Redis is unavailable."""
         return replace(self, is_for_administration=True)
+
+
+def read_token_file(path: Path) -> str:
+    """Return the JWT in a file.
+
+    Raises:
+        ValueError: the file cannot be read, or has none.
+    """
+    from sybline.tls.files import TlsFileError, read_file
+
+    try:
+        token = trim(read_file(path).decode(errors="replace"))
+    except TlsFileError as error:
+        raise ValueError(str(error)) from error
+    if not is_jwt(token):
+        raise ValueError(f"{path}: not a JWT")
+    return token
+
+
+def choose_login(access: Access, token_file: Path | str | None) -> Access:
+    """Return the access with a token file if there is one, or else with its certificate if it has no password.
+
+    Raises:
+        ValueError: the file cannot be used.
+    """
+    if not token_file:
+        return replace(access, is_certificate_login=bool(not access.password and access.tls and access.tls.cert))
+    read_token_file(Path(token_file))
+    return replace(access, password="", untrimmed_password="", token_file=Path(token_file).absolute())
 
 
 def load_certificates(ca: Path, pair: tuple[Path, Path] | None, *, server_name: str = "") -> Certificates:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from sybline.addresses import parse_member_address
 from sybline.client import compat, environment, url
-from sybline.client.access import Access, Certificates, load_certificates
+from sybline.client.access import Access, Certificates, choose_login, load_certificates
 from sybline.client.base_broker import BaseBroker
 from sybline.client.base_broker import SendingPublisher as SendingPublisher
 from sybline.client.blocking import BlockingBroker
@@ -36,6 +36,7 @@ def connect(
     *addresses: str,
     username: str = "",
     password: str = "",
+    token_file: Path | str | None = None,
     vhost: str = "",
     ca: Path | str | None = None,
     certificate: tuple[Path | str, Path | str] | None = None,
@@ -48,11 +49,14 @@ def connect(
             members. Default: the URL in the variable SYBLINE_URL.
         username: Overrides the user of the URL. Default: the variable SYB_USER, or "sybline".
         password: Overrides the password of the URL. Default: the variable SYB_PASSWORD.
+        token_file: A file with a JWT, in place of a password. It is read again when it changes. Default, unless the
+            call or the URL has a password: the variable SYB_TOKEN_FILE.
         vhost: Overrides the virtual host in the path of the URL. Default: the variable SYB_VHOST, or the cluster's
             default virtual host.
         ca: A PEM file with the CAs of the members' certificates. It turns TLS on. Default: the PEM text in the
             variable SYB_CA.
-        certificate: PEM files of a client certificate and its key, for mutual TLS.
+        certificate: PEM files of a client certificate and its key, for mutual TLS. Without a password or a token
+            file, the certificate logs in.
         timeout: Seconds that a call may take, with its retries while no member is available. Default: 60. With 0, a
             call is not retried; with `math.inf`, it is retried for ever.
 
@@ -63,6 +67,9 @@ def connect(
     if certificate and not has_tls:
         raise ValueError("a certificate needs ca=…, the CAs of the members' certificates: without it there is no TLS")
     given = _read_addresses(addresses, has_login=bool(username and password))
+    if password and token_file:
+        raise ValueError("pass either password or token_file, not both")
+    token_file = token_file or ("" if password or given.password else environment.read_token_path())
     password = password or given.password or os.environ.get(PASSWORD_VARIABLE, "")
     access = Access(
         given.addresses,
@@ -72,7 +79,8 @@ def connect(
         untrimmed_password=password,
         vhost=vhost or given.vhost or environment.read_vhost(),
     )
-    if not access.password:
+    access = choose_login(access, token_file)
+    if not (access.password or access.token_file or access.is_certificate_login):
         raise ValueError(f"no password: pass password=…, or set {PASSWORD_VARIABLE} or {URL_VARIABLE}")
     return Broker(access, timeout=timeout)
 

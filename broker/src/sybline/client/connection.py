@@ -96,6 +96,7 @@ class Connection(LoopBound):
         logging_out = self.members.get().method("LogOut") if may_log_out else None
         self.is_closed = self.members.is_closed = True
         try:
+            await self.login.stop()
             await self.status.stop()
             if logging_out is not None:
                 with suppress(grpc.aio.AioRpcError):  # the session ends by itself
@@ -254,7 +255,7 @@ class Connection(LoopBound):
 
     async def log_in(self, *, ends_s: float = math.inf) -> None:
         """Make one attempt at `Login.log_in`, on the current member."""
-        await self.login.log_in(self.members.get(), partial(self._left_s, ends_s))
+        await self.login.log_in(self.members, partial(self._left_s, ends_s))
 
     async def open_session(
         self, credentials: mq_pb2.Credentials, *, at: str = "", ends_s: float = math.inf

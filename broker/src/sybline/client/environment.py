@@ -11,6 +11,7 @@ from sybline.util.text import trim
 URL_VARIABLE: Final = "SYBLINE_URL"  # Other variables with this prefix are settings of members.
 USER_VARIABLE: Final = "SYB_USER"
 PASSWORD_VARIABLE: Final = "SYB_PASSWORD"  # noqa: S105 - a name, not a secret
+TOKEN_FILE_VARIABLE: Final = "SYB_TOKEN_FILE"  # noqa: S105 - a name, not a secret
 VHOST_VARIABLE: Final = "SYB_VHOST"
 CA_VARIABLE: Final = "SYB_CA"  # PEM text, not a path
 AMQP_URL_VARIABLE: Final = "SYB_AMQP_URL"  # For AMQP libraries; this client does not read it.
@@ -29,6 +30,11 @@ def read_url() -> Url | None:
 def read_user() -> str:
     """Return the user name in the environment, or ""."""
     return trim(os.environ.get(USER_VARIABLE, ""))
+
+
+def read_token_path() -> str:
+    """Return the path of the token file in the environment, or ""."""
+    return trim(os.environ.get(TOKEN_FILE_VARIABLE, ""))
 
 
 def read_vhost() -> str:

@@ -7,14 +7,18 @@ from typing import Final
 
 import grpc
 
-from sybline.client.access import Access
-from sybline.client.errors import read_reason
-from sybline.client.members import Member
+from sybline.client.access import Access, read_token_file
+from sybline.client.errors import AuthenticationError, is_retryable, read_reason
+from sybline.client.members import Member, Members
+from sybline.client.status import log
+from sybline.identities import CERTIFICATE_LOGIN_KEY
 from sybline.v1 import mq_pb2
 
 Metadata = tuple[tuple[str, str], ...]
 # Login metadata: keep this session in the Raft log, even if the cluster keeps the others in Redis.
 _IN_LOG: Final = ("syb-session-in-log", "true")
+TOKEN_POLL_S: Final = 1.0  # How often a token file is read.
+_RENEWAL_S: Final = 5.0  # The timeout of a renewal, and the pause after a rejected one.
 _TOKEN_KEY: Final = "syb-token"  # noqa: S105 - a header, not a secret
 _SESSION_KEYS: Final = ("username", _TOKEN_KEY)  # In the response headers of a login.
 
@@ -27,16 +31,23 @@ class Login:
         self.metadata: Metadata | None = None  # None until the next login.
         self.last_session: Metadata = ()  # The response headers of the last login.
         self.lock = asyncio.Lock()  # Concurrent calls share one login.
+        self._read_jwt = self._accepted_jwt = ""
+        self._following: asyncio.Task[None] | None = None
 
-    async def log_in(self, member: Member, left_s: Callable[[], float]) -> None:
+    async def log_in(self, members: Members, left_s: Callable[[], float]) -> None:
         """Use the token, or open a session with the password. It takes over the leases of the last session (S-6).
 
         Raises:
             AioRpcError: The member rejected the login, or did not respond.
         """
-        access = self.access
+        access, member = self.access, members.get()
         if access.token:
             self.metadata = _bearer(access.token)
+            return
+        if access.token_file is not None:
+            await self._use_token_file(member, left_s())
+            if self._following is None and not members.is_closed:
+                self._following = asyncio.create_task(self._follow_token_file(members))
             return
         try:
             await self._resume(member, access.password, left_s())
@@ -46,9 +57,48 @@ class Login:
                 raise
             await self._resume(member, untrimmed, left_s())
 
+    def _read_token_file(self) -> str:
+        """Return the newest JWT. A file that is being replaced may be empty or missing for a moment."""
+        assert self.access.token_file is not None
+        try:
+            self._read_jwt = read_token_file(self.access.token_file)
+        except ValueError as error:
+            if not self._read_jwt:
+                raise AuthenticationError(str(error), "INVALID_LOGIN") from error
+        return self._read_jwt
+
+    async def _use_token_file(self, member: Member, timeout_s: float) -> None:
+        token = self._read_token_file()
+        await self._resume(member, token, timeout_s)
+        self._accepted_jwt = token
+
+    async def _follow_token_file(self, members: Members) -> None:
+        """Renew the session with each new JWT, so that it keeps its unacked messages when the old one expires."""
+        while True:
+            await asyncio.sleep(TOKEN_POLL_S)
+            if not self.has_own_session or self._read_token_file() == self._accepted_jwt:
+                continue
+            member = members.get()
+            try:
+                async with self.lock:
+                    await self._use_token_file(member, _RENEWAL_S)
+            except grpc.aio.AioRpcError as error:
+                if is_retryable(error):
+                    members.fail_over(member.channel)
+                else:
+                    log.warning("the new token in %s was rejected: %s", self.access.token_file, error.details())
+                    await asyncio.sleep(_RENEWAL_S)
+
+    async def stop(self) -> None:
+        """Stop following the token file."""
+        if self._following is not None:
+            self._following.cancel()
+            await asyncio.gather(self._following, return_exceptions=True)
+
     async def _resume(self, member: Member, password: str, timeout_s: float) -> None:
         credentials = mq_pb2.Credentials(username=self.access.user, password=password)
-        self.last_session = await self.open_session(member, credentials, self.last_session, timeout_s)
+        by_certificate = ((CERTIFICATE_LOGIN_KEY, "true"),) if self.access.is_certificate_login else ()
+        self.last_session = await self.open_session(member, credentials, self.last_session + by_certificate, timeout_s)
         self.metadata = _bearer(self.token)
 
     async def open_session(

@@ -259,6 +259,57 @@ class PasswordsSection(Section):
     pepper_file: values.OptionalFile = Field(default=None, description="File that contains `passwords.pepper`.")
 
 
+class OidcSection(Section):
+    """Logins with the JWTs of an OpenID Connect provider."""
+
+    issuer: values.ClaimText = Field(
+        default="",
+        description="URL of the provider, exactly as in the claim `iss`. It turns token logins on (docs/login.md).",
+    )
+    audience: values.ClaimText = Field(
+        default="", description="Value that the claim `aud` must contain. Required with `oidc.issuer`."
+    )
+    jwks_file: values.OptionalFile = Field(
+        default=None, description="File with the provider's public keys, in place of discovery. It is reloaded."
+    )
+    ca_file: values.OptionalFile = Field(
+        default=None, description="CA bundle that verifies the provider. Defaults to the system CAs."
+    )
+    scope_prefix: values.ClaimText = Field(
+        default="",
+        description="Prefix of the scopes that apply here. Defaults to the audience and a dot; `none` means no prefix.",
+    )
+    scopes_claim: values.ClaimText = Field(default="", description="A claim with further scopes, besides `scope`.")
+    username_claim: values.ClaimText = Field(
+        default="sub", description="Claim that names a client in listings. It must be unique for each subject."
+    )
+    roles_claim: values.ClaimText = Field(
+        default="groups", description="Claim whose values `oidc.roles` maps. Dots lead into nested objects."
+    )
+    roles: values.RoleMappings = Field(
+        default="", description="The roles that the values of `oidc.roles_claim` stand for."
+    )
+
+
+class ServiceAccountsSection(Section):
+    """Logins with the tokens of Kubernetes ServiceAccounts."""
+
+    audience: values.ClaimText = Field(
+        default="",
+        description="Dedicated audience of the projected tokens. It turns these logins on (docs/login.md).",
+    )
+    outlive_token: values.Flag = Field(
+        default=False, description="Keep the AMQP connection of a ServiceAccount open after its token has expired."
+    )
+    api_url: values.HttpsUrl = Field(
+        default="https://kubernetes.default.svc", description="The API server, which has the public keys."
+    )
+    directory: values.DirectoryPath = Field(
+        default=Path("/var/run/secrets/kubernetes.io/serviceaccount"),
+        description="Directory with this member's own `token`, and the `ca.crt` of the API server.",
+    )
+
+
 class TlsSection(Section):
     """Certificates of all listeners."""
 
@@ -276,6 +327,10 @@ class TlsSection(Section):
     key_file: values.OptionalFile = Field(default=None, description="Unencrypted private key of `tls.cert_file`.")
     client_auth: values.ClientAuth = Field(
         default="optional", description="Whether clients must present a certificate (mutual TLS)."
+    )
+    client_login: values.ClientLogin = Field(
+        default="none",
+        description="The name in a client certificate that logs in as a user, without a password (docs/login.md).",
     )
     client_ca_file: values.OptionalFile = Field(
         default=None, description="CA bundle that verifies client certificates. Defaults to `tls.ca_file`."
@@ -406,6 +461,8 @@ class Settings(Section):
     queues: QueuesSection = QueuesSection()
     limits: LimitsSection = LimitsSection()
     passwords: PasswordsSection = PasswordsSection()
+    oidc: OidcSection = OidcSection()
+    service_accounts: ServiceAccountsSection = ServiceAccountsSection()
     tls: TlsSection = TlsSection()
     metrics: MetricsSection = MetricsSection()
     rest: RestSection = RestSection()

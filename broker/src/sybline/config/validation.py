@@ -7,8 +7,9 @@ from sybline import limits
 from sybline.addresses import split_address
 from sybline.config.compat.original_names import original_name_of
 from sybline.config.problems import Problem, show
-from sybline.config.settings import KEYS, Settings, value_of
+from sybline.config.settings import KEYS, Settings, show_setting, value_of
 from sybline.config.values import split_redis_address
+from sybline.identities import CERTIFICATES, KUBERNETES
 
 Names = Callable[[str], str]  # Maps a key to the name under which it was set.
 
@@ -25,6 +26,7 @@ def find_conflicts(settings: Settings, name_of: Names) -> Iterator[Problem]:
     yield from _check_peers(settings, name_of)
     yield from _check_secrets(settings)
     yield from _check_tls(settings, name_of)
+    yield from _check_logins(settings, name_of)
     yield from _check_body(settings, name_of)
     if settings.sessions.store == "redis":
         yield from _check_redis(settings, name_of)
@@ -154,6 +156,35 @@ def _check_tls(settings: Settings, name_of: Names) -> Iterator[Problem]:
         yield Problem(
             f"{name_of(asked)}: true is not allowed without TLS; allowed: with tls.enabled",
             frozenset({asked, "tls.enabled"}),
+        )
+
+
+def _check_logins(settings: Settings, name_of: Names) -> Iterator[Problem]:
+    oidc, issuer, audience, login = settings.oidc, "oidc.issuer", "service_accounts.audience", "tls.client_login"
+    for section, switch in (("oidc.", issuer), ("service_accounts.", audience)):
+        keys = (key for key in KEYS if key.startswith(section) and not value_of(settings, switch))
+        if given := [key for key in keys if show_setting(value_of(settings, key)) != KEYS[key].default]:
+            yield Problem(missing(switch, f"{name_of(given[0])} has no effect without it"), frozenset({switch, *given}))
+    if oidc.issuer and not oidc.audience:
+        why = "without it, the tokens for any other service would be valid here"
+        yield Problem(missing("oidc.audience", why), frozenset({issuer, "oidc.audience"}))
+    if oidc.issuer in (KUBERNETES, CERTIFICATES) or (
+        oidc.issuer and not (oidc.jwks_file or oidc.issuer.startswith("https://"))
+    ):
+        yield Problem(
+            f"{name_of(issuer)}: {show(oidc.issuer)} is not allowed; "
+            "allowed: an https URL, or any URL with oidc.jwks_file",
+            frozenset({issuer, "oidc.jwks_file"}),
+        )
+    if "kubernetes.default" in settings.service_accounts.audience:
+        yield Problem(
+            f"{name_of(audience)}: that of the API server is not allowed; allowed: a dedicated one, such as sybline",
+            frozenset({audience}),
+        )
+    if settings.tls.client_login != "none" and (not settings.tls.enabled or settings.tls.client_auth == "none"):
+        yield Problem(
+            f"{name_of(login)}: needs tls.enabled, and tls.client_auth optional or required",
+            frozenset({login, "tls.enabled", "tls.client_auth"}),
         )
 
 

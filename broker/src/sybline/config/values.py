@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, Literal, TypeAlias, TypeVar
+from urllib.parse import unquote
 
 from pydantic import AfterValidator, BeforeValidator, Field, SecretStr, StringConstraints
 
@@ -155,6 +156,27 @@ def split_redis_address(text: str) -> tuple[str, int | None, bool | None, int | 
 def _check_redis_addresses(text: str) -> str:
     for each in text.split(",") if text else ():
         split_redis_address(each.strip())
+    return text
+
+
+def split_role_mappings(text: str) -> list[tuple[str, str, str]]:
+    """Return the value, the role and the virtual host of each `VALUE=ROLE[@VHOST]`. Parts may be percent-encoded.
+
+    Raises:
+        ValueError: one is malformed.
+    """
+    found = []
+    for item in text.split(",") if text else ():
+        value, _, target = (each.strip() for each in item.rpartition("="))
+        role, at, vhost = (each.strip() for each in target.partition("@"))
+        if not value or not role or (at and not vhost):
+            raise ValueError("not a mapping")
+        found.append((unquote(value), unquote(role), unquote(vhost)))
+    return found
+
+
+def _check_role_mappings(text: str) -> str:
+    split_role_mappings(text)
     return text
 
 
@@ -349,6 +371,20 @@ ClientAuth: TypeAlias = Annotated[
     Literal["required", "optional", "none"],
     _spelled("required", "optional", "none"),
     Allowed("required, optional or none"),
+]
+ClientLogin: TypeAlias = Annotated[
+    Literal["none", "common_name", "distinguished_name", "dns", "email", "uri"],
+    _spelled("none", "common_name", "distinguished_name", "dns", "email", "uri"),
+    Allowed("none, common_name, distinguished_name, dns, email or uri"),
+]
+ClaimText: TypeAlias = Annotated[
+    str,
+    StringConstraints(max_length=limits.SUBJECT_BYTES_MAX, pattern=r"^[!-~]*$"),
+    Allowed(f"up to {limits.SUBJECT_BYTES_MAX} printable ASCII characters without spaces"),
+]
+HttpsUrl: TypeAlias = Annotated[str, StringConstraints(pattern=r"^https://[!-~]+$"), Allowed("an https URL")]
+RoleMappings: TypeAlias = Annotated[
+    str, AfterValidator(_check_role_mappings), Allowed("VALUE=ROLE or VALUE=ROLE@VHOST, separated by commas")
 ]
 PeerIdentity: TypeAlias = Annotated[
     str,

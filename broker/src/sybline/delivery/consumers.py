@@ -22,8 +22,8 @@ from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
     Caller,
     CloseSession,
-    ConnectionInfo,
     LeaseMessages,
+    OpenIdentitySession,
     OpenSession,
     Renew,
     RenewAll,
@@ -32,13 +32,10 @@ from sybline.state_machine.commands import (
     Unsubscribe,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import principal_of
-from sybline.state_machine.read_accounts import Credential
-from sybline.state_machine.replies import Done, Rejected
+from sybline.state_machine.replies import Done, Reason, Rejected
 
 _C = TypeVar("_C", bound=Consumer)
 RENEW_S: Final = 4.0
-_FOREVER_MS: Final = limits.TTL_MS_MAX  # The session of a connection ends with its renewals instead.
 
 
 class Consumers:
@@ -178,24 +175,22 @@ class Consumers:
         return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0
 
     # --- connections (S-13) ---
-    async def connect(self, credential: Credential, connection: ConnectionInfo, vhost: int) -> Caller | Rejected:
-        """Open the session of a connection whose password was verified. The adapter must `disconnect` it.
+    async def connect(self, build: Callable[[bytes], OpenSession | OpenIdentitySession]) -> Caller | Rejected:
+        """Open the session of a connection, by the command for a new id. The adapter must `disconnect` it.
 
         Raises:
             SyblineError: there is no leader, or some members are too old for connections.
         """
-        login = self._new_caller(principal_of(credential.username, vhost))
-        # The id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
-        command = OpenSession(
-            login.user, credential.epoch, login.consumer, login.consumer, _FOREVER_MS, b"", connection, vhost
-        )
-        self._connected.add(login.consumer)
+        consumer = self._new_caller("").consumer
+        self._connected.add(consumer)
         self._start_renewing()
         with ExitStack() as undo:
-            undo.callback(self._connected.remove, login.consumer)  # If it has opened after all, a renewal ends it.
-            reply = await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+            undo.callback(self._connected.remove, consumer)  # If it has opened after all, a renewal ends it.
+            reply = await self._log.propose(build(consumer), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
             if isinstance(reply, Rejected):
                 return reply
+            if (login := self._machine().session_caller(consumer)) is None:
+                return Rejected(Reason.UNAUTHENTICATED)
             undo.pop_all()
         return login
 

@@ -221,6 +221,7 @@ class HttpServer:
             lifespan="off",
             log_config=None,
             access_log=False,
+            h11_max_incomplete_event_size=2 * limits.JWT_BYTES_MAX,  # The head may have a JWT in base64.
             server_header=False,
             proxy_headers=False,
             timeout_keep_alive=limits.PROXY_KEEP_ALIVE_S,

@@ -14,6 +14,7 @@ from sybline.management.queues import list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.activity import ConnectionChannels
 from sybline.state_machine.actions import Action
+from sybline.state_machine.names import account_of
 
 _PROTOCOLS: Final = {"amqp": "AMQP 0-9-1"}
 _UNREPORTED: Final = ConnectionChannels(0, [])
@@ -77,7 +78,7 @@ async def close_connection(request: ManagementRequest) -> Response:
 async def close_connections_of_user(request: ManagementRequest) -> Response:
     """Close the connections of a user. Its other sessions stay."""
     user = request.path["user"]
-    if user != request.user:
+    if user != request.call.caller.account:
         await request.admit(Action.DELETE_USER)
     await request.catch_up()
     for session in request.machine.connections(user):
@@ -128,7 +129,7 @@ async def list_consumers(request: ManagementRequest) -> Response:
             found += [(scope, name, each) for each in (*own, *others)]
 
     def show(scope: ManagementRequest, queue: str, info: ConsumerInfo) -> Json:
-        is_visible = sees_others or info.user == request.user
+        is_visible = sees_others or account_of(info.user) == request.call.caller.account
         options = info.options or ConsumeOptions(info.consumer.hex())
         return {
             "queue": {"name": queue, "vhost": scope.vhost},
@@ -155,7 +156,7 @@ def _show_channel_of(nodes: dict[int, str], info: ConsumerInfo, *, is_visible: b
         "number": number,
         "connection_name": connection,
         "node": node_of(nodes, info.member),
-        "user": info.user if is_visible else "",
+        "user": account_of(info.user) if is_visible else "",
         "peer_host": host,
         "peer_port": port,
     }

@@ -92,6 +92,7 @@ class ManagementRequest:
     def new_call(self) -> Call:
         """Return the call with a new deadline, for one of many steps."""
         call = Call(self.call.context, self.api_context.clock, self.api_context.clock.monotonic_s())
+        call.login, call.session_token = self.call.login, self.call.session_token
         call.caller = self.call.caller
         return call
 

@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 from starlette.responses import Response
 
-from sybline.auth.rabbitmq_hashes import DIGEST_BYTES, SALT_BYTES, build_hash, read_exported_hash
+from sybline.auth.rabbitmq_hashes import NO_PASSWORD, read_exported_hash
 from sybline.management.bodies import Tags, read_body, read_tags
 from sybline.management.context import Json, ManagementRequest
 from sybline.management.errors import ManagementError, not_found
@@ -22,7 +22,6 @@ from sybline.state_machine.actions import ADMINISTRATOR, Action
 
 # Tools require a hash, and some send it back. An empty one would then remove the password, so this stands in for it.
 _HIDDEN_HASH: Final = "aGlkZGVu"
-_NO_PASSWORD: Final = build_hash("sha256", bytes(SALT_BYTES), bytes(DIGEST_BYTES["sha256"]))  # Nothing hashes to this.
 
 
 class UserBody(msgspec.Struct, kw_only=True):
@@ -77,13 +76,13 @@ def _show_with_hash(request: ManagementRequest, name: str) -> Json | None:
     shown, credential = show_user(request, name), request.machine.credential(name)
     if shown is None or credential is None:
         return None
-    return shown | {"password_hash": "" if credential.password == _NO_PASSWORD else _HIDDEN_HASH}
+    return shown | {"password_hash": "" if credential.password == NO_PASSWORD else _HIDDEN_HASH}
 
 
 async def who_am_i(request: ManagementRequest) -> Response:
     """Return the caller."""
     await request.catch_up()
-    return respond(request, show_user(request, request.user) or {})
+    return respond(request, (show_user(request, request.user) or {}) | {"name": request.call.caller.account})
 
 
 async def get_user(request: ManagementRequest) -> Response:
@@ -162,7 +161,7 @@ async def _find_new_password(
     if name == request.user and call.token() is not None:  # A stolen session must not take over the account.
         raise ManagementError(401, "to change your own password, send the old one instead of a token")
     if not body.password:
-        wanted = imported or _NO_PASSWORD
+        wanted = imported or NO_PASSWORD
         return None if current is not None and current.password == wanted else wanted
     if current is not None and await credentials.is_current(call, body.password, current):
         return None

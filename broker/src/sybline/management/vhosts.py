@@ -66,7 +66,8 @@ async def put_vhost(request: ManagementRequest) -> Response:
     """Create or change a virtual host. As in RabbitMQ, an administrator gets all permissions in a new one."""
     name, user = request.path["name"], request.user
     is_created = await set_vhost(request, name, await read_body(request, VhostBody))
-    if is_created and request.machine.has_tag(user, ADMINISTRATOR) and not request.machine.is_root(user):
+    is_stored = request.machine.credential(user) is not None  # Otherwise only the scopes of its token count.
+    if is_created and is_stored and request.machine.has_tag(user, ADMINISTRATOR) and not request.machine.is_root(user):
         inside = await request.enter(name)
         await request.permissions.set_permissions(inside.call, user, Expressions(EVERYTHING, EVERYTHING, EVERYTHING))
     return respond_to_change(is_created=is_created)

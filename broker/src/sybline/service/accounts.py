@@ -5,7 +5,13 @@ from collections.abc import Sequence
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error, unknown_user_named
 from sybline.service.gate import Gate
-from sybline.service.validation import check_notes, check_role_document, check_role_name, check_user_name
+from sybline.service.validation import (
+    check_account_name,
+    check_notes,
+    check_role_document,
+    check_role_name,
+    check_user_name,
+)
 from sybline.state_machine import commands
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import has_names
@@ -58,8 +64,8 @@ class AccountOperations:
 
     async def end_sessions(self, call: Call, name: str, session: bytes = b"") -> int:
         """End one session of a user, or all but the caller's own, and return how many have ended (S-11)."""
-        check_user_name(name)
-        if name != call.caller.user:
+        check_account_name(name)
+        if name != call.caller.account:
             await self._gate.admit(call, Action.DELETE_USER)
         reply = await self._gate.execute(call, commands.EndSessions(call.caller, name, session))
         assert isinstance(reply, Moved)

@@ -51,6 +51,7 @@ _AUDITED: Final = frozenset(
         commands.EndSessions,
         commands.ChooseSettings,
         commands.SetUserTags,
+        commands.SetIdentities,
         commands.SetPermissions,
         commands.SetTopicPermissions,
         *get_args(commands.VhostCommand),
@@ -104,6 +105,8 @@ def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhos
         changed |= structs.asdict(command.settings if isinstance(command, commands.PutVhost) else command.policy)
     if isinstance(command, commands.SetPermissions | commands.SetTopicPermissions):
         changed["permissions"] = command.expressions and structs.asdict(command.expressions)
+    if identities := getattr(command, "identities", ()):
+        changed["identities"] = list(map(structs.asdict, identities))
     outcome = {"refused": reply.reason.value} if isinstance(reply, Rejected) else {}
     _write_line(call, type(command).__name__, vhost=vhost, **changed, **outcome)
 
@@ -133,4 +136,5 @@ def audit_backup(call: Call, index: int) -> None:
 
 
 def _write_line(call: Call, action: str, **fields: object) -> None:
-    log.info("administered", action=action, by=call.caller.user, source=call.source(), **fields)
+    identity = {} if call.login is None else structs.asdict(call.login.identity)
+    log.info("administered", action=action, by=call.caller.account, source=call.source(), **identity, **fields)

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 from sybline import limits
 from sybline.auth.tokens import hash_token
 from sybline.clock import Clock
-from sybline.state_machine.commands import Caller
+from sybline.state_machine.commands import Caller, VerifiedLogin
 
 USERNAME_KEY: Final = "username"
 TOKEN_KEY: Final = "syb-token"  # noqa: S105 - a header, not a secret
@@ -58,11 +58,13 @@ class HttpContext:
 class Call:
     """A call in progress."""
 
-    __slots__ = ("_clock", "_ends_s", "caller", "context", "headers", "metadata")
+    __slots__ = ("_clock", "_ends_s", "caller", "context", "headers", "login", "metadata", "session_token")
 
     def __init__(self, context: Context, clock: Clock, started_s: float) -> None:
         self.context = context
         self.caller = _NOBODY  # Replaced by authentication.
+        self.login: VerifiedLogin | None = None  # For the audit log.
+        self.session_token: Token | None = None  # That of the session of its JWT, once the JWT is verified.
         # Cached, because gRPC rebuilds it on each access, at a tenth of the cost of a publish. Only keys ending in
         # "-bin" have bytes values, and we use none.
         self.metadata = cast("tuple[tuple[str, str], ...]", context.invocation_metadata() or ())
@@ -87,6 +89,8 @@ class Call:
 
     def token(self) -> Token | None:
         """Return the token from the legacy header pair or from `authorization`, or None if there is none."""
+        if self.session_token is not None:
+            return self.session_token
         headers = self.headers
         username, token = headers.get(USERNAME_KEY), headers.get(TOKEN_KEY)
         if username is not None and token is not None:
@@ -95,6 +99,21 @@ class Call:
         if authorization[: len(_BEARER)].lower() == _BEARER:
             return hash_token(authorization[len(_BEARER) :].strip()), None
         return None
+
+    def secret(self) -> str:
+        """Return the token or else the password as it was sent, or "". Either may be a JWT."""
+        authorization = self.headers.get(_AUTHORIZATION_KEY, "")
+        if TOKEN_KEY in self.headers:
+            return self.headers[TOKEN_KEY]
+        if authorization[: len(_BEARER)].lower() == _BEARER:
+            return authorization[len(_BEARER) :]
+        pair = self.context.password if isinstance(self.context, HttpContext) else None
+        return "" if pair is None else pair[1]
+
+    def certificate(self) -> bytes:
+        """Return the verified client certificate of a gRPC call as PEM, or b"" if there is none."""
+        found: list[bytes] = getattr(self.context, "auth_context", dict)().get("x509_pem_cert", [b""])
+        return found[0]
 
     def password(self) -> tuple[str, str] | None:
         """Return the Basic user name and password, or None if they are missing or malformed."""

@@ -32,7 +32,7 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.names import QueueKey, account_of
 from sybline.v1 import queues_pb2 as pb
 
 LISTED_MAX: Final = 1_000  # consumers of one queue
@@ -269,7 +269,7 @@ class ConsumerDirectory:
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
         if not machine.vhost(call.caller.vhost).permits(call.caller.user, Action.LIST_ACCOUNTS):
             for shown in listed.values():
-                if shown.username != call.caller.user:
+                if shown.username != call.caller.account:
                     shown.username = shown.address = ""
         return sorted(listed.values(), key=lambda each: (-each.oldest_unacked_ms, each.session))[:LISTED_MAX]
 
@@ -284,7 +284,7 @@ class ConsumerDirectory:
             shown = listed.pop(connection.session, shown)
             shown.protocol, shown.address = info.protocol, info.address
             shown.member = members.get(info.member) or str(info.member)
-        shown.session, shown.username = holder.consumer.hex(), holder.user
+        shown.session, shown.username = holder.consumer.hex(), holder.account
         return shown
 
 
@@ -296,7 +296,7 @@ def member_names(log: ReplicatedLog) -> dict[int, str]:
 def _show(info: ConsumerInfo, member: str) -> pb.Consumer:
     return pb.Consumer(
         session=info.consumer.hex(),
-        username=info.user,
+        username=account_of(info.user),
         address=info.address,
         member=member,
         kind=pb.CONSUMER_KIND_STREAM if info.is_stream else pb.CONSUMER_KIND_POLLING,

@@ -20,6 +20,8 @@ from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.util.memory_budget import largest_request_bytes
 
 if TYPE_CHECKING:
+    from sybline.auth.client_certificates import CertificateReader
+    from sybline.auth.issuers import TokenVerifier
     from sybline.service.stored_sessions import StoredSessions  # it imports Redis's client, which few members need
 
 
@@ -124,6 +126,8 @@ class ApiContext:
     # Returns whether clients know one address for all members. This may change while the member runs.
     has_shared_address: Callable[[], bool] = lambda: False
     stored_sessions: "StoredSessions | None" = None  # None if all sessions are in the log
+    tokens: "TokenVerifier | None" = None  # None if no issuer is trusted
+    certificates: "CertificateReader | None" = None  # None if a certificate is no login
     open_snapshot: Callable[[], Awaitable[PinnedSnapshot]] | None = None  # for backups; None without a disk
     disk_headroom: Callable[[], float] = lambda: math.inf  # The free disk space, as a multiple of the low watermark.
     has_audit_log: bool = True  # false for in-memory clusters
@@ -143,7 +147,7 @@ class ApiContext:
 
     def holder(self, caller: Caller, *, by_user: bool = False) -> Holder:
         """Return in whose name a caller reserves memory: that of its session, or that of its user."""
-        name = caller.user.encode() if by_user else caller.consumer
+        name = caller.account.encode() if by_user else caller.consumer
         return Holder(name, caller.vhost, self.machine().vhost(caller.vhost).max_share)
 
     def vhost_names(self) -> dict[int, str]:

@@ -348,6 +348,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.ROLE_NOT_ASSIGNED: _text("NOT_FOUND", "user with name {1} does not have role {0} to be unassigned"),
     Reason.ROLE_ASSIGNED: _text("FAILED_PRECONDITION", "role {0} is assigned to users"),
     Reason.ROLE_BUILT_IN: _text("FAILED_PRECONDITION", "role {0} is built in"),
+    Reason.IDENTITY_BOUND: _text("FAILED_PRECONDITION", "{0} is bound to user {1} already"),
     Reason.OTHER_OWNER: _other_owner,
     Reason.IS_DEAD_LETTER: _text("FAILED_PRECONDITION", "{0} is the dead-letter queue of {1}, and has its owner"),
     Reason.QUEUE_NOT_EMPTY: _text("FAILED_PRECONDITION", "queue {0} and its dead-letter queue hold {1} messages"),

@@ -11,10 +11,11 @@ from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.publisher import MemberPublisher
 from sybline.service.audit import audit_change
-from sybline.service.call import VHOST_KEY, Call, HttpContext
+from sybline.service.call import VHOST_KEY, Call, HttpContext, Token
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, vhost_not_found
 from sybline.service.errors import call_error, no_session
+from sybline.service.identity_logins import IdentityLogins
 from sybline.service.password_callers import PasswordCallers
 from sybline.service.port_shares import PortShares
 from sybline.state_machine.actions import Action
@@ -50,7 +51,9 @@ class Gate:
         self.consumers = Consumers(self.multiplexer, api_context.log, api_context.machine, api_context.clock)
         self._stored = api_context.stored_sessions
         self.passwords = PasswordCallers(api_context)
+        self.identities = IdentityLogins(api_context)
         self.shares = PortShares(api_context.machine)
+        self._has_identities = api_context.tokens is not None or api_context.certificates is not None
         self._cluster_id = api_context.cluster_id
         self._has_audit_log = api_context.has_audit_log
 
@@ -64,19 +67,26 @@ class Gate:
                 respond (S-3). NOT_FOUND as in `enter_vhost`.
         """
         token = call.token()
-        if token is not None:
-            caller = self._machine().caller_of(*token) or await self._look_up(*token)
-            if caller is None:
-                await self.catch_up(call)
-                caller = await self._look_up(*token)
-        elif isinstance(call.context, HttpContext) and call.context.password is not None:
-            caller = await self.passwords.find_caller(call, *call.context.password)
-        else:
-            caller = None
+        caller = (token and self._machine().caller_of(*token)) or await self._authenticate(call, token)
         if caller is None:
             raise no_session(self._cluster_id)
+        if self._has_identities:
+            call.login = self._machine().login_of(caller.consumer)
         vhost = call.headers.get(VHOST_KEY)
         return caller if vhost is None else await self.enter_vhost(call, caller, unquote(vhost))
+
+    async def _authenticate(self, call: Call, token: Token | None) -> Caller | None:
+        """Authenticate a call whose token, if it has one, is that of no session in the local state."""
+        if self.identities.is_token(secret := call.secret()):
+            return await self.identities.find_caller(call, secret)
+        if token is not None:
+            if (caller := await self._look_up(*token)) is not None:
+                return caller
+            await self.catch_up(call)
+            return await self._look_up(*token)
+        if isinstance(call.context, HttpContext) and call.context.password is not None:
+            return await self.passwords.find_caller(call, *call.context.password)
+        return None
 
     async def enter_vhost(self, call: Call, caller: Caller, name: str) -> Caller:
         """Return a caller in the virtual host with a name.

@@ -17,6 +17,7 @@ from sybline import limits
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.service.errors import BYTES_MAX, CallError, Word, call_error
+from sybline.state_machine.names import TOKEN_ACCOUNT_PREFIX
 from sybline.v1 import mq_pb2
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # A fast path that most names pass.
@@ -134,6 +135,14 @@ def check_user_name(name: str, *, field: str = "username") -> None:
     _check_bytes(name, "username", field, limits.USER_NAME_BYTES_MAX)
     if not _USER_NAME.fullmatch(name) or any(c in name for c in _USER_NAME_FORBIDDEN):
         raise invalid(field, "username must consist of printable ASCII without space, ':', '/', '%' and ',': {}", name)
+
+
+def check_account_name(name: str) -> None:
+    """Check a name that sessions are listed under: that of a user, or that of a token's subject."""
+    if name.startswith(TOKEN_ACCOUNT_PREFIX):
+        _check_bytes(name, "username", "username", limits.JWT_BYTES_MAX)
+    else:
+        check_user_name(name)
 
 
 def check_subscription(name: str) -> None:

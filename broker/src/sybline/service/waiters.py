@@ -34,7 +34,7 @@ class LongCalls:
         Raises:
             CallError: this member, this user or its virtual host has too many open calls.
         """
-        user, vhost = caller.user, caller.vhost
+        user, vhost = caller.account, caller.vhost
         if (rejected := self._counts.check_share(vhost, limits.LONG_CALLS_MAX)) is not None:
             raise rejection_error(rejected)
         if self._open[user] >= limits.LONG_CALLS_PER_USER_MAX or not self._counts.has_room(

@@ -16,6 +16,7 @@ from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, n
 from sybline.state_machine.accounts.grants import Grant, Grants
 from sybline.state_machine.accounts.outside import EXTERNAL_BYTES
 from sybline.state_machine.accounts.roles import DENY, ROOT
+from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import (
     ADMINISTRATOR,
     ANY,
@@ -69,8 +70,14 @@ def may_connect(state: State, name: str, vhost: int) -> bool:
 
     A user that has been given nothing may connect to the default one, as in the releases before there were others.
     """
-    user, found = state.accounts.user(name), state.vhosts.get(vhost)
+    user = state.accounts.acting_user(name)
     assert user is not None
+    return admits(state, user, vhost)
+
+
+def admits(state: State, user: User, vhost: int) -> bool:
+    """Like `may_connect`, for a user that need not be in the state yet."""
+    found = state.vhosts.get(vhost)
     if found is None or found.is_deleted:
         return False
     has_permissions = bool(user.roles_in(vhost)) or user.permissions_in(vhost).expressions is not None
@@ -91,19 +98,19 @@ def is_monitor(state: State, name: str) -> bool:
 
 def has_tag(state: State, name: str, tag: str) -> bool:
     """Return whether a user exists, and has a tag that is in effect (A-10)."""
-    return state.accounts.user(name) is not None and tag in state.accounts.grants_of(name, DEFAULT_VHOST).tags
+    return state.accounts.acting_user(name) is not None and tag in state.accounts.grants_of(name, DEFAULT_VHOST).tags
 
 
 def may_use_management(state: State, name: str) -> bool:
     """Return whether a user may use the management API. One that has only RabbitMQ's permissions needs a tag."""
-    if (user := state.accounts.user(name)) is None:
+    if (user := state.accounts.acting_user(name)) is None:
         return False
     return user.has_roles or not user.is_provisioned or not MANAGEMENT_TAGS.isdisjoint(user.tags)
 
 
 def lacks_tag(state: State, name: str, tag: str) -> bool:
     """Return whether tags alone decide what a user sees in the management API, and they do not include this one."""
-    if (user := state.accounts.user(name)) is not None and (user.has_roles or not user.has_active_tags):
+    if (user := state.accounts.acting_user(name)) is not None and (user.has_roles or not user.has_active_tags):
         return False
     return not (has_tag(state, name, tag) or has_tag(state, name, ADMINISTRATOR))
 
@@ -262,7 +269,7 @@ def _may_use_reply_queue(state: State, caller: Caller, action: Action, name: str
         return queue is None and bound is None and (is_requester or _has_any(state, caller, _MESSAGE_ACTIONS))
     if action in KEY_ACTIONS:
         return bound == (queue,) and _has_any(state, caller, _MESSAGE_ACTIONS)
-    return queue.subscribers.declared_by == caller.user and _may_request(state, caller, name)
+    return queue.subscribers.declared_by == caller.account and _may_request(state, caller, name)
 
 
 def _is_open_reply_name(state: State, caller: Caller, action: Action, name: str) -> bool:
@@ -284,7 +291,7 @@ def _has_any(state: State, caller: Caller, actions: Sequence[Action]) -> bool:
 
 def is_denied(state: State, caller: Caller, action: Action, name: str) -> bool:
     """Return whether a role of an existing user denies the action on this name or on a pattern that matches it."""
-    found = state.accounts.user(caller.user)
+    found = state.accounts.acting_user(caller.user)
     assert found is not None
     rules = (rule for role in found.effective_roles(caller.vhost) for rule in role.rules)
     return any(each == action and (name in denied.names or denied.match(name)) for each, _, denied in rules)

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final, TypeAlias
 import msgspec
 
 from sybline.state_machine import versions
-from sybline.state_machine.accounts import sessions
+from sybline.state_machine.accounts import identity_login, sessions
 from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
 from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.common_settings import CommonSettings
@@ -175,6 +175,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.requests.load(root.requests, reader)
     state.accounts = Accounts.load_pages(root.accounts, reader)
     state.sessions = sessions.Sessions.load_pages(root.sessions, reader)
+    identity_login.load_token_users(state)
     state.outside.load(root.outside, reader)
     state.settings = CommonSettings.decode(root.settings)
     state.ownership.load(root.ownership, reader)

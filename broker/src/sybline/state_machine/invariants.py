@@ -196,8 +196,10 @@ def _check_routing(vhost: Vhost) -> None:
 
 
 def _check_people(state: State) -> None:
+    owners = {each.user for each in state.sessions if each.login is not None and each.login.permissions is not None}
+    assert owners == set(state.accounts.token_user_names()), "a token user lasts as long as its session (J-2)"
     for session in state.sessions:
-        is_known = state.accounts.user(session.user) is not None
+        is_known = state.accounts.acting_user(session.user) is not None
         assert is_known or not session.tokens, "no session that can be used outlives its user (U-3)"
     for consumer in state.holders:
         assert state.sessions.get(consumer) is not None, "no lease outlives its session (S-5)"

@@ -10,7 +10,7 @@ from typing import Any, get_args
 
 from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned, versions
 from sybline.state_machine.accounts import admin as accounts
-from sybline.state_machine.accounts import lease_sessions, login, permission_admin, restore
+from sybline.state_machine.accounts import identity_login, lease_sessions, login, permission_admin, restore
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.losses import Loss
 from sybline.state_machine.meta import Decision, Meta
@@ -133,6 +133,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.ApplyUser: owned.decide_apply_user,
     commands.ReleaseUser: owned.decide_release_user,
     commands.OpenSession: login.decide_open_session,
+    commands.OpenIdentitySession: identity_login.decide_open_identity_session,
+    commands.SetIdentities: accounts.decide_set_identities,
     commands.CloseSession: login.decide_close_session,
     commands.EndSessions: login.decide_end_sessions,
     commands.RenewSession: login.decide_renew_session,

@@ -11,6 +11,7 @@ from sybline import limits
 
 DEFAULT_VHOST: Final = 0
 QueueKey = NewType("QueueKey", str)  # Identifies a queue in the cluster. It is never shown.
+TOKEN_ACCOUNT_PREFIX: Final = "oidc:"  # noqa: S105 - a name, not a secret
 _MARK: Final = "\0"  # No queue has this in its name.
 
 
@@ -34,3 +35,13 @@ def split_principal(principal: str) -> tuple[str, int]:
     """Return the user and the virtual host. This is the inverse of `principal_of`."""
     user, slash, vhost = principal.partition("/")
     return user, int(vhost) if slash else DEFAULT_VHOST
+
+
+def token_user_name(account: str, index: int) -> str:
+    """Return the name of the token user that a log entry creates. The account has one colon, and no user has any."""
+    return f"{account}:{index}"
+
+
+def account_of(user: str) -> str:
+    """Return the name that all token users of a subject share (J-2). That of a stored user is its own."""
+    return user.rpartition(":")[0] if user.count(":") == 2 else user

@@ -9,9 +9,9 @@ from sybline import limits
 from sybline.role_names import ROLE_PREFIX, own_role
 from sybline.state_machine.access import authorise, unlist
 from sybline.state_machine.accounts import admin as accounts
-from sybline.state_machine.accounts import login, roles
-from sybline.state_machine.accounts.accounts import User
+from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
+from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     ApplyUser,
@@ -95,6 +95,7 @@ def decide_delete_owned_queue(state: State, meta: Meta, command: DeleteOwnedQueu
 def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
     """Decide that a user exists with this owner, these roles and this password (M-3, M-4)."""
     rejected = _check_apply(state, command) or _check_roles(state, command)
+    rejected = rejected or identity_login.check_unbound(state, command.username, command.identities)
     if rejected is not None:
         return rejected
     roles.check_permissions(command.permissions, state.version)
@@ -112,6 +113,9 @@ def decide_apply_user(state: State, meta: Meta, command: ApplyUser) -> Decision:
         else:
             _set_password(state, meta, user, command)
         _set_roles(state, user, own, command.roles, command.caller.vhost)
+        if command.password is not None:
+            identity_login.bind(state, user, command.identities)
+        identity_login.end_if_disabled(state, user)
         return Done()
 
     return change

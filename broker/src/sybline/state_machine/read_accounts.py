@@ -5,13 +5,13 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct, structs
 
 from sybline.state_machine import access, topology_access
-from sybline.state_machine.accounts import listing
-from sybline.state_machine.accounts.accounts import User
+from sybline.state_machine.accounts import identity_login, listing
 from sybline.state_machine.accounts.expressions import Need
 from sybline.state_machine.accounts.listing import ListedRole, ListedSession
 from sybline.state_machine.accounts.roles import ROOT
+from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import IMPERSONATOR, Action
-from sybline.state_machine.commands import AddBinding, Caller, Owner, PasswordHash, RemoveBinding
+from sybline.state_machine.commands import AddBinding, Caller, Owner, PasswordHash, RemoveBinding, VerifiedLogin
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
 
@@ -67,9 +67,34 @@ class AccountReads:
         session = self._state.sessions.of_token(token_hash)
         if session is None or session.tokens[token_hash] <= self._state.now_ms:
             return None
-        if user is not None and user != session.user:
+        if session.login is not None:  # The name is ignored. Log time stands still while no member runs.
+            if session.login.expires_at_ms <= self._state.calendar.wall_ms_at(self._state.now_ms):
+                return None
+        elif user is not None and user != session.user:
             return None
         return Caller(session.user, session.consumer)
+
+    def login_of(self, consumer: bytes) -> VerifiedLogin | None:
+        """Return the JWT or certificate of a session, or None if it has ended or a password has opened it."""
+        session = self._state.sessions.get(consumer)
+        return None if session is None else session.login
+
+    def session_caller(self, consumer: bytes) -> Caller | None:
+        """Return the caller of a session, in the virtual host of its connection, or None if it has ended."""
+        session = self._state.sessions.get(consumer)
+        return None if session is None else Caller(session.user, consumer).in_vhost(session.vhost)
+
+    def check_login(self, login: VerifiedLogin) -> Rejected | None:
+        """Return a rejection unless an identity could log in now."""
+        found = identity_login.find_user(self._state, login)
+        return found if isinstance(found, Rejected) else None
+
+    def preview_login(self, login: VerifiedLogin) -> dict[int, listing.ListedUser] | Rejected:
+        """Return whom an identity would act as, in each virtual host."""
+        state = self._state
+        if isinstance(found := identity_login.find_user(state, login), Rejected):
+            return found
+        return {each.number: listing.show_user(state, found, each.number) for each in state.named_vhosts.values()}
 
     def next_begin_ms(self) -> int:
         """Return the start time for an external session. Call this before the password is checked."""

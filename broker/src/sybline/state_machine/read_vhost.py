@@ -163,7 +163,7 @@ class VhostReads:
 
     def user(self, name: str) -> listing.ListedUser | None:
         """Return a user with its roles here, or None if it is unknown."""
-        found = self._state.accounts.user(name)
+        found = self._state.accounts.acting_user(name)
         return None if found is None else listing.show_user(self._state, found, self.number)
 
     def users(self) -> Iterator[listing.ListedUser]:
@@ -207,7 +207,7 @@ class VhostReads:
 
     def permission_steps(self, caller: Caller, routing_key: str, exchange: str, headers: bytes) -> int:
         """Like `route_steps`, for matching the destination with the caller's expressions."""
-        is_known = self._state.accounts.user(caller.user) is not None
+        is_known = self._state.accounts.acting_user(caller.user) is not None
         return publishing.permission_steps(self._state, caller, exchange, routing_key, headers) if is_known else 0
 
     @property

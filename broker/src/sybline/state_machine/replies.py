@@ -20,6 +20,7 @@ class Reason(StrEnum):
     UNAUTHENTICATED = "unauthenticated"  # the session or its user is gone
     FORBIDDEN = "forbidden"  # (object; values: action)
     INVALID_LOGIN = "invalid_login"
+    IDENTITY_BOUND = "identity_bound"  # (subject; values: the user that has it) from state version 5 on
     OTHER_USERS_PASSWORD = "other_users_password"  # noqa: S105 - a reason, not a secret
     # queues and keys
     QUEUE_NOT_FOUND = "queue_not_found"  # (queue)

@@ -176,6 +176,10 @@ class State:
         self.first_free_key = index * limits.BATCH_MESSAGES_MAX
         self.moved_dead_letters = self.expired_units = self.dropped_ranges = self.retired_queues = 0
 
+    def vhost_name(self, number: int) -> str | None:
+        """Return the name of a virtual host other than the default one, or None if there is none."""
+        return self.vhosts[number].name if number in self.vhosts else None
+
     def vhost_of(self, caller: Caller) -> Vhost:
         """Return the virtual host of an authenticated caller."""
         return self.vhosts[caller.vhost]

@@ -78,6 +78,7 @@ QUEUE_DEFINITIONS: Final = 5  # A queue stores what was declared, and its option
 PCRE_PATTERNS: Final = 5  # The pattern of a new or changed policy means what it does in RabbitMQ (V-5).
 EVALUATED_PERMISSIONS: Final = 5  # Users have RabbitMQ's expressions, and all tags take effect.
 STREAMS: Final = 5  # A queue can be a stream (ADR-0032).
+IDENTITY_LOGINS: Final = 5  # A JWT or a client certificate can open a session (J-1 to J-5).
 REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending sessions (U-7).
 
 

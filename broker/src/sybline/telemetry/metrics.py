@@ -49,7 +49,12 @@ _CHECKPOINT_BOUNDS_S: Final = (0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 
 _FSYNC: Final = Family("sybline_log_fsync_seconds", "histogram", "Duration of one write and fsync of the log.")
 _PROPOSAL: Final = Family("sybline_raft_proposal_seconds", "histogram", "Latency of a command, from proposal to reply.")
 _CHECKPOINT: Final = Family("sybline_checkpoint_seconds", "histogram", "Time to write a checkpoint.")
-_LOGIN_FAILURES: Final = Family("sybline_login_failures_total", "counter", "Logins with a wrong password or user.")
+_LOGIN_FAILURES: Final = Family(
+    "sybline_login_failures_total", "counter", "Rejected passwords, tokens and certificates."
+)
+_ISSUER_UP: Final = Family(
+    "sybline_token_issuer_up", "gauge", "1 if the last refresh of an issuer's keys succeeded. Only with an issuer."
+)
 _GRPC_ENGINE: Final = Family("sybline_grpc_engine_info", "gauge", "Always 1. The labels name the gRPC engine.")
 _SESSION_STORE: Final = Family(
     "sybline_session_store_up", "gauge", "1 if Redis passes the health check, 0 if logins fail. Only with Redis."
@@ -69,6 +74,7 @@ class Metrics:
         self._checkpoints = Durations(_CHECKPOINT_BOUNDS_S)
         self._login_failures = 0
         self.scrapes = 0
+        self._issuers: Callable[[], dict[str, bool]] = dict
         self._scraped_s = 0.0
         self._build = label_text(version=version("sybline"), python=platform.python_version())
         self._grpc_engine = ""
@@ -146,6 +152,10 @@ class Metrics:
         """Include configuration reloads in every scrape."""
         self._settings = source
 
+    def watch_issuers(self, are_up: Callable[[], dict[str, bool]]) -> None:
+        """Include the health of the token issuers in every scrape."""
+        self._issuers = are_up
+
     def watch_session_store(self, is_up: Callable[[], bool]) -> None:
         """Include the health of the session store in every scrape."""
         self._session_store_is_up = is_up
@@ -160,11 +170,13 @@ class Metrics:
 
     def render(self) -> bytes:
         """Return all metrics in the Prometheus text format."""
+        issuers = [(label_text(issuer=name), int(is_up)) for name, is_up in self._issuers().items()]
         parts = [
             write_family(_BUILD, [(self._build, 1)]),
             self._calls.write(),
             self._http.write(),
             write_family(_LOGIN_FAILURES, [("", self._login_failures)]),
+            write_family(_ISSUER_UP, issuers) if issuers else "",
             write_histograms(_FSYNC, [("", self._fsyncs)]),
             write_histograms(_PROPOSAL, [("", self._proposals)]),
             write_histograms(_CHECKPOINT, [("", self._checkpoints)]),

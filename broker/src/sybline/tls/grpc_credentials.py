@@ -14,12 +14,13 @@ _HTTP2_CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"  # For TLS 1.2 (RFC 9113 Â
 
 
 class GrpcCredentials:
-    """Supports TLS 1.2 and 1.3. A client certificate is either required or not requested, as grpcio can do no more."""
+    """Supports TLS 1.2 and 1.3. grpcio either requires a client certificate or does not request one."""
 
-    def __init__(self, current: Callable[[], Pem], *, require_client_certificate: bool) -> None:
-        """`current` returns the same object until the material is replaced."""
+    def __init__(self, current: Callable[[], Pem], *, require_client_certificate: bool, is_login: bool = False) -> None:
+        """`current` returns the same object until the material is replaced. With `is_login`, nghttp2 asks for one."""
         self._current = current
         self._requires_certificate = require_client_certificate
+        self._unless_required = ssl.CERT_OPTIONAL if is_login else ssl.CERT_NONE
         self._built: tuple[Pem, ssl.SSLContext] | None = None
 
     def context(self) -> ssl.SSLContext:
@@ -30,7 +31,7 @@ class GrpcCredentials:
         """
         pem = self._current()
         if self._built is None or self._built[0] is not pem:
-            verify = ssl.CERT_REQUIRED if self._requires_certificate else ssl.CERT_NONE
+            verify = ssl.CERT_REQUIRED if self._requires_certificate else self._unless_required
             context = build_listening_context(pem, Usage("clients", ssl.TLSVersion.TLSv1_2, verify))
             context.set_alpn_protocols([ALPN_HTTP2])
             context.set_ciphers(_HTTP2_CIPHERS)

@@ -39,6 +39,7 @@ class MemberTls:
             TlsFileError: the files cannot be used.
         """
         self._plan = plan
+        self.peer_identities = plan.identities
         asks = plan.client_auth != "none" or plan.metrics_need_certificate
         verify = ssl.CERT_OPTIONAL if asks else ssl.CERT_NONE
         clients = Usage("clients", ssl.TLSVersion.TLSv1_2, verify)
@@ -59,10 +60,12 @@ class MemberTls:
         """Return the stores of both usages, for metrics."""
         return self._clients, self._peers
 
-    def grpc_credentials(self) -> GrpcCredentials:
-        """Return the credentials of the client port."""
+    def grpc_credentials(self, *, is_login: bool = False) -> GrpcCredentials:
+        """Return the credentials of the client port. With `is_login`, a client certificate can replace a password."""
         is_required = self._plan.client_auth == "required"
-        return GrpcCredentials(lambda: self._clients.material.pem, require_client_certificate=is_required)
+        return GrpcCredentials(
+            lambda: self._clients.material.pem, require_client_certificate=is_required, is_login=is_login
+        )
 
     def http_context(self) -> ssl.SSLContext:
         """Return the context for the next HTTP connection. It requires no certificate, because probes have none."""

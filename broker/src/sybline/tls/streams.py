@@ -58,6 +58,11 @@ class TlsStream:
         self.is_handshaking = False
         on_done()
 
+    def read_certificate(self) -> bytes:
+        """Return the verified certificate of the other side as PEM, or b"" if it has sent none."""
+        der = self.session.getpeercert(binary_form=True)
+        return ssl.DER_cert_to_PEM_cert(der).encode() if der else b""
+
     def decrypt(self, data: bytes) -> bytes:
         """Return the plaintext of the records that are complete. Check `has_ended` afterwards."""
         if len(data) > RECORD_BYTES:
@@ -161,6 +166,8 @@ class _TlsTransport(asyncio.Protocol, asyncio.Transport):
 
     # --- for the protocol ---
     def get_extra_info(self, name: str, default: Any = None) -> Any:
+        if name == "peercert_pem":
+            return self._tls.read_certificate()
         if name == "peercert":
             return self._tls.session.getpeercert()
         return self._context if name == "sslcontext" else self._transport.get_extra_info(name, default)

@@ -13,7 +13,8 @@ LINES_MAX = 8  # lines per window, each with a different reason
 class RateLimitedWarnings:
     """Rate-limits one kind of warning. The next logged line reports how many were suppressed."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, lines_max: int = LINES_MAX) -> None:
+        self._lines_max = lines_max
         self._reasons: set[str] = set()  # that were logged since `_since_s`
         self._since_s = float("-inf")
         self._left_out = 0
@@ -24,7 +25,7 @@ class RateLimitedWarnings:
         if now_s - self._since_s >= INTERVAL_S:
             self._since_s = now_s
             self._reasons.clear()
-        if reason in self._reasons or len(self._reasons) >= LINES_MAX:
+        if reason in self._reasons or len(self._reasons) >= self._lines_max:
             self._left_out += 1
             return
         self._reasons.add(reason)

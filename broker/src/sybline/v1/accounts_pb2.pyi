@@ -83,7 +83,7 @@ class CheckAccessResponse(_message.Message):
     def __init__(self, allowed: _Optional[bool] = ..., text: _Optional[str] = ...) -> None: ...
 
 class User(_message.Message):
-    __slots__ = ("name", "roles", "sessions", "password_hash", "owner", "password_version", "previous_password_until_ms", "tags", "vhosts", "permissions", "topic_permissions", "inactive_tags")
+    __slots__ = ("name", "roles", "sessions", "password_hash", "owner", "password_version", "previous_password_until_ms", "tags", "vhosts", "permissions", "topic_permissions", "inactive_tags", "identities")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
@@ -96,6 +96,7 @@ class User(_message.Message):
     PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
     INACTIVE_TAGS_FIELD_NUMBER: _ClassVar[int]
+    IDENTITIES_FIELD_NUMBER: _ClassVar[int]
     name: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     sessions: int
@@ -108,7 +109,68 @@ class User(_message.Message):
     permissions: Permissions
     topic_permissions: _containers.RepeatedCompositeFieldContainer[TopicPermissions]
     inactive_tags: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., sessions: _Optional[int] = ..., password_hash: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., password_version: _Optional[str] = ..., previous_password_until_ms: _Optional[int] = ..., tags: _Optional[_Iterable[str]] = ..., vhosts: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Union[Permissions, _Mapping]] = ..., topic_permissions: _Optional[_Iterable[_Union[TopicPermissions, _Mapping]]] = ..., inactive_tags: _Optional[_Iterable[str]] = ...) -> None: ...
+    identities: _containers.RepeatedCompositeFieldContainer[Identity]
+    def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., sessions: _Optional[int] = ..., password_hash: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., password_version: _Optional[str] = ..., previous_password_until_ms: _Optional[int] = ..., tags: _Optional[_Iterable[str]] = ..., vhosts: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Union[Permissions, _Mapping]] = ..., topic_permissions: _Optional[_Iterable[_Union[TopicPermissions, _Mapping]]] = ..., inactive_tags: _Optional[_Iterable[str]] = ..., identities: _Optional[_Iterable[_Union[Identity, _Mapping]]] = ...) -> None: ...
+
+class Identity(_message.Message):
+    __slots__ = ("issuer", "subject")
+    ISSUER_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    issuer: str
+    subject: str
+    def __init__(self, issuer: _Optional[str] = ..., subject: _Optional[str] = ...) -> None: ...
+
+class SetIdentitiesRequest(_message.Message):
+    __slots__ = ("username", "identities")
+    USERNAME_FIELD_NUMBER: _ClassVar[int]
+    IDENTITIES_FIELD_NUMBER: _ClassVar[int]
+    username: str
+    identities: _containers.RepeatedCompositeFieldContainer[Identity]
+    def __init__(self, username: _Optional[str] = ..., identities: _Optional[_Iterable[_Union[Identity, _Mapping]]] = ...) -> None: ...
+
+class SetIdentitiesResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ExplainTokenRequest(_message.Message):
+    __slots__ = ("token",)
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    token: str
+    def __init__(self, token: _Optional[str] = ...) -> None: ...
+
+class ExplainTokenResponse(_message.Message):
+    __slots__ = ("accepted", "reason", "identity", "username", "expires_in_ms", "tags", "vhosts", "scopes", "ignored")
+    ACCEPTED_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    USERNAME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_IN_MS_FIELD_NUMBER: _ClassVar[int]
+    TAGS_FIELD_NUMBER: _ClassVar[int]
+    VHOSTS_FIELD_NUMBER: _ClassVar[int]
+    SCOPES_FIELD_NUMBER: _ClassVar[int]
+    IGNORED_FIELD_NUMBER: _ClassVar[int]
+    accepted: bool
+    reason: str
+    identity: Identity
+    username: str
+    expires_in_ms: int
+    tags: _containers.RepeatedScalarFieldContainer[str]
+    vhosts: _containers.RepeatedCompositeFieldContainer[VhostAccess]
+    scopes: _containers.RepeatedScalarFieldContainer[str]
+    ignored: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, accepted: _Optional[bool] = ..., reason: _Optional[str] = ..., identity: _Optional[_Union[Identity, _Mapping]] = ..., username: _Optional[str] = ..., expires_in_ms: _Optional[int] = ..., tags: _Optional[_Iterable[str]] = ..., vhosts: _Optional[_Iterable[_Union[VhostAccess, _Mapping]]] = ..., scopes: _Optional[_Iterable[str]] = ..., ignored: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class VhostAccess(_message.Message):
+    __slots__ = ("vhost", "roles", "permissions", "topic_permissions")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    permissions: Permissions
+    topic_permissions: _containers.RepeatedCompositeFieldContainer[TopicPermissions]
+    def __init__(self, vhost: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Union[Permissions, _Mapping]] = ..., topic_permissions: _Optional[_Iterable[_Union[TopicPermissions, _Mapping]]] = ...) -> None: ...
 
 class Owner(_message.Message):
     __slots__ = ("name", "data")
@@ -119,7 +181,7 @@ class Owner(_message.Message):
     def __init__(self, name: _Optional[str] = ..., data: _Optional[str] = ...) -> None: ...
 
 class ApplyUserRequest(_message.Message):
-    __slots__ = ("username", "owner", "expected_owner", "rights", "roles", "password", "password_version", "grace_ms")
+    __slots__ = ("username", "owner", "expected_owner", "rights", "roles", "password", "password_version", "grace_ms", "identities")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +190,7 @@ class ApplyUserRequest(_message.Message):
     PASSWORD_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_VERSION_FIELD_NUMBER: _ClassVar[int]
     GRACE_MS_FIELD_NUMBER: _ClassVar[int]
+    IDENTITIES_FIELD_NUMBER: _ClassVar[int]
     username: str
     owner: Owner
     expected_owner: str
@@ -136,7 +199,8 @@ class ApplyUserRequest(_message.Message):
     password: str
     password_version: str
     grace_ms: int
-    def __init__(self, username: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., expected_owner: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., roles: _Optional[_Iterable[str]] = ..., password: _Optional[str] = ..., password_version: _Optional[str] = ..., grace_ms: _Optional[int] = ...) -> None: ...
+    identities: _containers.RepeatedCompositeFieldContainer[Identity]
+    def __init__(self, username: _Optional[str] = ..., owner: _Optional[_Union[Owner, _Mapping]] = ..., expected_owner: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., roles: _Optional[_Iterable[str]] = ..., password: _Optional[str] = ..., password_version: _Optional[str] = ..., grace_ms: _Optional[int] = ..., identities: _Optional[_Iterable[_Union[Identity, _Mapping]]] = ...) -> None: ...
 
 class ApplyUserResponse(_message.Message):
     __slots__ = ()
@@ -181,16 +245,18 @@ class ListUsersResponse(_message.Message):
     def __init__(self, users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ..., pepper_ids: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateUserRequest(_message.Message):
-    __slots__ = ("username", "password", "roles", "password_hash")
+    __slots__ = ("username", "password", "roles", "password_hash", "without_password")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_HASH_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_PASSWORD_FIELD_NUMBER: _ClassVar[int]
     username: str
     password: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     password_hash: str
-    def __init__(self, username: _Optional[str] = ..., password: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., password_hash: _Optional[str] = ...) -> None: ...
+    without_password: bool
+    def __init__(self, username: _Optional[str] = ..., password: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., password_hash: _Optional[str] = ..., without_password: _Optional[bool] = ...) -> None: ...
 
 class CreateUserResponse(_message.Message):
     __slots__ = ()

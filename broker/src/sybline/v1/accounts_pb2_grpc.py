@@ -99,6 +99,16 @@ class AccountsStub:
                 request_serializer=sybline_dot_v1_dot_accounts__pb2.ClearTopicPermissionsRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_accounts__pb2.ClearTopicPermissionsResponse.FromString,
                 _registered_method=True)
+        self.SetIdentities = channel.unary_unary(
+                '/sybline.v1.Accounts/SetIdentities',
+                request_serializer=sybline_dot_v1_dot_accounts__pb2.SetIdentitiesRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_accounts__pb2.SetIdentitiesResponse.FromString,
+                _registered_method=True)
+        self.ExplainToken = channel.unary_unary(
+                '/sybline.v1.Accounts/ExplainToken',
+                request_serializer=sybline_dot_v1_dot_accounts__pb2.ExplainTokenRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_accounts__pb2.ExplainTokenResponse.FromString,
+                _registered_method=True)
         self.ListRoles = channel.unary_unary(
                 '/sybline.v1.Accounts/ListRoles',
                 request_serializer=sybline_dot_v1_dot_accounts__pb2.ListRolesRequest.SerializeToString,
@@ -231,6 +241,21 @@ class AccountsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetIdentities(self, request, context):
+        """Replaces the identities that log in as a user, and ends the sessions of those that come or go. Requires CreateUser,
+        DeleteUser and AssignRole, and the role ROOT if the user has it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ExplainToken(self, request, context):
+        """Says what a JWT would be allowed at this member, or why it is rejected. It opens no session. Requires ListAccounts.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListRoles(self, request, context):
         """Lists roles. Requires ListAccounts.
         """
@@ -353,6 +378,16 @@ def add_AccountsServicer_to_server(servicer, server):
                     servicer.ClearTopicPermissions,
                     request_deserializer=sybline_dot_v1_dot_accounts__pb2.ClearTopicPermissionsRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_accounts__pb2.ClearTopicPermissionsResponse.SerializeToString,
+            ),
+            'SetIdentities': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetIdentities,
+                    request_deserializer=sybline_dot_v1_dot_accounts__pb2.SetIdentitiesRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_accounts__pb2.SetIdentitiesResponse.SerializeToString,
+            ),
+            'ExplainToken': grpc.unary_unary_rpc_method_handler(
+                    servicer.ExplainToken,
+                    request_deserializer=sybline_dot_v1_dot_accounts__pb2.ExplainTokenRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_accounts__pb2.ExplainTokenResponse.SerializeToString,
             ),
             'ListRoles': grpc.unary_unary_rpc_method_handler(
                     servicer.ListRoles,
@@ -741,6 +776,60 @@ class Accounts:
             '/sybline.v1.Accounts/ClearTopicPermissions',
             sybline_dot_v1_dot_accounts__pb2.ClearTopicPermissionsRequest.SerializeToString,
             sybline_dot_v1_dot_accounts__pb2.ClearTopicPermissionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetIdentities(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Accounts/SetIdentities',
+            sybline_dot_v1_dot_accounts__pb2.SetIdentitiesRequest.SerializeToString,
+            sybline_dot_v1_dot_accounts__pb2.SetIdentitiesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ExplainToken(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Accounts/ExplainToken',
+            sybline_dot_v1_dot_accounts__pb2.ExplainTokenRequest.SerializeToString,
+            sybline_dot_v1_dot_accounts__pb2.ExplainTokenResponse.FromString,
             options,
             channel_credentials,
             insecure,

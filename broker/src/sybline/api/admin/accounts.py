@@ -4,10 +4,12 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
+from sybline.api.admin.identities import show_identity
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.permissions import show_permissions
 from sybline.api.convert import read_session_id
 from sybline.auth.password_hash_text import write_password_hash
+from sybline.auth.rabbitmq_hashes import NO_PASSWORD
 from sybline.auth.role_documents import BadRoleDocument, RoleDocument, parse_role_document, write_role_document
 from sybline.service.accounts import AccountOperations
 from sybline.service.activity import ActivityDirectory, ChannelInfo
@@ -64,7 +66,7 @@ class AccountAdministration:
         user = vhost.user(caller.user)
         assert user is not None, "it has a session"
         return pb.WhoAmIResponse(
-            username=caller.user,
+            username=caller.account,
             roles=user.roles,
             vhost=self._api_context.vhost_name(caller.vhost),
             rights=list(map(_show_right, vhost.permissions_of(caller.user))),
@@ -86,8 +88,9 @@ class AccountAdministration:
 
     async def check_access(self, call: Call, request: pb.CheckAccessRequest) -> bytes:
         """Return whether a user may perform an action, with an explanation."""
-        user = request.username or call.caller.user
-        check_user_name(user)
+        user = call.caller.user if request.username in ("", call.caller.account) else request.username
+        if user != call.caller.user:
+            check_user_name(user)
         action = _ACTIONS.get(request.action)
         if action is None:
             raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
@@ -144,6 +147,7 @@ class AccountAdministration:
             tags=user.tags,
             vhosts=vhosts,
             inactive_tags=user.inactive_tags,
+            identities=map(show_identity, user.identities),
             **show_permissions(user.permissions),
         )
         machine = self._machine()
@@ -166,7 +170,11 @@ class AccountAdministration:
             for role in request.roles:
                 if role not in known:
                     raise rejection_error(Rejected(Reason.ROLE_NOT_FOUND, role))
-        if not request.password_hash:
+        if request.without_password:
+            if request.password or request.password_hash:
+                raise invalid("without_password", "without_password excludes a password and a password hash")
+            await self._accounts.create_user_from_hash(call, request.username, write_password_hash(NO_PASSWORD))
+        elif not request.password_hash:
             user = mq_pb2.UserCreds(username=request.username, password=request.password)
             await self._accounts.create_user(call, user)
         elif request.password:
@@ -306,7 +314,7 @@ class AccountAdministration:
     async def _admit_about(self, call: Call, user: str, action: Action) -> None:
         """Authorize a call about a user. Only calls about other users need the permission."""
         await self._gate.catch_up(call)
-        if user != call.caller.user:
+        if user not in (call.caller.user, call.caller.account):
             self._gate.check(call, action)
 
     def _left_ms(self, until_ms: int) -> int:

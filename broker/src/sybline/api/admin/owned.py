@@ -2,6 +2,8 @@
 
 from sybline import limits
 from sybline.api.admin.accounts import parse_rights
+from sybline.api.admin.identities import read_identities
+from sybline.auth.rabbitmq_hashes import NO_PASSWORD
 from sybline.role_names import own_role
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -26,6 +28,7 @@ class OwnerMethods:
     """The handlers."""
 
     def __init__(self, api_context: ApiContext, gate: Gate, credentials: Credentials) -> None:
+        self._api_context = api_context
         self._machine = api_context.machine
         self._gate = gate
         self._credentials = credentials
@@ -54,6 +57,8 @@ class OwnerMethods:
         """Create or change a user, its roles and its password in one step (M-3, M-4)."""
         _check_user(request)
         owner, raw = read_owner(request.owner), ""
+        identities = read_identities(self._api_context, request.identities)
+        unset = NO_PASSWORD if identities else None
         permissions: tuple[Permission, ...] = ()
         if request.rights:
             raw, document = parse_rights(own_role(request.username), request.rights)
@@ -69,9 +74,10 @@ class OwnerMethods:
             tuple(dict.fromkeys(request.roles)),
             raw,
             permissions,
-            await self._hash(call, request.username, request.password) if request.password else None,
+            await self._hash(call, request.username, request.password) if request.password else unset,
             request.password_version,
             request.grace_ms,
+            identities,
         )
         await self._gate.execute(call, command)
         return b""
@@ -104,7 +110,7 @@ def _check_user(request: accounts_pb2.ApplyUserRequest) -> None:
     _check_text(request.password_version, field="password_version")
     for role in request.roles:
         check_role_name(role, field="roles")
-    if request.password or request.password_version:
+    if request.password or (request.password_version and not request.identities):
         check_password(request.password, what="password", field="password")
     if request.grace_ms > limits.PASSWORD_GRACE_MS_MAX:
         raise invalid("grace_ms", "grace_ms {} exceeds the limit of {}", request.grace_ms, limits.PASSWORD_GRACE_MS_MAX)

@@ -6,6 +6,7 @@ from typing import Any, Final
 from sybline.api.accounts import AccountMethods
 from sybline.api.admin.accounts import AccountAdministration
 from sybline.api.admin.exchanges import ExchangeAdministration
+from sybline.api.admin.identities import IdentityMethods
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
 from sybline.api.admin.owned import OwnerMethods
@@ -56,6 +57,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             _account_methods(
                 AccountAdministration(api_context, gate, accounts, activity),
                 PermissionMethods(services.permissions),
+                IdentityMethods(services),
                 owned,
             ),
         ),
@@ -114,7 +116,7 @@ def _vhost_methods(vhosts: VhostAdministration) -> Iterator[Method[Any]]:
 
 
 def _account_methods(
-    accounts: AccountAdministration, permissions: PermissionMethods, owned: OwnerMethods
+    accounts: AccountAdministration, permissions: PermissionMethods, identities: IdentityMethods, owned: OwnerMethods
 ) -> Iterator[Method[Any]]:
     pb = accounts_pb2
     yield Method("WhoAmI", pb.WhoAmIRequest.FromString, accounts.who_am_i)
@@ -132,6 +134,8 @@ def _account_methods(
     yield Method(
         "ClearTopicPermissions", pb.ClearTopicPermissionsRequest.FromString, permissions.clear_topic_permissions
     )
+    yield Method("SetIdentities", pb.SetIdentitiesRequest.FromString, identities.set_identities)
+    yield Method("ExplainToken", pb.ExplainTokenRequest.FromString, identities.explain_token)
     yield Method("ListRoles", pb.ListRolesRequest.FromString, accounts.list_roles)
     yield Method("PutRole", pb.PutRoleRequest.FromString, accounts.put_role)
     yield Method("DeleteRole", pb.DeleteRoleRequest.FromString, accounts.delete_role)

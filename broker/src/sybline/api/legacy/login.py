@@ -3,11 +3,13 @@
 from sybline import limits
 from sybline.api.dispatch import OK_STATUS
 from sybline.auth.tokens import hash_token, new_consumer, new_token
+from sybline.identities import CERTIFICATE_LOGIN_KEY
 from sybline.service.call import IN_LOG_KEY, TOKEN_KEY, USERNAME_KEY, Call
 from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.error_mapping import invalid_login, rejection_error
 from sybline.service.gate import Gate, require_token
+from sybline.service.identity_logins import Proof
 from sybline.service.validation import check_credentials, read_flag
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
@@ -31,7 +33,12 @@ class SessionMethods:
         self._stored = api_context.stored_sessions
 
     async def login(self, call: Call, request: mq_pb2.Credentials) -> bytes:
-        """Verify a password. The response headers carry the user name and the token, and no other key (wire §3)."""
+        """Open a session. The response headers carry the user name and the token, and no other key (wire §3)."""
+        identities = self._gate.identities
+        if identities.is_token(request.password):
+            return await self._open_for(call, await identities.verify_token(call, request.password))
+        if read_flag(call.headers, CERTIFICATE_LOGIN_KEY):
+            return await self._open_for(call, await identities.verify_certificate(call, call.certificate()))
         check_credentials(request)
         is_in_log = read_flag(call.headers, IN_LOG_KEY)
         await self._gate.catch_up(call)  # The password may have just changed.
@@ -46,6 +53,14 @@ class SessionMethods:
                 self._credentials.rehash_in_background(credential, password)
                 return OK_STATUS
         raise invalid_login()
+
+    async def _open_for(self, call: Call, proof: Proof) -> bytes:
+        """Open or renew the session of a JWT or a certificate. It is always in the log."""
+        token, older = new_token(), call.headers.get(TOKEN_KEY)
+        older_hash = _NO_TOKEN if older is None else hash_token(older)
+        caller = await self._gate.identities.open_session(call, proof, hash_token(token), older_hash)
+        await call.context.send_initial_metadata(((USERNAME_KEY, caller.account), (TOKEN_KEY, token)))
+        return OK_STATUS
 
     async def log_out(self, call: Call, _: mq_pb2.LogOutRequest) -> bytes:
         """Revoke the session, and requeue its messages without counting a failed attempt (S-5)."""

@@ -85,12 +85,15 @@ def _check_files(settings: "Settings") -> list[str]:
 
 def _check_tls(settings: "Settings", *, has_redis: bool) -> tuple[str, ...]:
     from sybline.clock import SystemClock
+    from sybline.config.login_settings import load_token_verifier
     from sybline.config.tls_settings import load_tls
     from sybline.tls.files import Refusals, TlsFileError
 
     refusals = Refusals()
     with refusals:
         load_tls(settings, SystemClock())
+    with refusals:
+        load_token_verifier(settings, SystemClock())
     with refusals:
         if has_redis:
             from sybline.config.redis_options import store_options

@@ -57,10 +57,11 @@ def _log_in(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.output import format_duration
     from sybline.cli.signals import run_until_stopped
 
-    token, ends_in_ms = run_until_stopped(open_saved_session(access, timeout_s=arguments.timeout))
+    token, me = run_until_stopped(open_saved_session(access, timeout_s=arguments.timeout))
     files = {name: path and path.absolute() for name in ("ca", "cert", "key") if (path := getattr(arguments, name))}
-    profile = Profile(arguments.profile, access.addresses, access.user, token, vhost=access.vhost, **files)
+    profile = Profile(arguments.profile, access.addresses, me.username, token, vhost=access.vhost, **files)
     write_profile(profile, os.environ)
+    ends_in_ms = me.token_ends_in_ms
     print(f"{profile.user} is logged in at {', '.join(profile.servers)} for {format_duration(round(ends_in_ms, -3))}")
     return 0
 

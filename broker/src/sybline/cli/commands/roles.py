@@ -184,7 +184,7 @@ WHOAMI: Final = AdminCommand(_who_am_i)
 
 
 # --- helpers ---
-def describe_expressions(user: pb.User | pb.WhoAmIResponse) -> str:
+def describe_expressions(user: pb.User | pb.WhoAmIResponse | pb.VhostAccess) -> str:
     """Format RabbitMQ's permissions and topic permissions as one line, which is empty without any."""
     own = user.permissions
     parts = [f"configure '{own.configure}', write '{own.write}', read '{own.read}'"] * user.HasField("permissions")

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from sybline.cli.arguments import print_lines
 from sybline.cli.command_groups import PREFIX, CommandGroup, argument, repeatable
+from sybline.cli.commands import identities
 from sybline.cli.commands.roles import describe_expressions, find_role
 from sybline.cli.commands.vhosts import find_vhost
 from sybline.cli.connection import UsageError, ask_password, load_secret
@@ -80,6 +81,11 @@ def _read_new_password(arguments: Namespace) -> None:
         UsageError: there is neither.
     """
     path = arguments.new_password_file
+    if getattr(arguments, "without_password", False):
+        if path is not None:
+            raise UsageError("--without-password excludes --new-password-file")
+        arguments.new_password = ""
+        return
     arguments.new_password = _ask_twice(arguments.name) if path is None else load_secret(path)
 
 
@@ -104,6 +110,7 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
             "SESSIONS": str(user.sessions),
             "ROLES": ", ".join(user.roles) or "-",
             "EXPRESSIONS": describe_expressions(user),
+            "IDENTITIES": ", ".join(each.subject for each in user.identities),
             "VHOSTS": ", ".join(user.vhosts) if has_vhosts else "",
             "TAGS": ", ".join(tag + " (inactive)" * (tag in user.inactive_tags) for tag in user.tags),
         }
@@ -118,6 +125,7 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
     "create a user",
     _NAME,
     _add_new_password,
+    argument("--without-password", action="store_true", help="it logs in only by a token or a certificate"),
     repeatable("--role", help="role to assign; repeatable"),
     *_PERMISSIONS,
 )
@@ -125,7 +133,10 @@ async def _add_user(client: MemberClient, arguments: Namespace) -> CommandResult
     """Create a user with its roles. The permissions of --producer and --consumer go into a role of its own."""
     own = await _make_own_role(client, arguments) if arguments.publish or arguments.consume else ()
     request = pb.CreateUserRequest(
-        username=arguments.name, password=arguments.new_password, roles=(*arguments.role, *own)
+        username=arguments.name,
+        password=arguments.new_password,
+        roles=(*arguments.role, *own),
+        without_password=arguments.without_password,
     )
     try:
         response = await client.call_with_retries("Accounts.CreateUser", request)
@@ -315,6 +326,14 @@ async def _set_tags(client: MemberClient, arguments: Namespace) -> CommandResult
     response = await client.call_newer("Accounts.SetUserTags", request)
     tags = f"the tags {', '.join(arguments.tags)}" if arguments.tags else "no tags"
     return CommandResult(response, f"user {arguments.name} has {tags}")
+
+
+USERS.command(
+    "set-identities", "replace the identities that log in as a user", _NAME, *identities.IDENTITIES, in_vhost=False
+)(identities.set_identities)
+USERS.command(
+    "explain-token", "show what a JWT would be allowed, or why it is rejected", identities.add_token, in_vhost=False
+)(identities.explain_token)
 
 
 @USERS.command(

@@ -68,6 +68,11 @@ def no_leader_error() -> AmqpError:
     return AmqpError(ReplyCode.CONNECTION_FORCED, "this member has no leader; connect again")
 
 
+def token_expired() -> AmqpError:
+    """Return the error of a connection that was not renewed in time (J-3). Clients reconnect after this code."""
+    return AmqpError(ReplyCode.CONNECTION_FORCED, "the token or certificate has expired; connect with a new one")
+
+
 def session_ended() -> AmqpError:
     """Return the error of a connection whose session is gone (S-13)."""
     text = "the session was ended by an administrator or a password change, or this member could not renew it"

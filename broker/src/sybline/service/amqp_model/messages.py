@@ -14,6 +14,7 @@ from sybline.amqp_codec.fields import (
     to_json,
 )
 from sybline.amqp_codec.properties import DELIVERY_COUNT_HEADER, ORIGIN_HEADER, join_properties, split_properties
+from sybline.auth.claims import account_named
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.errors import precondition_failed
@@ -54,10 +55,12 @@ def check_copies(state_version: int, headers: FieldTable) -> bool:
 
 def check_user_id(values: dict[str, bytes], client: Actor) -> bool:
     """Return whether the property `user-id` names another user. That is rejected unless the publisher has the tag."""
-    user = client.login.user
+    user = client.login.account
     if "user-id" not in values or (claimed := values["user-id"].decode(errors="replace")) == user:
         return False
-    if not client.machine().may_impersonate(user):
+    if account_named(claimed) == user and client.machine().credential(claimed) is None:
+        return False  # As in RabbitMQ, a token's own name is valid, but it must not pass for a stored user.
+    if not client.machine().may_impersonate(client.login.user):
         raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
     return True
 

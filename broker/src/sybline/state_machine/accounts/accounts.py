@@ -14,15 +14,15 @@ from sybline.state_machine.accounts import roles
 from sybline.state_machine.accounts.expressions import NO_PERMISSIONS, VhostPermissions, forget_results
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
-from sybline.state_machine.actions import CLUSTER_ACTIONS, IMPERSONATOR, MANAGEMENT_TAGS, MONITORING, Action
-from sybline.state_machine.commands import Caller, PasswordHash, Permission
+from sybline.state_machine.accounts.users import TokenUser, User
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller, Identity, PasswordHash, Permission
 from sybline.state_machine.dedup.operations import Operations
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.names import DEFAULT_VHOST, principal_of
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.versions import Stored, trimmed
 
 _USERS_PER_PAGE: Final = 64
-_LATER_TAGS: Final = MANAGEMENT_TAGS - {MONITORING} | {IMPERSONATOR}
 _ROLES_PER_PAGE: Final = 8  # Role documents may be long.
 
 
@@ -40,10 +40,12 @@ class UserRow(Stored, frozen=True):
     is_provisioned: bool = False
     permissions: tuple[tuple[int, VhostPermissions], ...] = ()  # By virtual host, sorted.
     revision: int = 0
+    identities: tuple[Identity, ...] = ()
     fields_since: ClassVar = {
         **dict.fromkeys(("other_roles", "tags", "created"), versions.VHOSTS),
         **dict.fromkeys(("has_active_tags", "is_provisioned", "permissions"), versions.EVALUATED_PERMISSIONS),
         "revision": versions.REPLACED_HASHES,
+        "identities": versions.IDENTITY_LOGINS,
     }
 
 
@@ -66,80 +68,6 @@ class AccountsPages(Stored, frozen=True):
     operations: bytes
 
 
-class User:
-    """One user, which can log in."""
-
-    __slots__ = (
-        "created",
-        "epoch",
-        "grants",
-        "has_active_tags",
-        "is_provisioned",
-        "name",
-        "other_roles",
-        "password",
-        "permissions",
-        "revision",
-        "roles",
-        "tags",
-    )
-
-    def __init__(self, name: str, password: PasswordHash, epoch: int) -> None:
-        self.name = name
-        self.password = password
-        # The log index that set the password. It differs for any two passwords of one user name.
-        self.epoch = epoch
-        self.revision = 0  # The log index that last replaced the hash within this epoch (U-7).
-        self.created = 0  # The log index that created it, if that was in state version 4 or later.
-        self.tags: tuple[str, ...] = ()
-        self.has_active_tags = False  # They were set since all tags take effect (A-11).
-        self.is_provisioned = False  # Its tags or its expressions were, so it has only the access that they give.
-        self.permissions: dict[int, VhostPermissions] = {}  # By virtual host. None of these is empty.
-        self.roles: dict[str, Role] = {}  # Those in the default virtual host.
-        self.other_roles: dict[int, dict[str, Role]] = {}  # By virtual host. None of these is empty.
-        self.grants: dict[int, Grants] = {}  # By virtual host, computed lazily.
-
-    def roles_in(self, vhost: int) -> Mapping[str, Role]:
-        """Return the roles that are assigned in a virtual host."""
-        return self.other_roles.get(vhost, {}) if vhost else self.roles
-
-    def effective_roles(self, vhost: int) -> list[Role]:
-        """Return the roles that decide about queues in a virtual host. ROOT and DENY apply in all of them (V-3)."""
-        everywhere = (self.roles[name] for name in (roles.ROOT, roles.DENY) if vhost and name in self.roles)
-        return [*self.roles_in(vhost).values(), *everywhere]
-
-    def permissions_in(self, vhost: int) -> VhostPermissions:
-        """Return its expressions and topic permissions in a virtual host."""
-        return self.permissions.get(vhost, NO_PERMISSIONS)
-
-    @property
-    def has_roles(self) -> bool:
-        """Return whether it has a role other than DENY in any virtual host."""
-        return any(name != roles.DENY for assigned in self.assignments for name in assigned)
-
-    @property
-    def expression_bytes(self) -> int:
-        return sum([each.size_bytes for each in self.permissions.values()])
-
-    @property
-    def inactive_tags(self) -> tuple[str, ...]:
-        """Return the tags that release 0.4.0 only stored. They take effect when the tags are set again."""
-        return () if self.has_active_tags else tuple(each for each in self.tags if each in _LATER_TAGS)
-
-    def build_grants(self, vhost: int) -> Grants:
-        """Return its effective permissions. Only the roles in the default virtual host decide about the cluster."""
-        effective = self.effective_roles(vhost)
-        rules = [rule for role in effective for rule in role.rules if rule[0] not in CLUSTER_ACTIONS]
-        rules += [rule for role in self.roles.values() for rule in role.rules if rule[0] in CLUSTER_ACTIONS]
-        tags = () if roles.DENY in self.roles else {*self.tags}.difference(self.inactive_tags)
-        return Grants(rules, self.permissions_in(vhost), tags, self.name)
-
-    @property
-    def assignments(self) -> tuple[dict[str, Role], ...]:
-        """Return its roles in each virtual host."""
-        return self.roles, *self.other_roles.values()
-
-
 _user_decoder = msgpack.Decoder(list[UserRow])
 _role_decoder = msgpack.Decoder(list[RoleRow])
 
@@ -151,7 +79,9 @@ def _encode_users(rows: dict[str, User]) -> bytes:
 def _to_row(user: User) -> UserRow:
     others = tuple((vhost, tuple(user.other_roles[vhost])) for vhost in sorted(user.other_roles))
     later = user.has_active_tags, user.is_provisioned, tuple(sorted(user.permissions.items())), user.revision
-    return UserRow(user.name, user.password, user.epoch, list(user.roles), others, user.tags, user.created, *later)
+    return UserRow(
+        user.name, user.password, user.epoch, list(user.roles), others, user.tags, user.created, *later, user.identities
+    )
 
 
 def _encode_roles(rows: dict[str, Role]) -> bytes:
@@ -168,7 +98,18 @@ def _decode_roles(page: bytes) -> Iterator[tuple[str, Role]]:
 class Accounts:
     """All users and roles."""
 
-    __slots__ = ("_created", "_roles", "_scopes", "_users", "expression_bytes", "is_bootstrapped", "operations")
+    __slots__ = (
+        "_bound",
+        "_created",
+        "_roles",
+        "_scopes",
+        "_token_users",
+        "_users",
+        "expression_bytes",
+        "is_bootstrapped",
+        "operations",
+        "scope_bytes",
+    )
 
     def __init__(self) -> None:
         # The initial administrator was created, even if it was deleted since (U-1).
@@ -178,6 +119,9 @@ class Accounts:
         self._created: Table[str, Role] = Table(_ROLES_PER_PAGE, _encode_roles)
         self.operations = Operations()
         self.expression_bytes = 0  # Of all users.
+        self._bound: dict[Identity, User] = {}
+        self._token_users: dict[str, TokenUser] = {}
+        self.scope_bytes = 0  # Of all token users.
         self._scopes: dict[str, str] = {}  # The results of `scope_of`, by principal.
 
     # --- queries ---
@@ -191,9 +135,26 @@ class Accounts:
         """Return a user, or None if it is unknown."""
         return self._users.get(name)
 
+    def acting_user(self, name: str) -> User | None:
+        """Like `user`, but also find a token user, which has permissions and cannot be administered."""
+        return self._users.get(name) or self._token_users.get(name)
+
+    def bound_user(self, identity: Identity) -> User | None:
+        """Return the user that has an identity, or None."""
+        return self._bound.get(identity)
+
     def role(self, name: str) -> Role | None:
         """Return a role, built in or not, or None if it is unknown."""
         return self._roles.get(name)
+
+    @property
+    def roles_by_name(self) -> Mapping[str, Role]:
+        """Return all roles, built in or not."""
+        return self._roles
+
+    def token_user_names(self) -> Iterable[str]:
+        """Return the names of all token users."""
+        return self._token_users.keys()
 
     def role_names(self) -> Iterable[str]:
         """Return the names of all roles, the built-in ones first."""
@@ -205,7 +166,7 @@ class Accounts:
 
     def roles_of(self, user: str, vhost: int) -> Iterable[str]:
         """Return the names of a user's roles in a virtual host; an unknown user has none."""
-        found = self._users.get(user)
+        found = self.acting_user(user)
         return () if found is None else [role.name for role in found.effective_roles(vhost)]
 
     def scope_of(self, caller: Caller) -> str:
@@ -216,16 +177,17 @@ class Accounts:
         """
         scope = self._scopes.get(caller.principal)
         if scope is None:
-            if (user := self._users.get(caller.user)) is None:
-                return caller.principal
+            if (user := self.acting_user(caller.user)) is None:
+                return principal_of(caller.account, caller.vhost)
             if len(self._scopes) >= limits.SESSIONS_MAX:
                 self._scopes.clear()
-            scope = self._scopes[caller.principal] = caller.principal + (f":{user.created}" if user.created else "")
+            generation = f":{user.created}" if user.created else ""
+            scope = self._scopes[caller.principal] = principal_of(caller.account, caller.vhost) + generation
         return scope
 
     def has_role(self, user: str, role: str) -> bool:
         """Return whether the user exists and has the role in the default virtual host."""
-        found = self._users.get(user)
+        found = self.acting_user(user)
         return found is not None and role in found.roles
 
     def is_last_root(self, user: User) -> bool:
@@ -243,7 +205,7 @@ class Accounts:
 
     def grants_of(self, user: str, vhost: int) -> Grants:
         """Return the effective permissions of an existing user. They are cached until the user changes."""
-        found = self._users[user]
+        found = self._token_users.get(user) or self._users[user]
         grants = found.grants.get(vhost)
         if grants is None:
             grants = found.grants[vhost] = found.build_grants(vhost)
@@ -289,6 +251,29 @@ class Accounts:
         user.grants.pop(vhost, None)
         forget_results()
 
+    def set_identities(self, user: User, identities: tuple[Identity, ...]) -> None:
+        """Replace the identities of a user by some that no other user has."""
+        for each in user.identities:
+            del self._bound[each]
+        self._users.changes(user.name).identities = tuple(dict.fromkeys(identities))
+        self._bound.update(dict.fromkeys(identities, user))
+
+    def put_token_user(self, user: TokenUser) -> None:
+        """Add or replace a token user."""
+        self.remove_token_user(user.name)
+        user.resolve_roles(self._roles)
+        self._token_users[user.name] = user
+        self.scope_bytes += user.size_bytes
+
+    def remove_token_user(self, name: str) -> None:
+        """Remove the token user of this name, if there is one."""
+        if (user := self._token_users.pop(name, None)) is not None:
+            self.scope_bytes -= user.size_bytes
+
+    def _resolve_token_roles(self) -> None:
+        for user in self._token_users.values():
+            user.resolve_roles(self._roles)
+
     def leave_vhost(self, vhost: int) -> None:
         """Remove all assignments and permissions in a virtual host that is deleted."""
         for user in self:
@@ -306,6 +291,7 @@ class Accounts:
             for role in assigned.values():
                 role.user_count -= 1
         self.expression_bytes -= user.expression_bytes
+        self.set_identities(user, ())
         self._users.remove(user.name)
         self._scopes.clear()
 
@@ -313,12 +299,14 @@ class Accounts:
         """Add a role whose name is free."""
         self._roles[role.name] = role
         self._created.put(role.name, role)
+        self._resolve_token_roles()
 
     def replace_role(self, role: Role) -> None:
         """Replace the role of the same name, also for the users that have it."""
         role.user_count = self._roles[role.name].user_count
         self._roles[role.name] = role
         self._created.put(role.name, role)
+        self._resolve_token_roles()
         for user in self:
             for assigned in user.assignments:
                 if role.name in assigned:
@@ -329,6 +317,7 @@ class Accounts:
         """Remove a role that no user has."""
         del self._roles[role.name]
         self._created.remove(role.name)
+        self._resolve_token_roles()
 
     def assign(self, user: User, role: Role, vhost: int = DEFAULT_VHOST) -> None:
         """Give a user a role that it does not have in a virtual host."""
@@ -357,6 +346,8 @@ class Accounts:
         user.has_active_tags, user.is_provisioned = stored.has_active_tags, stored.is_provisioned
         user.permissions, user.revision = dict(stored.permissions), stored.revision
         self.expression_bytes += user.expression_bytes
+        user.identities = stored.identities
+        self._bound.update(dict.fromkeys(user.identities, user))
         user.roles = {name: self._roles[name] for name in stored.roles}
         user.other_roles = {vhost: {name: self._roles[name] for name in names} for vhost, names in stored.other_roles}
         for assigned in user.assignments:
@@ -400,6 +391,7 @@ class Accounts:
                 user_counts[role.name] += 1
         assert {name: role.user_count for name, role in self._roles.items()} == user_counts
         assert self.expression_bytes == sum(user.expression_bytes for user in self)
+        assert self._bound == {each: user for user in self for each in user.identities}
         assert len(self._users) <= limits.USERS_MAX
         assert self.created_roles() <= limits.ROLES_MAX
         if self.is_bootstrapped:

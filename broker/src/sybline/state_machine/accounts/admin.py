@@ -7,8 +7,9 @@ from sybline import limits
 from sybline.role_names import ROLE_PREFIX
 from sybline.state_machine import versions
 from sybline.state_machine.access import authenticate, authorise, forbidden, unlist
-from sybline.state_machine.accounts import login, roles
+from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
+from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AssignRole,
@@ -21,6 +22,7 @@ from sybline.state_machine.commands import (
     DeleteUser,
     RenewPasswordHash,
     ReplaceRole,
+    SetIdentities,
     SetPassword,
     UnassignRole,
 )
@@ -138,8 +140,8 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
     return change
 
 
-def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decision:
-    """Decide SetPassword. Only a user with ROOT may set the password of another user with ROOT."""
+def _find_for_new_login(state: State, command: SetPassword | SetIdentities) -> User | Rejected:
+    """Return the user whose way to log in changes. Only a user with ROOT may change that of a user with ROOT."""
     for action in SET_PASSWORD_NEEDS:
         rejected = authorise(state, command.caller, action, ())
         if rejected is not None:
@@ -149,6 +151,29 @@ def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decis
         return Rejected(Reason.USER_NOT_FOUND, command.username)
     if roles.ROOT in user.roles and not _is_root(state, command.caller):
         return forbidden(Action.CHANGE_PASSWORD, command.username)
+    return user
+
+
+def decide_set_identities(state: State, _meta: Meta, command: SetIdentities) -> Decision:
+    """Decide which identities log in as a user (J-1)."""
+    user = _find_for_new_login(state, command)
+    if isinstance(user, Rejected):
+        return user
+    if (rejected := identity_login.check_unbound(state, user.name, command.identities)) is not None:
+        return rejected
+
+    def change() -> AnyReply:
+        identity_login.bind(state, user, command.identities)
+        return Done()
+
+    return change
+
+
+def decide_set_password(state: State, meta: Meta, command: SetPassword) -> Decision:
+    """Decide SetPassword."""
+    user = _find_for_new_login(state, command)
+    if isinstance(user, Rejected):
+        return user
 
     def change() -> AnyReply:
         # An owner notices a password that it has not set by the new epoch (M-4).
@@ -290,6 +315,7 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
             state.ownership.end_hold(user.name)
         if is_new:
             accounts.assign(user, role, vhost)
+            identity_login.end_if_disabled(state, user)
         return Done()
 
     return change

@@ -8,7 +8,9 @@ from typing import Final
 
 from sybline.state_machine.accounts.expressions import EVERYTHING, NO_PERMISSIONS, VhostPermissions, expand
 from sybline.state_machine.accounts.roles import Entities, Rule
+from sybline.state_machine.accounts.scopes import ScopedTopics
 from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, Action
+from sybline.state_machine.commands import TopicExpressions
 from sybline.state_machine.patterns.matcher import SearchCost, compile_pattern
 
 _ALL: Final = Entities((ANY,))
@@ -83,7 +85,9 @@ class Grants(dict[str, Grant]):
         """The sets of the rules are shared, to save memory with many large roles. `user` fills in `{username}`."""
         self.tags = frozenset(tags)
         self.expressions = permissions.expressions
-        self.topics = {exchange: expand(each, user) for exchange, each in permissions.topics.items()}
+        self.topics: dict[str, TopicExpressions] | ScopedTopics = {
+            exchange: expand(each, user) for exchange, each in permissions.topics.items()
+        }
         self._costs: dict[str, SearchCost] = {}
         allows = {action.value: [_ALL] for action in ADMINISTRATOR_ACTIONS if ADMINISTRATOR in self.tags}
         denies: dict[str, list[Entities]] = {}

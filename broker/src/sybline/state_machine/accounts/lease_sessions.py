@@ -34,12 +34,20 @@ def _decide_first_lease(state: State, command: LeaseMessages) -> Decision:
     evicted = make_room(state, caller.user)
     if isinstance(evicted, Rejected):
         return evicted
+    evicted = [
+        each for each in evicted if each.login is None or each.consumer != login.consumer
+    ]  # It needs its parent.
+    if not evicted and (rejected := check_session_limits(state, caller.user)) is not None:
+        return rejected
 
     def change() -> AnyReply:
         end(state, evicted)
         state.sessions.use(login.consumer, state.now_ms)
         parent = sessions.get(login.consumer)
-        if parent is not None and parent.connection is not None:  # It lasts as long as its connection (S-13).
+        if parent is not None and parent.login is not None:  # It ends with that session, which may be renewed (J-3).
+            session = sessions.open(caller.user, caller.consumer, parent=login.consumer)
+            until_ms = state.now_ms + (limits.TTL_MS_MAX if parent.connection else limits.STREAM_SESSION_MS)
+        elif parent is not None and parent.connection is not None:  # It lasts as long as its connection (S-13).
             session, until_ms = sessions.open(caller.user, caller.consumer, parent=login.consumer), parent.live_until_ms
         else:
             session, until_ms = sessions.open(caller.user, caller.consumer), state.now_ms + limits.STREAM_SESSION_MS

@@ -5,13 +5,13 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 
 from sybline.state_machine import access
-from sybline.state_machine.accounts.accounts import User
 from sybline.state_machine.accounts.expressions import NO_PERMISSIONS, VhostPermissions, needs_of, needs_to_publish
 from sybline.state_machine.accounts.grants import ADMINISTRATOR_ACTIONS
 from sybline.state_machine.accounts.sessions import Session
+from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, KEY_ACTIONS, Action
-from sybline.state_machine.commands import Caller, ConnectionInfo, Permission
-from sybline.state_machine.names import DEFAULT_VHOST, principal_of
+from sybline.state_machine.commands import Caller, ConnectionInfo, Identity, Permission
+from sybline.state_machine.names import DEFAULT_VHOST, account_of, principal_of
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -26,6 +26,7 @@ class ListedUser(Struct, frozen=True):
     permissions: VhostPermissions = NO_PERMISSIONS
     inactive_tags: tuple[str, ...] = ()
     has_active_tags: bool = False
+    identities: tuple[Identity, ...] = ()
 
 
 class ListedRole(Struct, frozen=True):
@@ -84,6 +85,7 @@ def show_user(state: State, user: User, vhost: int) -> ListedUser:
         user.permissions_in(vhost),
         user.inactive_tags,
         user.has_active_tags,
+        user.identities,
     )
 
 
@@ -103,7 +105,7 @@ def sessions(state: State, user: str) -> Iterator[ListedSession]:
             queues = state.holders.get(session.consumer, {}).values()
             held = (_held(queue, session.consumer) for queue in sorted(queues, key=lambda queue: queue.name))
             yield ListedSession(
-                session.user,
+                account_of(session.user),
                 session.consumer,
                 session.live_until_ms,
                 session.used_ms,
@@ -119,7 +121,7 @@ def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
         session = state.sessions.get(session.parent)
     if session is None or session.connection is None:
         return None
-    return ListedConnection(session.consumer, session.connection, session.user, session.vhost)
+    return ListedConnection(session.consumer, session.connection, account_of(session.user), session.vhost)
 
 
 def _held(queue: Queue, consumer: bytes) -> Held | None:
@@ -134,7 +136,7 @@ def _held(queue: Queue, consumer: bytes) -> Held | None:
 
 def joined_permissions(state: State, user: str, vhost: int) -> tuple[Permission, ...]:
     """Return the merged permissions of an existing user's roles and tags, one per action."""
-    found = state.accounts.user(user)
+    found = state.accounts.acting_user(user)
     assert found is not None
     allowed: dict[str, dict[str, None]] = {}
     denied: dict[str, dict[str, None]] = {}

@@ -7,9 +7,10 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, authorise, may_connect
+from sybline.state_machine.access import admits, authenticate, authorise
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.sessions import Session
+from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     CloseSession,
@@ -18,7 +19,7 @@ from sybline.state_machine.commands import (
     RenewSession,
 )
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.names import DEFAULT_VHOST, TOKEN_ACCOUNT_PREFIX
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.leases import leasing, subscriptions
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
@@ -38,7 +39,7 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     if user is None or user.epoch != command.credential_epoch:
         return Rejected(Reason.INVALID_LOGIN)
     _check_fresh(state, command)
-    if command.connection is not None and (rejected := _check_vhost(state, command)) is not None:
+    if command.connection is not None and (rejected := check_vhost(state, user, command.vhost)) is not None:
         return rejected
     resumed = _resumable(state, command)
     evicted = make_room(state, command.username) if resumed is None else []
@@ -65,12 +66,12 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
     return change
 
 
-def _check_vhost(state: State, command: OpenSession) -> Rejected | None:
+def check_vhost(state: State, user: User, vhost: int) -> Rejected | None:
     """Return a rejection unless the user may connect to the virtual host, and that has room (V-3, V-4)."""
-    if not may_connect(state, command.username, command.vhost):
+    if not admits(state, user, vhost):
         return Rejected(Reason.VHOST_NOT_FOUND)
-    most = state.vhosts[command.vhost].settings.max_connections
-    if most is not None and state.sessions.connection_counts[command.vhost] >= most:
+    most = state.vhosts[vhost].settings.max_connections
+    if most is not None and state.sessions.connection_counts[vhost] >= most:
         return Rejected(Reason.LIMIT, VHOST_CONNECTIONS, (most,))
     return None
 
@@ -87,7 +88,7 @@ def _resumable(state: State, command: OpenSession) -> Session | None:
     session = state.sessions.of_token(command.resume_token_hash)
     if session is None or session.user != command.username or session.ends_ms <= state.now_ms:
         return None
-    return session
+    return session if session.login is None else None
 
 
 def _sessions_per_user(state: State) -> int:
@@ -118,9 +119,8 @@ def make_room(state: State, user: str) -> list[Session] | Rejected:
     sessions = state.sessions
     candidates = sessions.of_user(user) if sessions.count_of(user) >= _sessions_per_user(state) else sessions
     count = max(1, len(candidates) // _EVICTED_SHARE) if state.version >= versions.FLEET_LIMITS else 1
-    free = (
-        each for each in candidates if not (each.connection or each.parent or _leases_anything(state, each.consumer))
-    )
+    alone = (each for each in candidates if not (each.connection or each.parent or sessions.children_of(each.consumer)))
+    free = (each for each in alone if not _leases_anything(state, each.consumer))
     return nsmallest(count, free, key=lambda session: session.used_ms) or rejected
 
 
@@ -168,11 +168,12 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
     """Decide EndSessions (S-11). Ending one's own sessions needs no permission."""
     caller = command.caller
     rejected = authenticate(state, caller)
-    if rejected is None and command.username != caller.user:
+    if rejected is None and command.username != caller.account:
         rejected = authorise(state, caller, Action.DELETE_USER, ())
     if rejected is not None:
         return rejected
-    if state.accounts.user(command.username) is None:
+    is_subject = state.version >= versions.IDENTITY_LOGINS and command.username.startswith(TOKEN_ACCOUNT_PREFIX)
+    if state.accounts.user(command.username) is None and not is_subject:
         return Rejected(Reason.USER_NOT_FOUND, command.username)
     ended = tuple(
         each
@@ -186,7 +187,7 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
     def change() -> AnyReply:
         for consumer in singles:
             _remember_end(state, command.username, consumer)
-        if not command.consumer:
+        if not (command.consumer or is_subject):
             state.outside.cut(command.username, state.now_ms, spared=caller.consumer)
         end(state, ended)
         return Moved(len(ended))
@@ -204,7 +205,7 @@ def decide_renew_session(state: State, meta: Meta, command: RenewSession) -> Dec
         return Rejected(Reason.UNAUTHENTICATED)
 
     def change() -> AnyReply:
-        until_ms = state.now_ms + command.token_ms
+        until_ms = min(state.now_ms + command.token_ms, session.deadline_ms)
         state.sessions.extend(session, command.token_hash, until_ms)
         return SessionOpened(session.consumer, session.tokens[command.token_hash], resumed=True)
 
@@ -227,14 +228,19 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
     for number, session in enumerate(ended):
         # Ticks remove the others, which nobody can use.
         if number >= _ENDED_AT_ONCE_MAX and state.version >= versions.DEFERRED_SESSION_CLEANUP:
-            for each in (*state.sessions.children_of(session.consumer), session):
-                if each.tokens and state.sessions.get(each.consumer) is not None:
-                    state.sessions.revoke(each)
+            _revoke(state, session)
             continue
         for each in (*state.sessions.children_of(session.consumer), session):
             if state.sessions.get(each.consumer) is not None:  # It may have gone with its connection already.
                 state.sessions.revoke(each)
                 left -= _end(state, each, left, counted=counted)
+
+
+def _revoke(state: State, session: Session) -> None:
+    """Make a session and those of its consumers unusable, and due for a tick."""
+    for each in (*state.sessions.children_of(session.consumer), session):
+        if each.tokens and state.sessions.get(each.consumer) is not None:
+            state.sessions.revoke(each)
 
 
 def end_lapsed_connections(state: State) -> None:
@@ -263,6 +269,8 @@ def expire(state: State, now_ms: int, budget: int) -> int:
             break
         used += 1
         if session.ends_ms <= now_ms:
+            if session.login is not None:  # Its consumers end with it, and the expiry is no failed attempt (J-3).
+                _revoke(state, session)
             used += _end(state, session, budget - used, counted=bool(session.tokens))
         else:
             sessions.schedule(session, session.next_end_ms(now_ms))
@@ -288,6 +296,8 @@ def _end(state: State, session: Session, budget: int, *, counted: bool) -> int:
         state.sessions.schedule(session, state.now_ms + 1)
     elif session.consumer not in state.holders:
         state.sessions.remove(session)
+        if session.login is not None:
+            state.accounts.remove_token_user(session.user)
         state.retries.forget(session.consumer)
         if not is_external(session.consumer):  # An external session may continue.
             state.accounts.operations.forget(session.consumer)

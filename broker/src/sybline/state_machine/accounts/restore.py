@@ -17,6 +17,7 @@ def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decis
     def change() -> AnyReply:
         for user in state.accounts:
             login.end_all(state, user.name)
+        login.end(state, [each for each in state.sessions if each.login is not None])
         if command.password is not None and state.accounts.is_bootstrapped:
             _make_administrator(state, command.username, command.password, meta.index)
         if state.version >= OwnedUser.fields_since["is_held"]:

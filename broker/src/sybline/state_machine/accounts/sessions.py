@@ -14,14 +14,16 @@ from typing import ClassVar, Final, TypeVar
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine.commands import ConnectionInfo
+from sybline.state_machine.commands import ConnectionInfo, VerifiedLogin
+from sybline.state_machine.names import account_of
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
-from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 
 USE_GRAIN_MS: Final = 1_000  # The use of a busy session is recorded at this interval.
 _Key = TypeVar("_Key", str, bytes)
+_NEVER_MS: Final = 2**64
 _STALE_DUES: Final = 1024
 _SESSIONS_PER_PAGE: Final = 256
 
@@ -39,31 +41,46 @@ class SessionsPage(Stored, frozen=True):
     connections: tuple[tuple[bytes, ConnectionInfo], ...] = ()  # By consumer.
     parents: tuple[tuple[bytes, bytes], ...] = ()  # By consumer.
     vhosts: tuple[tuple[bytes, int], ...] = ()  # By consumer, for the connections outside the default one.
-    fields_since: ClassVar = {"uses": 2, "connections": 3, "parents": 3, "vhosts": 4}
+    logins: tuple[tuple[bytes, tuple[VerifiedLogin, int]], ...] = ()  # By consumer, each with its deadline.
+    fields_since: ClassVar = {"uses": 2, "connections": 3, "parents": 3, "vhosts": 4, "logins": IDENTITY_LOGINS}
 
 
 class Session:
     """One login and all logins that resumed it."""
 
-    __slots__ = ("connection", "consumer", "due_ms", "live_until_ms", "parent", "tokens", "used_ms", "user", "vhost")
+    __slots__ = (
+        "connection",
+        "consumer",
+        "deadline_ms",
+        "due_ms",
+        "live_until_ms",
+        "login",
+        "parent",
+        "tokens",
+        "used_ms",
+        "user",
+        "vhost",
+    )
 
     def __init__(
         self, user: str, consumer: bytes, connection: ConnectionInfo | None, parent: bytes, vhost: int
     ) -> None:
         self.user = user
         self.vhost = vhost  # That of its connection. Any other session acts wherever its calls say.
-        self.parent = parent  # For a consumer of a connection, the session of that connection.
+        self.parent = parent  # For a consumer of a connection or of an identity, the session that it ends with.
         self.connection = connection  # If it is set, the session lasts as long as its member process renews it (S-13).
         self.consumer = consumer
         self.tokens: dict[bytes, int] = {}  # Maps a token's SHA-256 to its expiry in log time, oldest first.
         self.live_until_ms = 0  # When the last token expires.
+        self.login: VerifiedLogin | None = None  # It is set unless a password has opened the session.
+        self.deadline_ms = _NEVER_MS  # When `login` expires. No token outlasts it (J-3).
         self.used_ms = 0  # The time of its last command, within USE_GRAIN_MS, or 0 if unknown.
         self.due_ms = 0  # No later than the next expiry of a token or of the session.
 
     @property
     def ends_ms(self) -> int:
         """When the session is deleted unless a login resumes it (S-4). A session without tokens is due at once."""
-        return self.live_until_ms + limits.RESUME_WINDOW_MS if self.tokens else 0
+        return min(self.live_until_ms + limits.RESUME_WINDOW_MS, self.deadline_ms) if self.tokens else 0
 
     def next_end_ms(self, now_ms: int) -> int:
         """Return when the next token expires or, if none is left, when the session does."""
@@ -91,7 +108,7 @@ class Sessions:
         # Returns the session of a consumer, live or within its resume window. A method would cost every message.
         self.get: Callable[[bytes], Session | None] = self._by_consumer.get
         self._by_token: dict[bytes, Session] = {}
-        self._by_user: dict[str, dict[bytes, Session]] = {}
+        self._by_user: dict[str, dict[bytes, Session]] = {}  # By account.
         self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
         self._children: dict[bytes, dict[bytes, Session]] = {}  # The sessions of their consumers, by connection.
         self._dues: list[tuple[int, bytes]] = []  # heap of (due_ms, consumer), and stale entries
@@ -115,11 +132,11 @@ class Sessions:
 
     def of_user(self, user: str) -> tuple[Session, ...]:
         """Return the sessions of a user, in the order in which they were opened."""
-        return tuple(self._by_user.get(user, {}).values())
+        return tuple(self._by_user.get(account_of(user), {}).values())
 
     def count_of(self, user: str) -> int:
         """Return how many sessions a user has."""
-        return len(self._by_user.get(user, ()))
+        return len(self._by_user.get(account_of(user), ()))
 
     def connections_of(self, process: bytes) -> Collection[Session]:
         """Return the sessions of the connections of a member process, in the order in which they were opened."""
@@ -141,7 +158,7 @@ class Sessions:
 
     def _index(self, session: Session) -> None:
         self._by_consumer[session.consumer] = session
-        self._by_user.setdefault(session.user, {})[session.consumer] = session
+        self._by_user.setdefault(account_of(session.user), {})[session.consumer] = session
         if session.connection is not None:
             self._connected.setdefault(session.consumer[-PROCESS_BYTES:], {})[session.consumer] = session
             self.connection_counts[session.vhost] += 1
@@ -160,6 +177,12 @@ class Sessions:
         next_end_ms = session.next_end_ms(now_ms)
         if not session.due_ms or next_end_ms < session.due_ms:
             self.schedule(session, next_end_ms)
+
+    def set_login(self, session: Session, login: VerifiedLogin, deadline_ms: int) -> None:
+        """Give a session a newer JWT or certificate. Call `accept` next."""
+        self._rows.changes(session.consumer)
+        session.login, session.deadline_ms = login, deadline_ms
+        session.tokens = {each: min(until_ms, deadline_ms) for each, until_ms in session.tokens.items()}
 
     def use(self, consumer: bytes, now_ms: int) -> None:
         """Record that the consumer's session, if it has one, is not idle (S-8)."""
@@ -190,7 +213,7 @@ class Sessions:
         self._rows.remove(session.consumer)
         del self._by_consumer[session.consumer]
         self._forget_tokens(session)
-        _unindex(self._by_user, session.user, session)
+        _unindex(self._by_user, account_of(session.user), session)
         if session.connection is not None:
             _unindex(self._connected, session.consumer[-PROCESS_BYTES:], session)
             self.connection_counts[session.vhost] -= 1
@@ -267,7 +290,7 @@ class Sessions:
         for consumer, session in self._by_consumer.items():
             assert consumer, "no session has an empty consumer id (N-7)"
             assert session.consumer == consumer
-            assert self._by_user[session.user][consumer] is session
+            assert self._by_user[account_of(session.user)][consumer] is session
             assert len(session.tokens) <= limits.TOKENS_PER_SESSION_MAX
             assert session.live_until_ms == max(session.tokens.values(), default=0)
             assert all(self._by_token[token_hash] is session for token_hash in session.tokens)
@@ -289,7 +312,10 @@ def _encode(rows: dict[bytes, Session]) -> bytes:
     connections = tuple((key, session.connection) for key, session in rows.items() if session.connection is not None)
     parents = tuple((key, session.parent) for key, session in rows.items() if session.parent)
     vhosts = tuple((key, session.vhost) for key, session in rows.items() if session.vhost)
-    page = SessionsPage([], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections, parents, vhosts)
+    logins = tuple((key, (each.login, each.deadline_ms)) for key, each in rows.items() if each.login is not None)
+    page = SessionsPage(
+        [], [], [], [], [], [], column_bytes(uses) if any(uses) else b"", connections, parents, vhosts, logins
+    )
     for session in rows.values():
         page.consumers.append(session.consumer)
         page.users.append(session.user)
@@ -306,11 +332,14 @@ def _decode(page: bytes) -> Iterator[tuple[bytes, Session]]:
     uses = column_from(KEYS, stored.uses) if stored.uses else [0] * len(stored.consumers)
     rows = zip(stored.consumers, stored.users, stored.dues, stored.token_counts, uses, strict=True)
     connections, parents, vhosts = dict(stored.connections), dict(stored.parents), dict(stored.vhosts)
+    logins = dict(stored.logins)
     for consumer, user, due_ms, token_count, used_ms in rows:
         session = Session(
             user, consumer, connections.get(consumer), parents.get(consumer, b""), vhosts.get(consumer, 0)
         )
         session.used_ms = used_ms
+        if consumer in logins:
+            session.login, session.deadline_ms = logins[consumer]
         session.due_ms = due_ms
         session.tokens.update(islice(tokens, token_count))
         session.live_until_ms = max(session.tokens.values(), default=0)

@@ -1,6 +1,6 @@
 """The base of all commands, and the values that several of them carry."""
 
-from sybline.state_machine.names import QueueKey, principal_of, queue_key, split_principal
+from sybline.state_machine.names import QueueKey, account_of, principal_of, queue_key, split_principal
 from sybline.state_machine.versions import Stored
 
 
@@ -13,6 +13,11 @@ class Caller(Stored, frozen=True):
     @property
     def user(self) -> str:
         return split_principal(self.principal)[0]
+
+    @property
+    def account(self) -> str:
+        """Return the name that listings show, and under which it owns things. Permissions depend on `user`."""
+        return account_of(self.user)
 
     @property
     def vhost(self) -> int:
@@ -42,6 +47,13 @@ class PasswordHash(Stored, frozen=True):
     def is_imported(self) -> bool:
         """Return whether another broker made it. Such a hash has neither costs nor a pepper (U-6)."""
         return self.scheme != "scrypt"
+
+
+class Identity(Stored, frozen=True):
+    """Whom a JWT or a client certificate names."""
+
+    issuer: str  # A URL, or one of the names in `sybline.identities`.
+    subject: str
 
 
 class Owner(Stored, frozen=True):

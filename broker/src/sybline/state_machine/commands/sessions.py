@@ -2,7 +2,8 @@
 
 from typing import ClassVar, TypeAlias
 
-from sybline.state_machine.commands.base import Caller, Command
+from sybline.state_machine import versions
+from sybline.state_machine.commands.base import Caller, Command, Identity
 from sybline.state_machine.versions import Stored
 
 
@@ -56,4 +57,56 @@ class RenewSession(Command, frozen=True, tag=51):
     since = 2
 
 
-SessionCommand: TypeAlias = OpenSession | CloseSession | EndSessions | RenewSession
+class Scope(Stored, frozen=True):
+    """One of RabbitMQ's scopes. Each part is a regular expression for a whole name, and may contain `{vhost}`."""
+
+    access: str  # "configure", "write" or "read"
+    vhost: str
+    name: str
+    key: str  # For the routing keys of topic exchanges.
+
+
+class TokenPermissions(Stored, frozen=True):
+    """What the claims of a token allow a subject that is bound to no user (J-2)."""
+
+    account: str  # See `names.account_of`.
+    scopes: tuple[Scope, ...]
+    tags: tuple[str, ...]
+    roles: tuple[tuple[int, str], ...]  # Each has its virtual host. A role need not exist.
+    default_vhost: str  # The state does not know this name.
+
+
+class VerifiedLogin(Stored, frozen=True):
+    """What a member has read from a valid JWT or certificate."""
+
+    identity: Identity
+    expires_at_ms: int  # Unix time.
+    permissions: TokenPermissions | None = None  # With None, the identity needs a user.
+
+
+class OpenIdentitySession(Command, frozen=True, tag=52):
+    """Log in as an identity, or renew its session (J-1 to J-4). The other fields are those of OpenSession."""
+
+    login: VerifiedLogin
+    valid_ms: int  # The session ends after this time, unless another such command renews it.
+    token_hash: bytes
+    consumer: bytes  # If it is empty, the command must resume a session.
+    token_ms: int
+    resume_token_hash: bytes = b""  # It may equal `token_hash`.
+    connection: ConnectionInfo | None = None
+    vhost: int = 0
+    since = versions.IDENTITY_LOGINS
+
+
+class SetIdentities(Command, frozen=True, tag=53):
+    """Replace the identities that log in as a user (J-1)."""
+
+    caller: Caller
+    username: str
+    identities: tuple[Identity, ...]
+    since = versions.IDENTITY_LOGINS
+
+
+SessionCommand: TypeAlias = (
+    OpenSession | CloseSession | EndSessions | RenewSession | OpenIdentitySession | SetIdentities
+)

@@ -113,6 +113,9 @@ class Stream(RequestReader):
     def time_remaining(self) -> float | None:
         return None if self._ends_s is None else max(0.0, self._ends_s - self._owner.shared.loop.time())
 
+    def auth_context(self) -> dict[str, list[bytes]]:
+        return {"x509_pem_cert": [self._owner.wire.read_certificate()]}
+
     def peer(self) -> str:
         return self._owner.wire.peer
 

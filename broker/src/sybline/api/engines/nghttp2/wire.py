@@ -67,6 +67,10 @@ class GrpcWire(asyncio.Protocol):
         else:
             self._tls = TlsStream(self._context, self._transport, self._lane)
 
+    def read_certificate(self) -> bytes:
+        """Return the client's certificate as PEM, or b"" if it has sent none."""
+        return b"" if self._tls is None else self._tls.read_certificate()
+
     def eof_received(self) -> None:
         self.abort()  # Otherwise the transport stays open until the client has read everything.
 

@@ -37,8 +37,8 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
         return forbidden(Action.GET_MESSAGES, queue.name)
     if (queue.subscribers is None and not command.is_sole) or command.consumer in state.subscribed:
         return Done(changed=False)
-    subscribers = queue.subscribers or Subscribers(caller.user)
-    subscription = Subscriber(caller.user, command.name, command.consumer, is_sole=command.is_sole)
+    subscribers = queue.subscribers or Subscribers(caller.account)
+    subscription = Subscriber(caller.account, command.name, command.consumer, is_sole=command.is_sole)
     others = len(subscribers.line) - (subscription.identity in subscribers.line)
     allows_one = command.is_sole or subscribers.has_sole or _has_one_subscription(queue)
     if is_locked_for(queue, caller) or (allows_one and others):
@@ -108,7 +108,7 @@ def is_locked_for(queue: Queue, caller: Caller) -> bool:
     if not queue.options.exclusive:
         return False
     subscribers = _subscribers(queue)
-    return subscribers.declared_by != caller.user or subscribers.connection not in (b"", caller.consumer)
+    return subscribers.declared_by != caller.account or subscribers.connection not in (b"", caller.consumer)
 
 
 def _has_one_subscription(queue: Queue) -> bool:
@@ -168,7 +168,7 @@ def track(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> N
     """Begin to track the consumers of a queue if its policy says so, and restart its idle time."""
     if queue.subscribers is None and queue.tracks_consumers:
         queue.changes()
-        queue.subscribers = Subscribers(caller.user)
+        queue.subscribers = Subscribers(caller.account)
         session = state.sessions.get(caller.consumer)
         if queue.options.exclusive and session is not None and session.connection is not None:
             queue.subscribers.connection = caller.consumer

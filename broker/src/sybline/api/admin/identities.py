@@ -1,0 +1,105 @@
+"""The methods of sybline.v1.Accounts that bind identities to users, and explain tokens."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from sybline import limits
+from sybline.api.admin.permissions import show_permissions
+from sybline.auth.claims import ClaimedPermissions, LoginRejectedError, check_name
+from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.errors import Word
+from sybline.service.member import MemberServices
+from sybline.service.validation import check_user_name, invalid
+from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
+from sybline.state_machine.accounts.listing import ListedUser
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Identity, SetIdentities
+from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.replies import Rejected
+from sybline.v1 import accounts_pb2 as pb
+
+_SERVICE_ACCOUNT: Final = re.compile(rf"{SERVICE_ACCOUNT_PREFIX}[a-z0-9-]+:[a-z0-9.-]+")
+
+
+class IdentityMethods:
+    """The handlers."""
+
+    def __init__(self, services: MemberServices) -> None:
+        self._api_context, self._gate, self._accounts = services.api_context, services.gate, services.accounts
+
+    async def set_identities(self, call: Call, request: pb.SetIdentitiesRequest) -> bytes:
+        """Replace the identities that log in as a user (J-1)."""
+        check_user_name(request.username)
+        command = SetIdentities(call.caller, request.username, read_identities(self._api_context, request.identities))
+        await self._accounts.change_user(call, command, *SET_PASSWORD_NEEDS)
+        return b""
+
+    async def explain_token(self, call: Call, request: pb.ExplainTokenRequest) -> bytes:
+        """Return what a token would be allowed, or why it is rejected."""
+        await self._gate.catch_up(call)
+        self._gate.check(call, Action.LIST_ACCOUNTS)
+        try:
+            token = await self._gate.identities.read_token(request.token)
+        except LoginRejectedError as error:
+            return pb.ExplainTokenResponse(reason=str(error)).SerializeToString()
+        left_ms = max(0, token.expires_at_ms - self._api_context.clock.wall_ms())
+        response = pb.ExplainTokenResponse(identity=show_identity(token.identity), expires_in_ms=left_ms)
+        found = self._api_context.machine().preview_login(self._gate.identities.describe(token))
+        if isinstance(found, Rejected):
+            response.reason = found.subject
+        else:
+            self._add_permissions(response, found, token.claimed)
+        return response.SerializeToString()
+
+    def _add_permissions(
+        self, response: pb.ExplainTokenResponse, found: Mapping[int, ListedUser], claimed: ClaimedPermissions | None
+    ) -> None:
+        user, names = found[DEFAULT_VHOST], self._api_context.vhost_names()
+        response.accepted, response.username = True, user.name
+        response.tags.extend(each for each in user.tags if each not in user.inactive_tags)
+        for number in sorted(found, key=names.__getitem__):
+            if (there := found[number]).roles or there.permissions.expressions:
+                response.vhosts.add(vhost=names[number], roles=there.roles, **show_permissions(there.permissions))
+        if claimed is not None and user.identities:  # A bound subject has only the permissions of its user.
+            response.ignored.extend((*claimed.used, *claimed.ignored, *(each.value for each in claimed.roles)))
+        elif claimed is not None:
+            response.scopes.extend(claimed.used)
+            response.ignored.extend((*claimed.ignored, *self._list_missing(claimed)))
+
+    def _list_missing(self, claimed: ClaimedPermissions) -> Iterator[str]:
+        roles = self._api_context.machine().role_names()
+        for each in claimed.roles:
+            if each.role not in roles:
+                yield f"{each.value} (there is no role {each.role})"
+            elif self._api_context.find_vhost(each.vhost) is None:
+                yield f"{each.value} (there is no virtual host {each.vhost})"
+
+
+def show_identity(identity: Identity) -> pb.Identity:
+    """Return an identity as the API has it."""
+    return pb.Identity(issuer=identity.issuer, subject=identity.subject)
+
+
+def read_identities(api_context: ApiContext, given: Sequence[pb.Identity]) -> tuple[Identity, ...]:
+    """Validate the identities in a request."""
+    if len(given) > limits.IDENTITIES_PER_USER_MAX:
+        raise invalid("identities", "a user has at most {} identities", limits.IDENTITIES_PER_USER_MAX)
+    trusted = () if api_context.tokens is None else api_context.tokens.issuers
+    default = next((each.keys.name for each in trusted if each.keys.name != KUBERNETES), "")
+    return tuple(_check(Identity(each.issuer or default, each.subject)) for each in given)
+
+
+def _check(identity: Identity) -> Identity:
+    if not identity.issuer:
+        raise invalid("identities", "subject {} needs an issuer, because oidc.issuer is not set", identity.subject)
+    try:
+        check_name(identity.issuer, "an issuer")
+        check_name(identity.subject, "a subject")
+    except LoginRejectedError as error:
+        raise invalid("identities", "{}", Word(error)) from error
+    if identity.issuer == KUBERNETES and not _SERVICE_ACCOUNT.fullmatch(identity.subject):
+        raise invalid("identities", "{} is not like system:serviceaccount:NAMESPACE:NAME", identity.subject)
+    return identity

@@ -1,0 +1,133 @@
+"""Reads permissions from the claims of a verified token: RabbitMQ's scopes, and groups that stand for roles."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, unquote
+
+from sybline import limits
+from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
+from sybline.state_machine.accounts.scopes import VHOST_VARIABLE, fill_in_vhost, list_widest_expressions
+from sybline.state_machine.commands import Expressions, Scope
+from sybline.state_machine.names import TOKEN_ACCOUNT_PREFIX
+from sybline.state_machine.patterns.matcher import compile_pattern
+
+_SPECIAL: Final = re.compile(r"(\*+|\{[^{}*]+\})")
+_SCOPE_CHARACTERS_MAX: Final = 2 * limits.JWT_BYTES_MAX  # Of all scopes, after their variables are replaced.
+
+
+class LoginRejectedError(Exception):
+    """A token or a certificate is not accepted. The text is the exact cause, for administrators only."""
+
+
+class KeysUnavailableError(LoginRejectedError):
+    """This member has not reached the issuer since it started. Another member may have the keys."""
+
+
+class RoleMapping(NamedTuple):
+    """A value of the roles claim, and the role that it stands for."""
+
+    value: str
+    role: str
+    vhost: str  # It is empty for the default one.
+
+
+class ClaimedPermissions(NamedTuple):
+    account: str
+    scopes: tuple[Scope, ...]
+    tags: tuple[str, ...]
+    roles: tuple[RoleMapping, ...]
+    used: tuple[str, ...]  # The scopes that have an effect, as the token has them.
+    ignored: tuple[str, ...]  # The scopes and the values of the roles claim that have none.
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimRules:
+    """The settings that say what the claims of the OpenID Connect provider mean."""
+
+    scope_prefix: str
+    scopes_claim: str
+    username_claim: str
+    roles_claim: str
+    roles: Sequence[RoleMapping]
+
+    def read(self, claims: Mapping[str, Any], subject: str) -> ClaimedPermissions:
+        """Return what a token allows, or raise LoginRejectedError if that exceeds a limit."""
+        name = next(_find_texts(claims, self.username_claim), subject)
+        check_name(name, self.username_claim)
+        texts = (*_find_texts(claims, "scope"), *_find_texts(claims, self.scopes_claim))
+        parsed = {each: self._parse(each, claims) for text in texts for each in text.split()}
+        scopes = tuple(each for each in parsed.values() if isinstance(each, Scope))
+        _check_cost(scopes)
+        groups = dict.fromkeys(_find_texts(claims, self.roles_claim))
+        roles = tuple(each for each in self.roles if each.value in groups)
+        mapped = {each.value for each in roles}
+        return ClaimedPermissions(
+            account_named(name),
+            scopes,
+            tuple(each for each in parsed.values() if isinstance(each, str)),
+            roles,
+            tuple(text for text, found in parsed.items() if found),
+            (*(text for text, found in parsed.items() if not found), *(each for each in groups if each not in mapped)),
+        )
+
+    def _parse(self, text: str, claims: Mapping[str, Any]) -> Scope | str | None:
+        """Return a scope, a tag, or None for a scope that is malformed or meant for another service."""
+        kind, _, rest = text.removeprefix(self.scope_prefix).partition(":")
+        if not text.startswith(self.scope_prefix) or not rest:
+            return None
+        if kind == "tag":
+            return rest
+        if kind not in Expressions.__struct_fields__ or len(parts := rest.split("/")) not in (2, 3):
+            return None
+        return Scope(kind, *(_translate(each, claims) for each in [*parts, "*"][:3]))
+
+
+def account_named(name: str) -> str:
+    """Return the account of a token's name. No stored user can have it, because of the colon."""
+    return TOKEN_ACCOUNT_PREFIX + quote(name, safe="@+|=")
+
+
+def check_name(name: str, claim: str) -> None:
+    """Raise LoginRejectedError unless a text can identify a client."""
+    if not name.isprintable() or not 0 < len(name.encode()) <= limits.SUBJECT_BYTES_MAX:
+        raise LoginRejectedError(f"{claim} must have 1 to {limits.SUBJECT_BYTES_MAX} bytes of printable text")
+
+
+def _find_texts(claims: Mapping[str, Any], path: str) -> Iterator[str]:
+    """Yield the strings of a claim. Dots lead into objects, unless a claim has the whole name, as URLs do."""
+    found: Any = claims
+    for key in [path] if path in claims else path.split("."):
+        found = found.get(key) if isinstance(found, Mapping) else None
+    return (each for each in (found if isinstance(found, list) else [found]) if isinstance(each, str) and each)
+
+
+def _translate(pattern: str, claims: Mapping[str, Any]) -> str:
+    """Return the regular expression for a part of a scope. A claim that a variable names is matched literally."""
+    parts = []
+    for number, part in enumerate(_SPECIAL.split(pattern)):
+        if part.startswith("*"):
+            parts.append(EVERYTHING)
+        elif part == VHOST_VARIABLE:
+            parts.append(part)
+        elif number % 2 and isinstance(value := claims.get(part[1:-1]), str):
+            parts.append(escape_name(value[: limits.QUEUE_NAME_BYTES_MAX + 1]))  # A longer one matches no name.
+        else:
+            parts.append(escape_name(unquote(part)))
+    return "".join(parts)
+
+
+def _check_cost(scopes: Sequence[Scope]) -> None:
+    """Apply joins these scopes for any virtual host, and every result must be within the limits of expressions."""
+    longest = fill_in_vhost(scopes, "v" * limits.VHOST_NAME_BYTES_MAX)
+    if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:
+        raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters with their variables replaced")
+    names, keys = list_widest_expressions(longest)
+    try:
+        for each in names:
+            compile_pattern(each)
+        for each in keys:
+            compile_pattern(each, limits.TOPIC_EXPRESSION_WEIGHT_MAX)
+    except ValueError as error:
+        raise LoginRejectedError(f"the scopes cannot be joined into one expression: {error}") from error

@@ -1,0 +1,54 @@
+"""Reads the identity from a client certificate that the TLS handshake has verified."""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from cryptography import x509
+
+from sybline.auth.claims import LoginRejectedError, check_name
+from sybline.identities import CERTIFICATES
+from sybline.state_machine.commands import Identity, VerifiedLogin
+from sybline.tls.signing import names_of
+
+_ALTERNATIVE_NAMES: Final[dict[str, Any]] = {
+    "dns": x509.DNSName,
+    "email": x509.RFC822Name,
+    "uri": x509.UniformResourceIdentifier,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class CertificateReader:
+    """Applies the setting `tls.client_login`."""
+
+    name_from: str
+    peer_identities: Sequence[str]
+    own_certificates: Callable[[], Iterable[bytes]]  # Returns the current ones of this member, as PEM.
+
+    def read(self, pem: bytes) -> VerifiedLogin:
+        """Return the login of a certificate, or raise LoginRejectedError."""
+        try:
+            certificate = x509.load_pem_x509_certificate(pem)
+            names, uris = _list_names(certificate, self.name_from), _list_names(certificate, "uri")
+        except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
+            raise LoginRejectedError(f"the certificate cannot be parsed: {error}") from error
+        if not names:
+            raise LoginRejectedError(f"the certificate has no {self.name_from}")
+        # A member's certificate for clients need not have the URI of members.
+        own = (_list_names(x509.load_pem_x509_certificate(each), self.name_from) for each in self.own_certificates())
+        if any(uri in self.peer_identities or uri.startswith("sybline:") for uri in uris) or any(
+            names[0] in each for each in own
+        ):
+            raise LoginRejectedError(f"the certificate of {names[0]!a} is that of a member")
+        check_name(names[0], self.name_from)
+        return VerifiedLogin(Identity(CERTIFICATES, names[0]), int(certificate.not_valid_after_utc.timestamp() * 1000))
+
+
+def _list_names(certificate: x509.Certificate, kind: str) -> list[str]:
+    if kind == "distinguished_name":
+        return [certificate.subject.rfc4514_string()]
+    if kind == "common_name":
+        return [str(each.value) for each in certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)]
+    names = names_of(certificate)
+    return [] if names is None else list(map(str, names.get_values_for_type(_ALTERNATIVE_NAMES[kind])))

@@ -1,0 +1,146 @@
+"""Verifies JWTs against the issuers that a member trusts (ADR-0033).
+
+Before its signature is verified, a token only selects among the configured issuers and their keys.
+"""
+
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+import jwt
+import msgspec
+
+from sybline import limits
+from sybline.auth.claims import ClaimedPermissions, ClaimRules, KeysUnavailableError, LoginRejectedError, check_name
+from sybline.auth.https import show
+from sybline.auth.signing_keys import ALGORITHMS, KeyCache, SigningKey
+from sybline.auth.tokens import hash_token
+from sybline.clock import Clock
+from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
+from sybline.state_machine.commands import Identity
+from sybline.util.turn_budget import UNDER_WAY
+
+_SKEW_MS: Final = 10_000  # An issuer's clock may be ahead by this much. An expiry gets no such grace.
+_TIME_S_MAX: Final = 10**12
+_CACHED_MAX: Final = 512  # A bearer token comes with every request.
+_UNVERIFIED: Final[Any] = {"verify_signature": False}
+
+
+@dataclass(frozen=True, slots=True)
+class Issuer:
+    """A trusted issuer."""
+
+    keys: KeyCache
+    audience: str
+    rules: ClaimRules | None = None  # With None, its subjects must be bound to users.
+    outlives_token: bool = False  # An AMQP connection stays open after its token has expired.
+
+
+class VerifiedToken(NamedTuple):
+    issuer: Issuer
+    identity: Identity
+    expires_at_ms: int
+    claimed: ClaimedPermissions | None
+
+
+class TokenVerifier:
+    """The issuers, and the tokens that were verified last."""
+
+    def __init__(self, issuers: Sequence[Issuer], clock: Clock) -> None:
+        self.issuers = issuers
+        self._clock = clock
+        self._cached: OrderedDict[bytes, tuple[VerifiedToken, tuple[SigningKey, ...]]] = OrderedDict()
+
+    async def verify(self, token: str) -> VerifiedToken:
+        """Return what a token says, or raise LoginRejectedError."""
+        if len(token) > limits.JWT_BYTES_MAX:
+            raise LoginRejectedError(f"the token has {len(token)} bytes, and the limit is {limits.JWT_BYTES_MAX}")
+        digest = hash_token(token)
+        verified, keys = self._cached.get(digest, (None, None))
+        if verified is None or keys is not verified.issuer.keys.keys:
+            await UNDER_WAY.wait_for_turn()
+            verified = await self._verify_new(token)
+            self._cached[digest] = verified, verified.issuer.keys.keys
+            if len(self._cached) > _CACHED_MAX:
+                self._cached.popitem(last=False)
+        if (ago_ms := self._clock.wall_ms() - verified.expires_at_ms) >= 0:
+            raise LoginRejectedError(f"the token of {show(verified.identity.subject)} expired {ago_ms // 1000} s ago")
+        return verified
+
+    async def _verify_new(self, token: str) -> VerifiedToken:
+        header, claims = _parse(token)
+        if header.get("alg") not in ALGORITHMS:
+            raise LoginRejectedError(f"the algorithm {show(header.get('alg'))} is none of {', '.join(ALGORITHMS)}")
+        issuer = self._select(claims)
+        try:
+            _check_signature(token, header, issuer.keys)
+        except LoginRejectedError:  # The issuer may have a new key.
+            await issuer.keys.refresh_on_demand()
+            await UNDER_WAY.wait_for_turn()
+            _check_signature(token, header, issuer.keys)
+        return self._read_claims(claims, issuer)
+
+    def _select(self, claims: Mapping[str, Any]) -> Issuer:
+        """Kubernetes is recognised by its subjects, because its URL is unknown until the API server has responded."""
+        named = claims.get("iss")
+        own = next((each for each in self.issuers if each.keys.name == named != KUBERNETES), None)
+        if str(claims.get("sub")).startswith(SERVICE_ACCOUNT_PREFIX):
+            for each in self.issuers:
+                if each.keys.name == KUBERNETES and (own is None or each.keys.issuer == named):
+                    return each
+        if own is None:
+            trusted = ", ".join(each.keys.name for each in self.issuers)
+            raise LoginRejectedError(f"the issuer {show(named)} is not trusted; trusted: {trusted}")
+        return own
+
+    def _read_claims(self, claims: Mapping[str, Any], issuer: Issuer) -> VerifiedToken:
+        if claims.get("iss") != issuer.keys.issuer:
+            raise LoginRejectedError(f"the issuer {show(claims.get('iss'))} is not {show(issuer.keys.issuer)}")
+        if not isinstance(subject := claims.get("sub", claims.get("client_id")), str):
+            raise LoginRejectedError("the token has neither sub nor client_id")
+        check_name(subject, "sub")
+        about, audience = f"the token of {show(subject)}", claims.get("aud")
+        if issuer.audience not in (audience if isinstance(audience, list) else [audience]):
+            raise LoginRejectedError(f"{about} has the audience {show(audience)}, not {show(issuer.audience)}")
+        expires_at_ms = _read_time_ms(claims.get("exp"), f"{about} has no valid exp")
+        early_ms = _read_time_ms(claims.get("nbf", 0), f"{about} has an invalid nbf") - self._clock.wall_ms()
+        if early_ms > _SKEW_MS:
+            raise LoginRejectedError(f"{about} is not valid yet: its nbf is in {early_ms // 1000} s")
+        claimed = None if issuer.rules is None else issuer.rules.read(claims, subject)
+        return VerifiedToken(issuer, Identity(issuer.keys.name, subject), expires_at_ms, claimed)
+
+
+def _parse(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the unverified header and claims. msgspec rejects the lone surrogates that no log entry could hold."""
+    try:
+        parts = jwt.api_jws.decode_complete(token, options=_UNVERIFIED)
+        return parts["header"], msgspec.json.decode(parts["payload"], type=dict[str, Any])
+    except (jwt.PyJWTError, msgspec.DecodeError, ValueError, RecursionError):
+        raise LoginRejectedError("the token is no well-formed JWT") from None
+
+
+def _check_signature(token: str, header: Mapping[str, Any], cache: KeyCache) -> None:
+    if not cache.issuer:
+        raise KeysUnavailableError(f"this member has no keys of {cache.name}: {cache.problem}")
+    algorithm, kid = header["alg"], header.get("kid")
+    keys = [each.key for each in cache.keys if algorithm in each.algorithms and (not kid or each.kid in (kid, None))]
+    if not keys:
+        stale = f"; the last refresh failed: {cache.problem}" if cache.problem else ""
+        raise LoginRejectedError(f"{cache.name} has no key {show(kid)} for {algorithm}{stale}")
+    if not any(_is_signed_by(token, key, algorithm) for key in keys):
+        raise LoginRejectedError(f"the signature does not match the key {show(kid)} of {cache.name}")
+
+
+def _is_signed_by(token: str, key: Any, algorithm: str) -> bool:
+    try:
+        jwt.api_jws.decode_complete(token, key, [algorithm])
+    except jwt.PyJWTError:
+        return False
+    return True
+
+
+def _read_time_ms(seconds: object, problem: str) -> int:
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds < _TIME_S_MAX:
+        raise LoginRejectedError(problem)
+    return int(seconds * 1000)

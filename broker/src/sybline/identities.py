@@ -1,0 +1,21 @@
+"""How members, clients and the operator recognise a JWT, and name the issuers that have no URL."""
+
+import re
+from typing import Final
+
+KUBERNETES: Final = "kubernetes"  # The issuer of ServiceAccounts. A binding survives a move to another cluster.
+CERTIFICATES: Final = "x509"  # The issuer of the names in client certificates.
+SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
+# Login metadata that asks for a login by certificate. Without it, a proxy such as the console would lend its own.
+CERTIFICATE_LOGIN_KEY: Final = "syb-certificate-login"
+_JWT: Final = re.compile(r"\s*e[wy][\w-]{10,}\.[\w-]+\.[\w-]*\s*", re.ASCII)
+
+
+def is_jwt(secret: str) -> bool:
+    """Return whether a password or a bearer token has the form of a JWT."""
+    return _JWT.fullmatch(secret) is not None
+
+
+def service_account_subject(namespace: str, name: str) -> str:
+    """Return the subject in the tokens of a ServiceAccount."""
+    return f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"

@@ -1,0 +1,163 @@
+"""Logins by JWT and by client certificate, for all adapters (ADR-0033).
+
+A rejected client gets one error whatever the cause, and the member's log has the cause. Failures are not throttled,
+because a signature cannot be guessed.
+"""
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sybline import limits
+from sybline.auth.claims import KeysUnavailableError, LoginRejectedError
+from sybline.auth.tokens import hash_token, new_consumer
+from sybline.identities import is_jwt
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.error_mapping import rejection_error
+from sybline.service.errors import CallError, call_error
+from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, TokenPermissions, VerifiedLogin
+from sybline.state_machine.replies import Reason, Rejected, SessionOpened
+from sybline.util.rate_limited_warnings import RateLimitedWarnings
+
+if TYPE_CHECKING:
+    from sybline.auth.issuers import VerifiedToken
+
+_REJECTED: Final = "the token or certificate was not accepted; the member's log has the cause"
+_LOGGED_CAUSES_MAX: Final = 100  # In each interval of `RateLimitedWarnings`.
+_FOREVER_MS: Final = limits.TTL_MS_MAX
+
+
+class Proof(NamedTuple):
+    """A verified token or certificate."""
+
+    login: VerifiedLogin
+    outlives_token: bool = False  # See `Issuer`.
+
+
+class IdentityLogins:
+    """Unless stated otherwise, a method raises a CallError if the client is not accepted."""
+
+    def __init__(self, api_context: ApiContext) -> None:
+        self._api_context = api_context
+        self._log = api_context.log
+        self._machine = api_context.machine
+        self._warnings = RateLimitedWarnings(lines_max=_LOGGED_CAUSES_MAX)
+
+    def is_token(self, secret: str) -> bool:
+        """Return whether to take a secret as a JWT. Without an issuer, a password may look like one."""
+        return self._api_context.tokens is not None and is_jwt(secret)
+
+    # --- verification ---
+    async def verify_token(self, call: Call, token: str) -> Proof:
+        """Verify a JWT."""
+        return await self._admit_token(call, await self._verify(call, token))
+
+    async def _verify(self, call: Call, token: str) -> "VerifiedToken":
+        try:
+            return await self.read_token(token)
+        except LoginRejectedError as error:
+            raise self._reject(call, error) from None
+
+    async def read_token(self, token: str) -> "VerifiedToken":
+        """Return what a JWT says, or raise LoginRejectedError."""
+        if self._api_context.tokens is None:
+            raise LoginRejectedError("this member trusts no issuer: set oidc.issuer or service_accounts.audience")
+        return await self._api_context.tokens.verify(token.strip())
+
+    async def _admit_token(self, call: Call, token: "VerifiedToken") -> Proof:
+        if token.claimed is not None and any(each.vhost for each in token.claimed.roles):
+            await self._log.barrier(deadline_s=call.remaining_s())  # The virtual host may have just been created.
+        return await self._admit(call, Proof(self.describe(token), token.issuer.outlives_token))
+
+    def describe(self, token: "VerifiedToken") -> VerifiedLogin:
+        """Return the part of a token that enters the log. This raises nothing."""
+        context, permissions = self._api_context, None
+        if (claimed := token.claimed) is not None:
+            found = ((context.find_vhost(each.vhost), each.role) for each in claimed.roles)
+            roles = tuple((vhost, role) for vhost, role in found if vhost is not None)
+            permissions = TokenPermissions(claimed.account, claimed.scopes, claimed.tags, roles, context.default_vhost)
+        return VerifiedLogin(token.identity, token.expires_at_ms, permissions)
+
+    async def verify_certificate(self, call: Call, pem: bytes) -> Proof:
+        """Take the identity from the certificate of a TLS connection, which is b"" if it has none."""
+        try:
+            if self._api_context.certificates is None:
+                raise LoginRejectedError("logins by certificate are off: set tls.client_login")
+            if not pem:
+                raise LoginRejectedError(
+                    "there is no client certificate; the engine grpcio needs tls.client_auth: required"
+                )
+            login = self._api_context.certificates.read(pem)
+            if login.expires_at_ms <= self._api_context.clock.wall_ms():  # A connection may be older than that.
+                raise LoginRejectedError(f"the certificate of {login.identity.subject!a} has expired")
+        except LoginRejectedError as error:
+            raise self._reject(call, error) from None
+        return await self._admit(call, Proof(login))
+
+    async def _admit(self, call: Call, proof: Proof) -> Proof:
+        """Any pod can get a valid token, so one without a user must not cost a log entry."""
+        if self._machine().check_login(proof.login) is not None:
+            await self._log.barrier(deadline_s=call.remaining_s())
+            if (rejected := self._machine().check_login(proof.login)) is not None:
+                raise self.report(call, proof, rejected)
+        return proof
+
+    # --- sessions ---
+    async def find_caller(self, call: Call, token: str) -> Caller:
+        """Authenticate a call that carries a JWT. All calls with one JWT share a session, which the first one opens."""
+        verified = await self._verify(call, token)
+        # No client can send a token with this hash, so every call is verified, and notices a withdrawn key.
+        token_hash = b"jwt" + hash_token(token.strip())
+        call.session_token = token_hash, None
+        caller = self._machine().caller_of(token_hash, None)
+        return caller or await self.open_session(call, await self._admit_token(call, verified), token_hash, token_hash)
+
+    async def open_session(self, call: Call, proof: Proof, token_hash: bytes, resume_token_hash: bytes) -> Caller:
+        """Open a session with a token, or renew the one that has the older token (J-4)."""
+        token_ms, left_ms = self._api_context.settings.token_ms(), self._left_ms(proof)
+        command = OpenIdentitySession(proof.login, left_ms, token_hash, new_consumer(), token_ms, resume_token_hash)
+        return await self._propose(call, proof, command)
+
+    def build_connect(self, proof: Proof, info: ConnectionInfo, vhost: int, consumer: bytes) -> OpenIdentitySession:
+        """Return the command that opens the session of a connection, whose id acts as its token."""
+        valid_ms = _FOREVER_MS if proof.outlives_token else self._left_ms(proof)
+        return OpenIdentitySession(proof.login, valid_ms, consumer, consumer, _FOREVER_MS, b"", info, vhost)
+
+    async def renew_connection(self, call: Call, token: str) -> Proof:
+        """Give the caller's connection the expiry and the permissions of a newer JWT of its subject (J-4)."""
+        proof, own = await self.verify_token(call, token), call.caller.consumer
+        valid_ms = _FOREVER_MS if proof.outlives_token else self._left_ms(proof)
+        await self._propose(call, proof, OpenIdentitySession(proof.login, valid_ms, own, b"", _FOREVER_MS, own))
+        return proof
+
+    def has_expired(self, proof: Proof) -> bool:
+        """Return whether a connection has outlasted its token or certificate."""
+        return not (proof.outlives_token or self._left_ms(proof))
+
+    def _left_ms(self, proof: Proof) -> int:
+        return max(0, min(_FOREVER_MS, proof.login.expires_at_ms - self._api_context.clock.wall_ms()))
+
+    async def _propose(self, call: Call, proof: Proof, command: OpenIdentitySession) -> Caller:
+        reply = await self._log.propose(command, deadline_s=call.remaining_s())
+        if isinstance(reply, Rejected):
+            raise self.report(call, proof, reply)
+        assert isinstance(reply, SessionOpened)
+        if (caller := self._machine().session_caller(reply.consumer)) is None:
+            raise self.report(call, proof, Rejected(Reason.INVALID_LOGIN, "its session has ended at once"))
+        return caller
+
+    # --- rejections ---
+    def report(self, call: Call, proof: Proof, rejected: Rejected) -> CallError:
+        """Log why the state machine has rejected a login, and return the error for the client."""
+        if rejected.reason not in (Reason.INVALID_LOGIN, Reason.VHOST_NOT_FOUND):
+            return rejection_error(rejected)
+        identity, why = proof.login.identity, rejected.subject or "it has no scope or role in the virtual host"
+        return self._reject(call, LoginRejectedError(f"{identity.subject!a} of {identity.issuer}: {why}"))
+
+    def _reject(self, call: Call, error: LoginRejectedError) -> CallError:
+        self._warnings.warn("login_rejected", address=call.source(), reason=str(error))
+        self._api_context.metrics.login_failed()
+        if isinstance(error, KeysUnavailableError):
+            return call_error(
+                "UNAVAILABLE", "this member cannot verify tokens now", reason="NOT_APPLIED", retry_after_s=1.0
+            )
+        return call_error("UNAUTHENTICATED", _REJECTED, reason="INVALID_LOGIN")

@@ -1,0 +1,138 @@
+"""Sessions that a JWT or a client certificate opens, and the binding of such identities to users (J-1 to J-5).
+
+A member has verified the token or the certificate. Apply decides who that is, so log order settles a race between a
+login and a change of the binding.
+"""
+
+from msgspec import structs
+
+from sybline import limits
+from sybline.identities import CERTIFICATES
+from sybline.state_machine.access import admits
+from sybline.state_machine.accounts import login
+from sybline.state_machine.accounts.roles import DENY
+from sybline.state_machine.accounts.sessions import Session
+from sybline.state_machine.accounts.users import TokenUser, User
+from sybline.state_machine.commands import Identity, OpenIdentitySession, VerifiedLogin
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.names import token_user_name
+from sybline.state_machine.queues.leases import subscriptions
+from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
+from sybline.state_machine.replies import AnyReply, Reason, Rejected, SessionOpened
+from sybline.state_machine.state import State
+
+
+def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:
+    """Return whom a login acts as. A token user is not in the state yet, and is named as its account.
+
+    The subject of the rejection says why, for the member's log.
+    """
+    accounts, identity = state.accounts, verified.identity
+    user = accounts.bound_user(identity)
+    if user is None and identity.issuer == CERTIFICATES:
+        user = accounts.user(identity.subject)
+    if user is None and verified.permissions is not None:
+        user = TokenUser(verified.permissions.account, verified.permissions, state.vhost_name)
+        user.resolve_roles(accounts.roles_by_name)
+    if user is None:
+        return Rejected(Reason.INVALID_LOGIN, "it is bound to no user")
+    return Rejected(Reason.INVALID_LOGIN, f"user {user.name} is disabled") if DENY in user.roles else user
+
+
+def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentitySession) -> Decision:
+    """Decide a new session, or a new expiry and new permissions for the one that it resumes."""
+    user, sessions = find_user(state, command.login), state.sessions
+    if isinstance(user, Rejected):
+        return user
+    resumed = _resumable(state, command)
+    if isinstance(user, TokenUser):
+        user.name = token_user_name(user.name, meta.index) if resumed is None else resumed.user
+    rejected = _check_new(state, command, user) if resumed is None else _check_renewal(state, resumed, user)
+    if (rejected := rejected or _check_size(state, user)) is not None:
+        return rejected
+    ended = login.make_room(state, user.name) if resumed is None else []
+    if isinstance(ended, Rejected):
+        return ended
+    if (expired := sessions.of_token(command.token_hash)) is not None and expired is not resumed:
+        ended.append(expired)  # The same bearer token had a session that no tick has removed yet.
+
+    def change() -> AnyReply:
+        now_ms, verified = state.now_ms, command.login
+        login.end(state, ended)
+        session = resumed or sessions.open(user.name, command.consumer, command.connection, vhost=command.vhost)
+        if resumed is None and command.connection is not None:
+            subscriptions.renew_process(state, command.consumer[-PROCESS_BYTES:])
+        if isinstance(user, TokenUser):
+            state.accounts.put_token_user(user)
+        else:
+            verified = structs.replace(verified, permissions=None)
+        expires_ms = now_ms + min(command.token_ms, command.valid_ms)
+        sessions.set_login(session, verified, now_ms + command.valid_ms)
+        sessions.accept(session, command.token_hash, expires_ms, now_ms)
+        sessions.use(session.consumer, now_ms)
+        return SessionOpened(session.consumer, expires_ms, resumed is not None)
+
+    return change
+
+
+def _resumable(state: State, command: OpenIdentitySession) -> Session | None:
+    """A change of the binding ends sessions, so one of the same identity also has the same user."""
+    session = state.sessions.of_token(command.resume_token_hash)
+    if session is None or session.login is None or session.ends_ms <= state.now_ms:
+        return None
+    return session if session.login.identity == command.login.identity else None
+
+
+def _check_new(state: State, command: OpenIdentitySession, user: User) -> Rejected | None:
+    if not command.consumer:
+        return Rejected(Reason.INVALID_LOGIN, "the connection has expired, or belongs to another subject")
+    if not command.token_hash or state.sessions.get(command.consumer) is not None:
+        raise ValueError("the token is empty, or the consumer identity is in use")
+    return None if command.connection is None else login.check_vhost(state, user, command.vhost)
+
+
+def _check_renewal(state: State, session: Session, user: User) -> Rejected | None:
+    return (
+        None if session.connection is None or admits(state, user, session.vhost) else Rejected(Reason.VHOST_NOT_FOUND)
+    )
+
+
+def _check_size(state: State, user: User) -> Rejected | None:
+    """A renewal that does not grow always fits. The sessions of one subject are taken to be of one size."""
+    before = state.accounts.acting_user(user.name)
+    if not isinstance(user, TokenUser) or (isinstance(before, TokenUser) and user.size_bytes <= before.size_bytes):
+        return None
+    if user.size_bytes * state.sessions.count_of(user.name) > limits.SUBJECT_SCOPE_BYTES_MAX:
+        return Rejected(Reason.LIMIT, "bytes in the scopes of a subject", (limits.SUBJECT_SCOPE_BYTES_MAX,))
+    if state.accounts.scope_bytes + user.size_bytes > limits.ALL_SCOPE_BYTES_MAX:
+        return Rejected(Reason.LIMIT, "bytes in the scopes of all sessions", (limits.ALL_SCOPE_BYTES_MAX,))
+    return None
+
+
+def load_token_users(state: State) -> None:
+    """Derive the token users from the sessions of a checkpoint."""
+    for session in state.sessions:
+        if session.login is not None and session.login.permissions is not None:
+            state.accounts.put_token_user(TokenUser(session.user, session.login.permissions, state.vhost_name))
+
+
+# --- bindings ---
+def check_unbound(state: State, username: str, identities: tuple[Identity, ...]) -> Rejected | None:
+    """Return a rejection if another user has one of these identities."""
+    for each in identities:
+        if (other := state.accounts.bound_user(each)) is not None and other.name != username:
+            return Rejected(Reason.IDENTITY_BOUND, each.subject, (other.name,))
+    return None
+
+
+def bind(state: State, user: User, identities: tuple[Identity, ...]) -> None:
+    """Replace the identities of a user, and end the sessions of those that come or go (J-5)."""
+    if changed := {*user.identities} ^ {*identities}:
+        state.accounts.set_identities(user, identities)
+        login.end(state, [each for each in state.sessions if each.login is not None and each.login.identity in changed])
+
+
+def end_if_disabled(state: State, user: User) -> None:
+    """End the sessions that identities have opened, if their user has the role DENY (J-5)."""
+    if DENY in user.roles:
+        login.end(state, [each for each in state.sessions.of_user(user.name) if each.login is not None])

@@ -1,0 +1,66 @@
+"""Joins the scopes of a token into the expressions and topic permissions that `Grants` evaluates (J-2)."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from sybline.state_machine.accounts.expressions import EVERYTHING, NOTHING, escape_name, matches
+from sybline.state_machine.commands import Expressions, Scope, TopicExpressions
+
+VHOST_VARIABLE: Final = "{vhost}"
+_CACHED_EXCHANGES_MAX: Final = 16
+
+
+def _join(parts: Iterable[str]) -> str:
+    unique = dict.fromkeys(parts)
+    if EVERYTHING in unique:
+        return EVERYTHING
+    return f"^(?:{'|'.join(unique)})$" if unique else NOTHING
+
+
+def fill_in_vhost(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
+    """Replace the variable for the virtual host."""
+    literal = escape_name(vhost)
+    return [
+        Scope(each.access, *(part.replace(VHOST_VARIABLE, literal) for part in (each.vhost, each.name, each.key)))
+        for each in scopes
+    ]
+
+
+def select_scopes(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
+    """Return the scopes that apply in a virtual host."""
+    return [each for each in fill_in_vhost(scopes, vhost) if matches(_join([each.vhost]), vhost)]
+
+
+def join_names(scopes: Sequence[Scope]) -> Expressions:
+    """Return the expressions that allow what any of the scopes does."""
+    return Expressions(
+        *(_join(each.name for each in scopes if each.access == a) for a in Expressions.__struct_fields__)
+    )
+
+
+def list_widest_expressions(scopes: Sequence[Scope]) -> tuple[list[str], list[str]]:
+    """Return expressions for names and for keys that cost at least as much as any that these scopes can lead to."""
+    groups = [[each for each in scopes if each.access == access] for access in Expressions.__struct_fields__]
+    names = [_join(each.name for each in group if each.name != EVERYTHING) for group in groups]
+    keys = [_join(each.key for each in group if each.key != EVERYTHING) for group in groups]
+    return [*names, _join(each.vhost for each in scopes if each.vhost != EVERYTHING)], keys
+
+
+class ScopedTopics:
+    """The topic permissions of scopes. Unlike those of a user, they name their exchanges by patterns."""
+
+    __slots__ = ("_found", "_scopes")
+
+    def __init__(self, scopes: Sequence[Scope]) -> None:
+        self._scopes = scopes
+        self._found: dict[str, TopicExpressions] = {}
+
+    def get(self, exchange: str) -> TopicExpressions:
+        """Return the keys that are allowed on an exchange. Without a scope for it, only roles decide."""
+        if exchange not in self._found:
+            if len(self._found) >= _CACHED_EXCHANGES_MAX:
+                self._found.clear()
+            scopes = [each for each in self._scopes if matches(_join([each.name]), exchange)]
+            write, read = ([each.key for each in scopes if each.access == a] or [EVERYTHING] for a in ("write", "read"))
+            self._found[exchange] = TopicExpressions(_join(write), _join(read), "")
+        return self._found[exchange]

@@ -1,0 +1,82 @@
+"""A client certificate as a login, at a real member."""
+
+import asyncio
+from pathlib import Path
+
+import pika
+import pytest
+from pika.credentials import ExternalCredentials
+from pika.exceptions import AMQPConnectionError
+
+import sybline
+from sybline.cli.main import main
+from sybline.tls.files import TlsFiles
+from tests.support.certificates import IDENTITY, Authority, Pair, client_context, write_material
+from tests.support.channels import Trust
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.integration]
+
+
+@pytest.mark.parametrize(
+    ("engine", "client_auth", "name_from"),
+    [("auto", "required", "none"), ("nghttp2", "optional", "common_name"), ("grpcio", "required", "common_name")],
+)
+async def test_a_certificate_logs_in_only_if_configured_and_never_that_of_a_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, engine: str, client_auth: str, name_from: str
+) -> None:
+    authority = Authority()
+    own, admin = authority.issue(common_name="member"), authority.issue(identity="", common_name=ADMIN)
+    write_material(tmp_path / "tls", own, authority)
+    tls = {
+        "enabled": "true",
+        "directory": str(tmp_path / "tls"),
+        "peer_identity": IDENTITY,
+        "client_auth": client_auth,
+        "client_login": name_from,
+    }
+    settings = {f"SYBLINE_TLS__{key.upper()}": value for key, value in tls.items()} | {"SYBLINE_GRPC__ENGINE": engine}
+    monkeypatch.delenv("SYB_PASSWORD", raising=False)
+
+    def by_amqp(pair: Pair) -> bool:
+        options = pika.SSLOptions(client_context(tmp_path, authority, pair=pair), "127.0.0.1")
+        try:
+            pika.BlockingConnection(
+                pika.ConnectionParameters(
+                    "127.0.0.1", cluster[1].amqp_port, "/", ExternalCredentials(), ssl_options=options
+                )
+            ).close()
+        except AMQPConnectionError:
+            return False
+        return True
+
+    async def by_grpc(files: TlsFiles, password: str = "") -> bool:
+        try:
+            async with sybline.connect(
+                cluster[1].address, password=password, ca=files.ca, certificate=(files.certificate, files.key)
+            ):
+                return True
+        except sybline.AuthenticationError:
+            return False
+
+    async def logs_in(pair: Pair) -> set[bool]:
+        return {await asyncio.to_thread(by_amqp, pair), await by_grpc(write_material(tmp_path / "c", pair, authority))}
+
+    trust = Trust(authority.pem, admin.certificate, admin.key)
+    with Cluster(tmp_path / "cluster", members=1, settings=settings, trust=trust, amqp=True) as cluster:
+        await cluster.start_and_wait()
+        files = write_material(tmp_path / "admin", admin, authority)
+        assert await logs_in(admin) == {name_from != "none"}
+        assert [await by_grpc(files, each) for each in (ADMIN_PASSWORD, "wrong")] == [True, False]
+        if name_from == "none":
+            return
+        shop = authority.issue(identity="", common_name="The shop")
+        assert await logs_in(shop) == {False}
+        connection = (
+            f"--server {cluster[1].address} --ca {files.ca} --cert {files.certificate} --key {files.key} --by-cert"
+        )
+        names = ["--certificate-name", "The shop", "--certificate-name", "member"]
+        assert await asyncio.to_thread(main, ["users", "set-identities", ADMIN, *names, *connection.split()]) == 0
+        assert await logs_in(shop) == {True}
+        for pair in (own, authority.issue(common_name=ADMIN), authority.issue(identity="", common_name="member")):
+            assert await logs_in(pair) == {False}

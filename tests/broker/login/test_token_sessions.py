@@ -1,0 +1,184 @@
+"""Expiry and renewal, and the clients that read a token file."""
+
+import asyncio
+from pathlib import Path
+
+import grpc
+import kombu
+import pytest
+
+import sybline
+from sybline.cli.main import main
+from sybline.client import login
+from sybline.state_machine.commands import AssignRole, SetClock
+from tests.broker.login.login_site import WORKER, Site, serving_logins
+from tests.support.amqp import Channel
+from tests.support.client import Client
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.examples import receive
+from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.slow
+
+
+async def hold_message(site: Site, token: str) -> Channel:
+    await site.rest.log_in()
+    await site.rest.publish("q", "x")
+    channel = await site.amqp.channel("", password=token)
+    await channel.call("basic.consume", queue="q")
+    assert (await channel.receive()).name == "basic.deliver"
+    return channel
+
+
+async def test_a_connection_ends_at_expiry_unless_it_is_renewed(site: Site) -> None:
+    channel = await hold_message(site, site.provider.token(2))
+    await channel.client.control.call("connection.updatesecret", new_secret=site.provider.token(5), reason="")
+    site.api.log.advance(4)
+    await channel.call("queue.declare", queue="q", passive=True)
+    assert await site.rest.counts("q") == (0, 1)
+    site.api.log.advance(1)
+    assert await site.rest.counts("q") == (1, 0)
+    closed = await channel.client.wait_for_end()
+    assert (closed["reply_code"], "has expired" in closed["reply_text"]) == (320, True)
+
+
+async def test_new_scopes_apply_to_the_open_channels_of_only_that_connection(site: Site) -> None:
+    channels = [await site.amqp.channel("", password=site.provider.token()) for _ in range(2)]
+    for each in channels:
+        await each.call("confirm.select")
+        each.publish("q")
+        await each.receive()
+    narrow = site.provider.token(scope="sybline.read:*/*")
+    await channels[0].client.control.call("connection.updatesecret", new_secret=narrow, reason="")
+    for each in channels:
+        each.publish("q")
+    assert [(await each.receive()).name for each in channels] == ["channel.close", "basic.ack"]
+
+
+async def test_a_renewal_needs_a_valid_token_of_the_same_subject(site: Site) -> None:
+    token = site.provider.token
+    for secret in (token(sub="bob"), token(aud="other"), token(0), token(scope=None), ADMIN_PASSWORD):
+        client = await site.amqp.connect("", token())
+        assert (await client.control.ask("connection.updatesecret", new_secret=secret, reason=""))["reply_code"] == 530
+
+
+async def test_a_service_account_may_outlive_its_token_but_not_its_user(tmp_path: Path) -> None:
+    async with serving_logins(tmp_path, service_accounts={"outlive_token": True}) as site:
+        await site.bind("worker", "CONSUMER")
+        channel = await hold_message(site, site.kubernetes.token(2, sub=WORKER))
+        other = await site.amqp.connect("", site.provider.token(2))
+        site.api.log.advance(3)
+        assert (await other.wait_for_end())["reply_code"] == 320
+        await channel.call("queue.declare", queue="q", passive=True)
+        assert await site.rest.counts("q") == (0, 1)
+        site.api.log.apply(AssignRole(site.api.admin, "worker", "DENY"))
+        assert await site.rest.counts("q") == (1, 0)
+        assert (await channel.client.wait_for_end())["reply_code"] == 320
+
+
+async def test_no_session_outlasts_its_jwt(site: Site) -> None:
+    await site.rest.log_in()
+    await site.rest.publish("q", "x", "y")
+    token = site.provider.token(5)
+    session = (await site.rest.ask("POST", "/login", {"username": "", "password": token})).data["token"]
+    for each in (token, session):
+        await site.rest.ask("GET", "/queue/fetch?queue=q&amount=1", Authorization=f"Bearer {each}")
+        renewed = await site.rest.ask("POST", "/Accounts/RenewSession", {}, Authorization=f"Bearer {each}")
+        assert "5000" in renewed.text
+    assert await site.rest.counts("q") == (0, 2)
+    site.api.log.advance(5)
+    assert await site.rest.counts("q") == (2, 0)
+    assert (await site.rest.ask("POST", "/Accounts/WhoAmI", {}, Authorization=f"Bearer {session}")).status == 401
+
+
+async def test_a_jwt_expires_while_the_whole_cluster_is_down(site: Site) -> None:
+    async with Client(site.api.address) as client:
+        await client.login("", site.provider.token(60))
+        site.api.log.apply(SetClock(3_600_000))
+        with pytest.raises(grpc.aio.AioRpcError, match="UNAUTHENTICATED"):
+            await client.publish("q", b"x")
+
+
+async def test_a_token_cannot_publish_in_the_name_of_a_stored_user(site: Site) -> None:
+    for subject, reply in (("ann", "basic.ack"), (ADMIN, "channel.close")):
+        channel = await site.amqp.channel("", password=site.provider.token(sub=subject))
+        await channel.call("confirm.select")
+        channel.publish("q", user_id=subject)
+        assert (await channel.receive()).name == reply
+
+
+async def test_an_administrator_sees_and_ends_the_sessions_of_a_subject(site: Site) -> None:
+    channel = await hold_message(site, site.provider.token())
+    assert [each["user"] for each in await site.management.get("/connections")] == ["oidc:ann"]
+    assert await site.management.names("/users") == [ADMIN]
+    assert (await site.rest.ask("POST", "/Accounts/EndSessions", {"username": "oidc:ann"})).status == 200
+    assert (await channel.client.wait_for_end())["reply_code"] == 320
+    assert site.counts()[1] == 0
+
+
+async def rotate(site: Site, path: Path, life_s: int) -> None:
+    path.write_text(site.provider.token(life_s))
+    until_ms, machine = site.api.log.now_ms() + life_s * 1000, site.api.log.machine
+    await wait_for(lambda: any(each.live_until_ms == until_ms for each in machine.sessions()), what="the renewal")
+
+
+async def test_the_python_client_keeps_its_messages_through_a_rotation(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(login, "TOKEN_POLL_S", 0.02)
+    await site.rest.log_in()
+    (path := tmp_path / "token").write_text(site.provider.token(2))
+    async with sybline.connect(site.api.address, token_file=path) as broker:
+        await broker.publish("q", b"x")
+        async with broker.consume("q") as consumer:
+            message = await receive(consumer)
+            await rotate(site, path, 5)
+            site.api.log.advance(3)
+            await message.ack()
+            await broker.publish("q", b"y")
+            assert (await receive(consumer)).body == b"y"
+            site.api.log.advance(2)
+            assert await site.rest.counts("q") == (1, 0)
+            with pytest.raises(sybline.AuthenticationError):
+                await broker.queue_info("q")
+            path.write_text(site.provider.token())
+            await broker.publish("q", b"z")
+
+
+async def test_celery_reads_the_token_file_again(site: Site, tmp_path: Path) -> None:
+    (path := tmp_path / "token").write_text(site.provider.token(2))
+    connection = kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)})
+    try:
+        queue = await asyncio.to_thread(connection.SimpleQueue, "tasks")
+        await rotate(site, path, 60)
+        site.api.log.advance(3)
+        await asyncio.to_thread(queue.put, "x")
+        assert await asyncio.to_thread(queue.qsize) == 1
+    finally:
+        await asyncio.to_thread(connection.release)
+
+
+async def test_commands_log_in_with_tokens_and_explain_them(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (own := tmp_path / "own").write_text(site.provider.token(groups=["ops"]))
+    monkeypatch.setenv("SYB_TOKEN_FILE", str(own))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+
+    async def run(line: str, status: int = 0) -> str:
+        assert await asyncio.to_thread(main, [*line.split(), "--server", site.api.address]) == status
+        return "".join(capsys.readouterr())
+
+    (path := tmp_path / "token").write_text(site.kubernetes.token(sub=WORKER))
+    assert "rejected: it is bound to no user" in await run(f"users explain-token {path}", 1)
+    await run("users add worker --without-password --role PRODUCER")
+    await run("users set-identities worker --service-account shop/worker")
+    assert "is bound to user 'worker'" in await run(f"users set-identities {ADMIN} --service-account shop/worker", 1)
+    assert WORKER in await run("users list")
+    assert "vhost /: roles PRODUCER" in await run(f"users explain-token {path}")
+    assert "FORBIDDEN" in await run(f"users explain-token {own} --token-file {path}", 1)
+    assert "worker is logged in" in await run(f"login --token-file {path}")
+    path.write_text(site.provider.token(scope="sybline.read:%2F/a* sybline.reed:*/*", groups=["eu"]))
+    shown = await run(f"users explain-token {path}")
+    assert "read '^(?:a.*)$'" in shown
+    assert "ignored: sybline.reed:*/*, eu (there is no virtual host eu)" in shown
