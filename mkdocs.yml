@@ -84,6 +84,7 @@ nav:
       - rabbitmq-import.md
       - console.md
       - security.md
+      - login.md
       - permissions.md
       - virtual-hosts.md
       - policies.md

@@ -112,8 +112,8 @@ class Call:
 
     def certificate(self) -> bytes:
         """Return the verified client certificate of a gRPC call as PEM, or b"" if there is none."""
-        found: list[bytes] = getattr(self.context, "auth_context", dict)().get("x509_pem_cert", [b""])
-        return found[0]
+        read: Callable[[], dict[str, list[bytes]]] = getattr(self.context, "auth_context", dict)
+        return read().get("x509_pem_cert", [b""])[0]
 
     def password(self) -> tuple[str, str] | None:
         """Return the Basic user name and password, or None if they are missing or malformed."""
