@@ -28,6 +28,7 @@ from sybline.state_machine.commands import (
     Caller,
     ChangePassword,
     ChooseSettings,
+    ClientIdentity,
     CloseSession,
     ConfigureExchange,
     ConfigureQueue,
@@ -52,7 +53,6 @@ from sybline.state_machine.commands import (
     EnqueueMoved,
     EnqueuePart,
     Expressions,
-    Identity,
     KeepExchange,
     LeaseMessages,
     Nack,
@@ -495,7 +495,7 @@ class CommandLog:
 
     def _use_identity(self) -> AnyCommand:
         rng = self._rng
-        identity, token = Identity("https://issuer", rng.choice("uv")), rng.choice((b"jwt1", b"jwt2", b"jwt3"))
+        identity, token = ClientIdentity("https://issuer", rng.choice("uv")), rng.choice((b"jwt1", b"jwt2", b"jwt3"))
         if rng.random() < 0.25:
             return SetIdentities(self._caller(), rng.choice(USERS), rng.choice(((), (identity,))))
         scopes = tuple(Scope(each, ".*", *rng.choices((".*", "a.*"), k=2)) for each in ("configure", "write", "read"))

@@ -11,7 +11,7 @@ import grpc
 
 from sybline.auth.signing_keys import RETRY_S
 from sybline.identities import KUBERNETES
-from sybline.state_machine.commands import Identity, SetIdentities
+from sybline.state_machine.commands import ClientIdentity, SetIdentities
 from sybline.state_machine.replies import Done
 from tests.broker.management import management_site
 from tests.broker.rest import rest_site
@@ -58,7 +58,7 @@ class Site:
 
     async def bind(self, user: str, *roles: str, issuer: str = KUBERNETES, subject: str = WORKER) -> None:
         await self.api.add_user(user, *roles)
-        assert self.api.log.apply(SetIdentities(self.api.admin, user, (Identity(issuer, subject),))) == Done()
+        assert self.api.log.apply(SetIdentities(self.api.admin, user, (ClientIdentity(issuer, subject),))) == Done()
 
     def allow_refresh(self) -> None:
         self.api.log.advance(RETRY_S)

@@ -132,6 +132,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
     Reason.LIMIT: ("queues", (10_000,), "RESOURCE_EXHAUSTED", "number of queues has reached the limit of 10000"),
     Reason.REPLY_FORGOTTEN: ("", (), "UNKNOWN", "the outcome of the call is unknown"),
     Reason.OTHER_OWNER: ("q", ("shop/orders",), "FAILED_PRECONDITION", "'q' belongs to 'shop/orders'"),
+    Reason.IDENTITY_BOUND: ("ann", ("u",), "FAILED_PRECONDITION", "'ann' is bound to user 'u' already"),
     Reason.IS_DEAD_LETTER: (
         "q-dlq",
         ("q",),

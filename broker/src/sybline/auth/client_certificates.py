@@ -8,7 +8,7 @@ from cryptography import x509
 
 from sybline.auth.claims import LoginRejectedError, check_name
 from sybline.identities import CERTIFICATES
-from sybline.state_machine.commands import Identity, VerifiedLogin
+from sybline.state_machine.commands import ClientIdentity, VerifiedLogin
 from sybline.tls.signing import names_of
 
 _ALTERNATIVE_NAMES: Final[dict[str, Any]] = {
@@ -42,7 +42,9 @@ class CertificateReader:
         ):
             raise LoginRejectedError(f"the certificate of {names[0]!a} is that of a member")
         check_name(names[0], self.name_from)
-        return VerifiedLogin(Identity(CERTIFICATES, names[0]), int(certificate.not_valid_after_utc.timestamp() * 1000))
+        return VerifiedLogin(
+            ClientIdentity(CERTIFICATES, names[0]), int(certificate.not_valid_after_utc.timestamp() * 1000)
+        )
 
 
 def _list_names(certificate: x509.Certificate, kind: str) -> list[str]:

@@ -18,7 +18,7 @@ from sybline.auth.signing_keys import ALGORITHMS, KeyCache, SigningKey
 from sybline.auth.tokens import hash_token
 from sybline.clock import Clock
 from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
-from sybline.state_machine.commands import Identity
+from sybline.state_machine.commands import ClientIdentity
 from sybline.util.turn_budget import UNDER_WAY
 
 _SKEW_MS: Final = 10_000  # An issuer's clock may be ahead by this much. An expiry gets no such grace.
@@ -28,7 +28,7 @@ _UNVERIFIED: Final[Any] = {"verify_signature": False}
 
 
 @dataclass(frozen=True, slots=True)
-class Issuer:
+class TrustedIssuer:
     """A trusted issuer."""
 
     keys: KeyCache
@@ -38,8 +38,8 @@ class Issuer:
 
 
 class VerifiedToken(NamedTuple):
-    issuer: Issuer
-    identity: Identity
+    issuer: TrustedIssuer
+    identity: ClientIdentity
     expires_at_ms: int
     claimed: ClaimedPermissions | None
 
@@ -47,7 +47,7 @@ class VerifiedToken(NamedTuple):
 class TokenVerifier:
     """The issuers, and the tokens that were verified last."""
 
-    def __init__(self, issuers: Sequence[Issuer], clock: Clock) -> None:
+    def __init__(self, issuers: Sequence[TrustedIssuer], clock: Clock) -> None:
         self.issuers = issuers
         self._clock = clock
         self._cached: OrderedDict[bytes, tuple[VerifiedToken, tuple[SigningKey, ...]]] = OrderedDict()
@@ -81,7 +81,7 @@ class TokenVerifier:
             _check_signature(token, header, issuer.keys)
         return self._read_claims(claims, issuer)
 
-    def _select(self, claims: Mapping[str, Any]) -> Issuer:
+    def _select(self, claims: Mapping[str, Any]) -> TrustedIssuer:
         """Kubernetes is recognised by its subjects, because its URL is unknown until the API server has responded."""
         named = claims.get("iss")
         own = next((each for each in self.issuers if each.keys.name == named != KUBERNETES), None)
@@ -94,7 +94,7 @@ class TokenVerifier:
             raise LoginRejectedError(f"the issuer {show(named)} is not trusted; trusted: {trusted}")
         return own
 
-    def _read_claims(self, claims: Mapping[str, Any], issuer: Issuer) -> VerifiedToken:
+    def _read_claims(self, claims: Mapping[str, Any], issuer: TrustedIssuer) -> VerifiedToken:
         if claims.get("iss") != issuer.keys.issuer:
             raise LoginRejectedError(f"the issuer {show(claims.get('iss'))} is not {show(issuer.keys.issuer)}")
         if not isinstance(subject := claims.get("sub", claims.get("client_id")), str):
@@ -108,7 +108,7 @@ class TokenVerifier:
         if early_ms > _SKEW_MS:
             raise LoginRejectedError(f"{about} is not valid yet: its nbf is in {early_ms // 1000} s")
         claimed = None if issuer.rules is None else issuer.rules.read(claims, subject)
-        return VerifiedToken(issuer, Identity(issuer.keys.name, subject), expires_at_ms, claimed)
+        return VerifiedToken(issuer, ClientIdentity(issuer.keys.name, subject), expires_at_ms, claimed)
 
 
 def _parse(token: str) -> tuple[dict[str, Any], dict[str, Any]]:

@@ -88,7 +88,7 @@ class KeyCache:
     """The newest keys that a source has returned. They stay in use for as long as it fails."""
 
     def __init__(self, name: str, source: KeySource, clock: Clock, *, refresh_s: float = REFRESH_S) -> None:
-        self.name = name  # The issuer as an `Identity` has it.
+        self.name = name  # The issuer as a `ClientIdentity` has it.
         self.issuer = ""  # The issuer as tokens have it. It is empty until the source has responded.
         self.keys: tuple[SigningKey, ...] = ()  # The same object for as long as the keys are the same.
         self.problem = "the keys have not been fetched yet"  # It is empty after a success.

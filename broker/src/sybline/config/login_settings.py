@@ -11,7 +11,7 @@ from sybline.tls.files import TlsFileError, read_file
 
 if TYPE_CHECKING:
     from sybline.auth.client_certificates import CertificateReader
-    from sybline.auth.issuers import Issuer, TokenVerifier
+    from sybline.auth.issuers import TokenVerifier, TrustedIssuer
     from sybline.tls.member_tls import MemberTls
 
 
@@ -31,7 +31,7 @@ def load_token_verifier(settings: Settings, clock: Clock) -> "TokenVerifier | No
     return TokenVerifier(issuers, clock)
 
 
-def _load_provider(oidc: OidcSection, clock: Clock) -> "Issuer":
+def _load_provider(oidc: OidcSection, clock: Clock) -> "TrustedIssuer":
     from sybline.auth import claims, https, issuers, signing_keys
     from sybline.tls.certificates import parse_certificates
 
@@ -50,17 +50,17 @@ def _load_provider(oidc: OidcSection, clock: Clock) -> "Issuer":
     prefix = "" if oidc.scope_prefix == "none" else oidc.scope_prefix or f"{oidc.audience}."
     roles = [claims.RoleMapping(*each) for each in split_role_mappings(oidc.roles)]
     rules = claims.ClaimRules(prefix, oidc.scopes_claim, oidc.username_claim, oidc.roles_claim, roles)
-    return issuers.Issuer(keys, oidc.audience, rules)
+    return issuers.TrustedIssuer(keys, oidc.audience, rules)
 
 
-def _load_kubernetes(section: ServiceAccountsSection, clock: Clock) -> "Issuer":
+def _load_kubernetes(section: ServiceAccountsSection, clock: Clock) -> "TrustedIssuer":
     from sybline.auth import https, issuers, signing_keys
 
     client = https.HttpsClient(section.directory / "ca.crt", uses_proxy=False)
     token_file, audience = section.directory / "token", section.audience
     source = partial(signing_keys.fetch_kubernetes_keys, section.api_url, client, token_file, audience)
     keys = signing_keys.KeyCache(KUBERNETES, source, clock)
-    return issuers.Issuer(keys, audience, outlives_token=section.outlive_token)
+    return issuers.TrustedIssuer(keys, audience, outlives_token=section.outlive_token)
 
 
 def build_certificate_reader(settings: Settings, tls: "MemberTls | None") -> "CertificateReader | None":

@@ -30,7 +30,7 @@ class Proof(NamedTuple):
     """A verified token or certificate."""
 
     login: VerifiedLogin
-    outlives_token: bool = False  # See `Issuer`.
+    outlives_token: bool = False  # See `TrustedIssuer`.
 
 
 class IdentityLogins:

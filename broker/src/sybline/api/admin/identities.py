@@ -16,7 +16,7 @@ from sybline.service.validation import check_user_name, invalid
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedUser
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Identity, SetIdentities
+from sybline.state_machine.commands import ClientIdentity, SetIdentities
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.replies import Rejected
 from sybline.v1 import accounts_pb2 as pb
@@ -78,21 +78,21 @@ class IdentityMethods:
                 yield f"{each.value} (there is no virtual host {each.vhost})"
 
 
-def show_identity(identity: Identity) -> pb.Identity:
+def show_identity(identity: ClientIdentity) -> pb.Identity:
     """Return an identity as the API has it."""
     return pb.Identity(issuer=identity.issuer, subject=identity.subject)
 
 
-def read_identities(api_context: ApiContext, given: Sequence[pb.Identity]) -> tuple[Identity, ...]:
+def read_identities(api_context: ApiContext, given: Sequence[pb.Identity]) -> tuple[ClientIdentity, ...]:
     """Validate the identities in a request."""
     if len(given) > limits.IDENTITIES_PER_USER_MAX:
         raise invalid("identities", "a user has at most {} identities", limits.IDENTITIES_PER_USER_MAX)
     trusted = () if api_context.tokens is None else api_context.tokens.issuers
     default = next((each.keys.name for each in trusted if each.keys.name != KUBERNETES), "")
-    return tuple(_check(Identity(each.issuer or default, each.subject)) for each in given)
+    return tuple(_check(ClientIdentity(each.issuer or default, each.subject)) for each in given)
 
 
-def _check(identity: Identity) -> Identity:
+def _check(identity: ClientIdentity) -> ClientIdentity:
     if not identity.issuer:
         raise invalid("identities", "subject {} needs an issuer, because oidc.issuer is not set", identity.subject)
     try:

@@ -16,7 +16,7 @@ from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Identity, PasswordHash, Permission
+from sybline.state_machine.commands import Caller, ClientIdentity, PasswordHash, Permission
 from sybline.state_machine.dedup.operations import Operations
 from sybline.state_machine.names import DEFAULT_VHOST, principal_of
 from sybline.state_machine.pages import Capture, PageReader, Table
@@ -40,7 +40,7 @@ class UserRow(Stored, frozen=True):
     is_provisioned: bool = False
     permissions: tuple[tuple[int, VhostPermissions], ...] = ()  # By virtual host, sorted.
     revision: int = 0
-    identities: tuple[Identity, ...] = ()
+    identities: tuple[ClientIdentity, ...] = ()
     fields_since: ClassVar = {
         **dict.fromkeys(("other_roles", "tags", "created"), versions.VHOSTS),
         **dict.fromkeys(("has_active_tags", "is_provisioned", "permissions"), versions.EVALUATED_PERMISSIONS),
@@ -119,7 +119,7 @@ class Accounts:
         self._created: Table[str, Role] = Table(_ROLES_PER_PAGE, _encode_roles)
         self.operations = Operations()
         self.expression_bytes = 0  # Of all users.
-        self._bound: dict[Identity, User] = {}
+        self._bound: dict[ClientIdentity, User] = {}
         self._token_users: dict[str, TokenUser] = {}
         self.scope_bytes = 0  # Of all token users.
         self._scopes: dict[str, str] = {}  # The results of `scope_of`, by principal.
@@ -139,7 +139,7 @@ class Accounts:
         """Like `user`, but also find a token user, which has permissions and cannot be administered."""
         return self._users.get(name) or self._token_users.get(name)
 
-    def bound_user(self, identity: Identity) -> User | None:
+    def bound_user(self, identity: ClientIdentity) -> User | None:
         """Return the user that has an identity, or None."""
         return self._bound.get(identity)
 
@@ -251,7 +251,7 @@ class Accounts:
         user.grants.pop(vhost, None)
         forget_results()
 
-    def set_identities(self, user: User, identities: tuple[Identity, ...]) -> None:
+    def set_identities(self, user: User, identities: tuple[ClientIdentity, ...]) -> None:
         """Replace the identities of a user by some that no other user has."""
         for each in user.identities:
             del self._bound[each]

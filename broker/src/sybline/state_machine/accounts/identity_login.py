@@ -13,7 +13,7 @@ from sybline.state_machine.accounts import login
 from sybline.state_machine.accounts.roles import DENY
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import TokenUser, User
-from sybline.state_machine.commands import Identity, OpenIdentitySession, VerifiedLogin
+from sybline.state_machine.commands import ClientIdentity, OpenIdentitySession, VerifiedLogin
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.names import token_user_name
 from sybline.state_machine.queues.leases import subscriptions
@@ -117,7 +117,7 @@ def load_token_users(state: State) -> None:
 
 
 # --- bindings ---
-def check_unbound(state: State, username: str, identities: tuple[Identity, ...]) -> Rejected | None:
+def check_unbound(state: State, username: str, identities: tuple[ClientIdentity, ...]) -> Rejected | None:
     """Return a rejection if another user has one of these identities."""
     for each in identities:
         if (other := state.accounts.bound_user(each)) is not None and other.name != username:
@@ -125,7 +125,7 @@ def check_unbound(state: State, username: str, identities: tuple[Identity, ...])
     return None
 
 
-def bind(state: State, user: User, identities: tuple[Identity, ...]) -> None:
+def bind(state: State, user: User, identities: tuple[ClientIdentity, ...]) -> None:
     """Replace the identities of a user, and end the sessions of those that come or go (J-5)."""
     if changed := {*user.identities} ^ {*identities}:
         state.accounts.set_identities(user, identities)

@@ -10,7 +10,7 @@ from sybline.state_machine.accounts.grants import ADMINISTRATOR_ACTIONS
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, KEY_ACTIONS, Action
-from sybline.state_machine.commands import Caller, ConnectionInfo, Identity, Permission
+from sybline.state_machine.commands import Caller, ClientIdentity, ConnectionInfo, Permission
 from sybline.state_machine.names import DEFAULT_VHOST, account_of, principal_of
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
@@ -26,7 +26,7 @@ class ListedUser(Struct, frozen=True):
     permissions: VhostPermissions = NO_PERMISSIONS
     inactive_tags: tuple[str, ...] = ()
     has_active_tags: bool = False
-    identities: tuple[Identity, ...] = ()
+    identities: tuple[ClientIdentity, ...] = ()
 
 
 class ListedRole(Struct, frozen=True):

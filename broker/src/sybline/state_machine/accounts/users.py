@@ -11,7 +11,7 @@ from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.scopes import ScopedTopics, join_names, select_scopes
 from sybline.state_machine.actions import CLUSTER_ACTIONS, IMPERSONATOR, MANAGEMENT_TAGS, MONITORING
-from sybline.state_machine.commands import Identity, PasswordHash, Scope, TokenPermissions
+from sybline.state_machine.commands import ClientIdentity, PasswordHash, Scope, TokenPermissions
 
 _LATER_TAGS: Final = MANAGEMENT_TAGS - {MONITORING} | {IMPERSONATOR}
 _UNUSABLE: Final = PasswordHash("", b"", 0, 0, 0, b"")
@@ -43,7 +43,7 @@ class User:
         self.epoch = epoch
         self.revision = 0  # The log index that last replaced the hash within this epoch (U-7).
         self.created = 0  # The log index that created it, if that was in state version 4 or later.
-        self.identities: tuple[Identity, ...] = ()  # They log in as this user (J-1).
+        self.identities: tuple[ClientIdentity, ...] = ()  # They log in as this user (J-1).
         self.tags: tuple[str, ...] = ()
         self.has_active_tags = False  # They were set since all tags take effect.
         self.is_provisioned = False  # Its tags or its expressions were, so it has only the access that they give.

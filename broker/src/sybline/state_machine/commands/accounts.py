@@ -4,7 +4,7 @@ from typing import TypeAlias
 
 from sybline.state_machine import versions
 from sybline.state_machine.actions import ANY
-from sybline.state_machine.commands.base import Caller, Command, Identity, Owner, PasswordHash
+from sybline.state_machine.commands.base import Caller, ClientIdentity, Command, Owner, PasswordHash
 from sybline.state_machine.versions import FIRST, Stored
 
 
@@ -183,7 +183,7 @@ class ApplyUser(Command, frozen=True, tag=43):
     password: PasswordHash | None  # With None or the user's current hash, the password stays.
     password_version: str
     grace_ms: int
-    identities: tuple[Identity, ...] = ()  # They replace the user's whenever `password` is given.
+    identities: tuple[ClientIdentity, ...] = ()  # They replace the user's whenever `password` is given.
     since = 3
     fields_since = {"identities": versions.IDENTITY_LOGINS}
 

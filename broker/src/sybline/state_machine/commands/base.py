@@ -49,7 +49,7 @@ class PasswordHash(Stored, frozen=True):
         return self.scheme != "scrypt"
 
 
-class Identity(Stored, frozen=True):
+class ClientIdentity(Stored, frozen=True):
     """Whom a JWT or a client certificate names."""
 
     issuer: str  # A URL, or one of the names in `sybline.identities`.

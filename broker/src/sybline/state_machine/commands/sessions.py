@@ -3,7 +3,7 @@
 from typing import ClassVar, TypeAlias
 
 from sybline.state_machine import versions
-from sybline.state_machine.commands.base import Caller, Command, Identity
+from sybline.state_machine.commands.base import Caller, ClientIdentity, Command
 from sybline.state_machine.versions import Stored
 
 
@@ -79,7 +79,7 @@ class TokenPermissions(Stored, frozen=True):
 class VerifiedLogin(Stored, frozen=True):
     """What a member has read from a valid JWT or certificate."""
 
-    identity: Identity
+    identity: ClientIdentity
     expires_at_ms: int  # Unix time.
     permissions: TokenPermissions | None = None  # With None, the identity needs a user.
 
@@ -103,7 +103,7 @@ class SetIdentities(Command, frozen=True, tag=53):
 
     caller: Caller
     username: str
-    identities: tuple[Identity, ...]
+    identities: tuple[ClientIdentity, ...]
     since = versions.IDENTITY_LOGINS
 
 
