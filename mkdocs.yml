@@ -104,6 +104,7 @@ nav:
       - operations/failover.md
       - operations/upgrade.md
       - operations/scale.md
+      - operations/cluster-per-vhost.md
       - operations/storage.md
       - operations/replace-a-node.md
       - operations/quorum-loss.md

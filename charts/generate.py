@@ -39,7 +39,7 @@ _VERSIONED: Final = (
     "docs/docker.md",
     "docs/tutorials/kubernetes.md",
     "docs/**/install.md",
-    "examples/*.yaml",
+    "examples/**/*.yaml",
 )
 _VERSION_IN_TEXT: Final = re.compile(r"(^version: |^appVersion: |\bsybline(?:-operator)?:)\d+\.\d+\.\d+", re.MULTILINE)
 

@@ -96,7 +96,7 @@ def test_the_api_server_accepts_the_manifest_strictly(api: KubernetesApi, names:
     dry_run(found, names.namespace)
 
 
-@pytest.mark.parametrize("example", sorted(path.name for path in EXAMPLES.glob("*.yaml")))
+@pytest.mark.parametrize("example", sorted(str(path.relative_to(EXAMPLES)) for path in EXAMPLES.rglob("*.yaml")))
 def test_the_api_server_accepts_every_example_strictly(api: KubernetesApi, names: Names, example: str) -> None:
     run(["kubectl", "-n", names.namespace, "apply", *DRY, "-f", str(EXAMPLES / example)])
 

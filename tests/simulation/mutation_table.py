@@ -215,7 +215,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation(
         "chunks are taken in order only",
         (Edit(Follower, "_write_chunk", "message.offset == installation.received and message.data", "message.data"),),
-        ("snapshots", "everything"),
+        ("chunk lost",),
     ),
     # --- incremental snapshots (ADR-0030)
     Mutation(

@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest import mock
 
 from sybline import limits
+from sybline.errors import FailStop
 from sybline.membership.configuration import Promote, Remove
 from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, PREFIX, checkpoint_name, load_root
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
@@ -120,6 +121,28 @@ def _overtaken_image() -> Stage:
     stage.exchange(2, 5)
     stage.exchange(2, 3)  # committed now: members 2, 3 and 5 have it
     return stage
+
+
+def chunk_lost() -> None:
+    """A connection breaks with chunks in flight, and later chunks arrive on the next one."""
+    stage = Stage(forgetful=(1,))
+    stage.lead(1, 2, 3)
+    for _ in range(45):
+        stage.propose(1, 1)
+        stage.exchange(1, 2)
+        stage.exchange(1, 3)
+    stage.finish_background(1)
+    stage.lose()
+    with mock.patch.multiple(limits, INSTALL_CHUNK_BYTES=300, INSTALL_WINDOW_CHUNKS=2):
+        stage.remind(1, 5)
+        stage.exchange(1, 5, rounds=2)
+        stage.deliver((1, 5), 1)
+        stage.lose((5, 1))
+        try:
+            stage.exchange(1, 5)
+        except FailStop as error:
+            raise Violation("stopped itself", str(error)) from error
+    assert stage.nodes[5].snapshot_progress[0] == 600
 
 
 def base_of_another_history() -> None:
@@ -354,6 +377,7 @@ SCHEDULES: dict[str, Callable[[], None]] = {
     "image behind the log": image_behind_the_log,
     "image behind the state": image_behind_the_state,
     "two images": two_images,
+    "chunk lost": chunk_lost,
     "base of another history": base_of_another_history,
     "log dropped": log_dropped,
     "cut while synced": cut_while_synced,

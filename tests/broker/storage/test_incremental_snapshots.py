@@ -112,8 +112,8 @@ def test_a_follower_rejects_a_base_that_it_does_not_have() -> None:
         install(send_image(pair.leader, pair.follower, 1_000, EntryId(2, 27)))
 
 
-@pytest.mark.parametrize("has_links", [True, False])
-def test_a_member_falls_back_to_a_full_snapshot_only_without_hard_links(has_links: bool) -> None:
+def stage_after_absence() -> Stage:
+    """Member 1 leads, and has dropped the log that member 5 has missed."""
     stage = Stage(forgetful=(1,))
     stage.lead(1, 2, 3)
     for number in range(60):
@@ -123,6 +123,20 @@ def test_a_member_falls_back_to_a_full_snapshot_only_without_hard_links(has_link
     stage.finish_background(1)
     stage.nodes[1].peer_disconnected(5)
     stage.lose()
+    return stage
+
+
+def test_a_member_without_room_for_its_next_segment_waits_with_an_incremental_snapshot() -> None:
+    stage = stage_after_absence()
+    with mock.patch.object(type(stage.journal(5)), "is_full", True):
+        stage.remind(1, 5)
+        stage.exchange(1, 5)
+    assert stage.nodes[5].lacks_room
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+def test_a_member_falls_back_to_a_full_snapshot_only_without_hard_links(has_links: bool) -> None:
+    stage = stage_after_absence()
     if not has_links:
         stage.disks[5].link = mock.Mock(side_effect=OSError(errno.EPERM, "Operation not permitted"))
     for _ in range(3):

@@ -247,6 +247,8 @@ class Follower:
             except BadSnapshot:
                 self._drop_installation()
                 return 0
+            if installation.base != NO_ENTRY and self._core.journal.is_full:  # the switch would free no segment
+                raise OSError(errno.ENOSPC, "there is no room for the log after an incremental snapshot")
         return installation.received
 
     def _take_over(self, installation: Installation) -> bool:
