@@ -149,7 +149,7 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	$(BIN)/python -m tests.celery_suites $(ONLY)
 
 # Ansible is large, and only the suite `management` needs it.
-test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences, queues or permissions: SEED=n, N=sequences
+test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences, queues, permissions or streams: SEED=n, N=sequences
 	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/amqp-suites/venv/bin/python -c requirements/dev.txt --group amqp-suites \
 	  $(if $(filter management,$(or $(ONLY),management)),,--excludes <(echo ansible))
@@ -180,8 +180,8 @@ sim: sync  ## simulator: N=runs (default 1000), SEED=one seed to reproduce, CONF
 mutations: sync  ## switch off each safety rule and see that the simulator finds it
 	$(BIN)/python -m tests.simulation.mutations
 
-chaos: sync  ## real processes under SIGKILL, SIGSTOP and partitions, with the checker; FLEET=1: under the load of a fleet; FEATURES=1: with all delivery features; AMQP=1: over AMQP; CONSERVATION=1: only with random options
-	$(BIN)/python -m tests.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(CONSERVATION),--conservation) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
+chaos: sync  ## real processes under SIGKILL, SIGSTOP and partitions, with the checker; FLEET=1: under the load of a fleet; FEATURES=1: with all delivery features; AMQP=1: over AMQP; STREAMS=1: streams; CONSERVATION=1: only with random options
+	$(BIN)/python -m tests.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(STREAMS),--streams) $(if $(CONSERVATION),--conservation) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 chaos-members: sync  ## members come and go by the operator's commands while others are killed, with the checker
 	$(BIN)/python -m tests.chaos.membership $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))

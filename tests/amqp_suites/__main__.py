@@ -24,6 +24,7 @@ from tests.amqp_suites.permissions import suite as permissions
 from tests.amqp_suites.programs import suite as programs
 from tests.amqp_suites.queues import suite as queues
 from tests.amqp_suites.sequences import suite as sequences
+from tests.amqp_suites.streams import suite as streams
 from tests.support import releases
 
 SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
@@ -36,7 +37,7 @@ SUITES: dict[str, Callable[[Broker, Path, Selection], Outcomes]] = {
     "migration": migration.run,
 }
 # These suites also take a plan, and need one member.
-RANDOM = {"sequences": sequences.run, "queues": queues.run, "permissions": permissions.run}
+RANDOM = {"sequences": sequences.run, "queues": queues.run, "permissions": permissions.run, "streams": streams.run}
 MANAGEMENT = "management"  # This one also takes the seed.
 NAMES = (*RANDOM, *SUITES, MANAGEMENT)
 

@@ -1,6 +1,6 @@
 """`make chaos`: real members under SIGKILL, SIGSTOP and partitions, with the checker.
 
-    python -m tests.chaos [--fleet | --features | --amqp | --conservation] [--power-loss]
+    python -m tests.chaos [--fleet | --features | --amqp | --conservation | --streams] [--power-loss]
         [--rounds full|quick|leaders|N] [--seed S] [--directory DIR]
 
 N is the number of kills; the other faults follow in the proportion of the full run. `leaders` kills the leader 20
@@ -10,7 +10,8 @@ what was not synced is lost. The seed fixes the faults and their order, not the 
 three users, each with its own connection and one message at a time. With `--features`, it uses all delivery features at
 once and has a checker of its own; its full run has ten rounds. With `--amqp`, the clients speak AMQP, and the full run
 has 18 rounds. With `--conservation`, clients use random options under the conservation checker, for nine rounds. A run
-without any of these five flags ends with that one. A run with power loss ends with `catch_up.py`.
+without any flag ends with that one. A run with power loss ends with `catch_up.py`. With `--streams`, clients publish to
+streams and read them.
 """
 
 import argparse
@@ -22,7 +23,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.chaos import amqp_run, catch_up, conservation, features
+from tests.chaos import amqp_run, catch_up, conservation, features, retention
 from tests.chaos.fleet import FLEET_LOAD, FleetSize
 from tests.chaos.rounds import LEADERS, POWER, POWER_QUICK, QUICK, Plan
 from tests.chaos.run import run_chaos
@@ -50,6 +51,7 @@ def main() -> int:
     parser.add_argument("--features", action="store_true", help="a load with all delivery features")
     parser.add_argument("--amqp", action="store_true", help="a load of AMQP clients")
     parser.add_argument("--conservation", action="store_true", help="only the load with random options")
+    parser.add_argument("--streams", action="store_true", help="publishers and readers of streams")
     parser.add_argument("--power-loss", action="store_true", help="who is killed loses its power")
     parser.add_argument("--rounds", default="full", help="full, quick, leaders or N kills")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000))
@@ -63,13 +65,15 @@ def main() -> int:
     has_other = arguments.fleet or arguments.features or arguments.amqp or arguments.power_loss
     if arguments.conservation and has_other:
         parser.error("--conservation cannot be combined with --fleet, --features, --amqp or --power-loss")
+    if arguments.streams and (has_other or arguments.conservation):
+        parser.error("--streams cannot be combined with another load or --power-loss")
     if arguments.fleet:
         plan = replace(plan, load=FLEET_LOAD, fleet=FleetSize())
     directory = arguments.directory or Path(tempfile.mkdtemp(prefix="sybline-chaos-"))
     print(f"seed {arguments.seed}, data and logs in {directory}", flush=True)
     began = time.monotonic()
     is_good = arguments.conservation or run_chosen(arguments, plan, directory)
-    if not has_other:
+    if not (has_other or arguments.streams):
         plan = conservation.PLAN if arguments.rounds == "full" else plan
         outcome = asyncio.run(conservation.run_conservation(directory / "conservation", plan, arguments.seed))
         print(outcome.summary())
@@ -83,6 +87,10 @@ def main() -> int:
 
 def run_chosen(arguments: argparse.Namespace, plan: Plan, directory: Path) -> bool:
     """Run the load that the flags choose, print its figures, and return whether it was good."""
+    if arguments.streams:
+        plan = retention.PLAN if arguments.rounds == "full" else replace(plan, partitions=0)
+        print(dict(asyncio.run(retention.run_retention(directory, plan, arguments.seed))))
+        return True
     if arguments.features:
         plan = features.PLAN if arguments.rounds == "full" else plan
         outcome = asyncio.run(features.run_features(directory, plan, arguments.seed))

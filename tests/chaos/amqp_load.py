@@ -102,7 +102,7 @@ class AmqpLoad:
                 self.unexpected_ends.append(f"{connection.end}: {connection.end_text}")
 
 
-class _Client(abc.ABC):
+class Client(abc.ABC):
     """A program with one connection at a time."""
 
     def __init__(self, load: AmqpLoad, name: str) -> None:
@@ -153,7 +153,7 @@ class _Attempt:
     start: float
 
 
-class _Publisher(_Client):
+class _Publisher(Client):
     """Publishes bursts. It publishes again after an unknown outcome, and never after a failure."""
 
     def __init__(self, load: AmqpLoad, name: str, route: Route) -> None:
@@ -235,7 +235,7 @@ class _TransactedPublisher(_Publisher):
             self.record(attempts, outcome)
 
 
-class _Consumer(_Client):
+class _Consumer(Client):
     """Acks most messages and requeues some. Neither has a reply, so their outcome is unknown."""
 
     def __init__(self, load: AmqpLoad, name: str, queue: str, prefetch: int) -> None:

@@ -35,11 +35,11 @@ def record(kind: str, value: object = "") -> None:
         file.write(f"{kind} {value}\n")
 
 
-def record_reconnects(logger: str) -> None:
-    """Record a reconnect whenever kombu or Celery logs one, for which neither has a hook."""
+def record_reconnects(logger: str, text: str = "Connection to broker lost") -> None:
+    """Record a reconnect whenever a library without a hook for it logs one. The default text is kombu's."""
 
     def watch(line: logging.LogRecord) -> bool:
-        if "Connection to broker lost" in line.getMessage():
+        if text in line.getMessage():
             record("reconnected")
         return True
 

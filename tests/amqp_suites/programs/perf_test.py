@@ -1,4 +1,4 @@
-"""Runs RabbitMQ's PerfTest, and turns its verbose output into events. The arguments are the command that starts it.
+"""Runs RabbitMQ's PerfTest, and turns its verbose output into events. The arguments are its command and the queue type.
 
 PerfTest puts a timestamp in nanoseconds into each message, which serves as its ID.
 """
@@ -18,7 +18,7 @@ LINES = {
 
 def main() -> None:
     options = (
-        *("--uri", events.url(), "--queue", events.run_name(), "--quorum-queue", "--verbose"),
+        *("--uri", events.url(), "--queue", events.run_name(), "--verbose"),
         *("--confirm", "50", "--rate", "100", "--qos", str(events.PREFETCH), "--disable-connection-recovery"),
         *("--consumer-latency", "20000"),  # microseconds; half the publisher's rate, so that a backlog grows
     )

@@ -40,6 +40,14 @@ def _java(*arguments: str, at_leader: bool = False, backlog: int = checker.BACKL
     return Program(lambda _: [building.java(*arguments)], at_leader=at_leader, backlog=backlog)
 
 
+def _perf_test(*options: str) -> Program:
+    return Program(lambda _: [_python(f"{PACKAGE}.perf_test", *building.java("com.rabbitmq.perf.PerfTest", *options))])
+
+
+def _oslo(_: str) -> list[Command]:
+    return [_python(f"{PACKAGE}.oslo_app", role) for role in ("compute-1", "compute-2", "cast")]
+
+
 # These have default settings, and lose their own member.
 _AT_LEADER = {
     "celery-defaults": Program(partial(_celery, "prefork", module="celery_defaults")),
@@ -64,7 +72,12 @@ PROGRAMS = {
     "celery-gevent": Program(partial(_celery, "gevent")),
     "celery-quorum": Program(partial(_celery, "prefork"), environment={"QUORUM": "1"}),
     "dramatiq": Program(_dramatiq),
-    "perf-test": Program(lambda _: [_python(f"{PACKAGE}.perf_test", *building.java("com.rabbitmq.perf.PerfTest"))]),
+    "perf-test": _perf_test("--quorum-queue"),
+    "stream-perf-test": _perf_test("--stream-queue", "--stream-consumer-offset", "first"),
+    "stream-spring": _java("Spring", "stream"),
+    "stream-spring-recovery": _java("Spring", "stream", at_leader=True),
+    "stream-oslo": Program(_oslo),
+    "stream-oslo-recovery": Program(_oslo, at_leader=True, needs_restart=True),
 }
 
 

@@ -1,6 +1,7 @@
 import static java.util.stream.Collectors.joining;
 
 import java.net.URI;
+import java.util.Map;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -15,7 +16,7 @@ import org.springframework.amqp.rabbit.core.RabbitTemplate;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.amqp.rabbit.listener.adapter.MessageListenerAdapter;
 
-/** Spring AMQP with correlated confirms and a listener container. The argument is "listener" or "reply-to". */
+/** Spring AMQP with correlated confirms and a listener container. The argument is "listener", "stream" or "reply-to". */
 public class Spring {
   public static class Handlers {
     public void consume(String id) {
@@ -28,7 +29,7 @@ public class Spring {
     }
   }
 
-  private static CachingConnectionFactory connect() {
+  private static CachingConnectionFactory connect(boolean isStream) {
     var factory = new CachingConnectionFactory(URI.create(Events.URLS.get(0)));
     factory.setAddresses(
         Events.URLS.stream().map(URI::create).map(url -> url.getHost() + ":" + url.getPort()).collect(joining(",")));
@@ -38,14 +39,16 @@ public class Spring {
     factory.addConnectionListener(connection -> {
       if (connections.incrementAndGet() > 1) Events.record("reconnected", "");
     });
-    new RabbitAdmin(factory).declareQueue(QueueBuilder.durable(Events.NAME).quorum().build());
+    var queue = QueueBuilder.durable(Events.NAME);
+    new RabbitAdmin(factory).declareQueue((isStream ? queue.stream() : queue.quorum()).build());
     return factory;
   }
 
-  private static void listen(CachingConnectionFactory factory, String handler) {
+  private static void listen(CachingConnectionFactory factory, String handler, boolean isStream) {
     var container = new SimpleMessageListenerContainer(factory);
     container.setQueueNames(Events.NAME);
     container.setPrefetchCount(Events.PREFETCH);
+    if (isStream) container.setConsumerArguments(Map.of("x-stream-offset", "first"));
     container.setRecoveryInterval(500);
     container.setMessageListener(new MessageListenerAdapter(new Handlers(), handler));
     container.start();
@@ -92,10 +95,10 @@ public class Spring {
   }
 
   public static void main(String[] arguments) {
-    boolean replies = arguments[0].equals("reply-to");
+    boolean replies = arguments[0].equals("reply-to"), isStream = arguments[0].equals("stream");
     try {
-      var factory = connect();
-      listen(factory, replies ? "reply" : "consume");
+      var factory = connect(isStream);
+      listen(factory, replies ? "reply" : "consume", isStream);
       if (replies) call(new RabbitTemplate(factory));
       else publish(new RabbitTemplate(factory));
       Events.record("finished", "");
