@@ -40,6 +40,22 @@ async def test_a_caller_learns_who_it_is_and_what_it_may_do(api: Api) -> None:
         assert 0 < me.token_ends_in_ms <= TOKEN_S * 1000
 
 
+async def test_a_monitor_lists_consumers_but_no_other_logins(api: Api, client: Client, call: Call) -> None:
+    await api.add_user("ann")
+    await client.create_queue("orders")
+    await client.publish("orders", b"1")
+    async with api.client("ann") as ann:
+        with refused("PERMISSION_DENIED", "does not have permission to perform action ListAccounts"):
+            await call_as(ann, "ListSessions", all_vhosts=True)
+        await call("SetUserTags", username="ann", tags=["monitoring"])
+        assert not (await call_as(ann, "ListSessions")).sessions
+        await client.fetch("orders", 1)
+        [session] = (await call_as(ann, "ListSessions", all_vhosts=True)).sessions
+        assert (session.username, session.held[0].vhost) == (ADMIN, "/")
+        with refused("PERMISSION_DENIED", "does not have permission to perform action DeleteUser"):
+            await call_as(ann, "EndSessions", id=session.id)
+
+
 async def test_a_session_in_use_needs_no_second_login(api: Api, client: Client) -> None:
     api.clock.now_s += TOKEN_S - 10
     renewed = await call_as(client, "RenewSession")
@@ -129,7 +145,7 @@ async def test_may_ann_read_orders_is_answered_with_the_reason(api: Api, client:
         await asked("Read", "orders")
     async with api.client("ann") as ann:
         assert (await call_as(ann, "CheckAccess", action="GetMessages", entity="orders")).allowed
-        with refused("PERMISSION_DENIED", "ListAccounts"):
+        with refused("PERMISSION_DENIED", "does not have permission to perform action ListAccounts"):
             await call_as(ann, "CheckAccess", username=ADMIN, action="GetMessages")
 
 
@@ -167,7 +183,7 @@ async def test_sessions_are_listed_with_what_they_hold_and_ended(api: Api, clien
         assert (await call("EndSessions", id=mine)).ended == 1
         with refused("UNAUTHENTICATED"):
             await call_as(ann, "WhoAmI")
-        with refused("PERMISSION_DENIED", "DeleteUser"):
+        with refused("PERMISSION_DENIED", "does not have permission to perform action DeleteUser"):
             await call_as(second, "EndSessions", username=ADMIN)
         assert (await call_as(second, "EndSessions", username="ann")).ended == 0, "not the one that asks"
     with refused("NOT_FOUND", "there is no session"):
