@@ -38,7 +38,7 @@ MESSAGES_READ_AT_ONCE: Final = 10_000  # The messages of a batch that are parsed
 # The most runs that one publish stores. A run is consecutive messages with the same key and size, and costs each bound
 # queue about 6 us. In a full request of 100-byte messages, every message may be its own run.
 PUBLISHED_RUNS_MAX: Final = 40_000
-# A member splits the batches that it builds, and the frames of streams, into log entries of about this cost. A unit is
+# A member splits the batches that it builds, and the frames of clients, into log entries of about this cost. A unit is
 # one run in one queue without options, about 4 us.
 PUBLISH_COST_MAX: Final = 10_000
 BATCH_KEYS_MAX: Final = 10_000  # The most distinct routing keys in a batch, so that its log entry fits ENTRY_BYTES_MAX.
@@ -133,26 +133,26 @@ USERS_MAX: Final = 10_000  # The most users in a cluster.
 ROLES_MAX: Final = 1_000  # The most roles in a cluster.
 ROLES_PER_USER_MAX: Final = 100  # The most roles of one user in one virtual host.
 SESSIONS_MAX: Final = 100_000  # The most sessions in the replicated log.
-SESSIONS_PER_USER_MAX: Final = 50_000  # The most sessions of one user: logins, and streams that have had a message.
+SESSIONS_PER_USER_MAX: Final = 50_000  # The most sessions of one user: logins, and consumers that got a message.
 TOKENS_PER_SESSION_MAX: Final = 64  # The most tokens of one session (S-7).
 ENDED_SESSIONS_MAX: Final = 250_000  # The most logged-out Redis sessions that are remembered until their tokens expire.
 CONSUMERS_PER_QUEUE_MAX: Final = 50_000  # The most consumers of one queue.
 LEASED_PER_CONSUMER_MAX: Final = 100_000  # The most unacked messages of one consumer.
 IDEMPOTENCY_KEYS_MAX: Final = 1_000_000  # The most idempotency keys that are remembered (P-8).
 ACCESS_LIST_ENTRIES_MAX: Final = 1_000  # The most entries in an access list.
-PRODUCERS_MAX: Final = 100_000  # The most producers of publish streams that are tracked for deduplication (T-2).
+PRODUCERS_MAX: Final = 100_000  # The most producers of Publish RPCs that are tracked for deduplication (T-2).
 PRODUCER_IDLE_MS: Final = 24 * 3_600 * 1000  # An idle producer is forgotten after this time (T-2).
-FRAMES_IN_HAND_MAX: Final = 16  # The most unconfirmed frames that a member reads from one publish stream.
-# The most unconfirmed bytes of one publish stream, so that one client cannot fill PENDING_PROPOSAL_BYTES_MAX.
+FRAMES_IN_HAND_MAX: Final = 16  # The most unconfirmed frames that a member reads from one Publish RPC.
+# The most unconfirmed bytes of one Publish RPC, so that one client cannot fill PENDING_PROPOSAL_BYTES_MAX.
 FRAMES_IN_HAND_BYTES_MAX: Final = 8 * MIB
-UNREAD_BYTES: Final = 1 * MIB  # A client may send this much on a stream before the member reads it.
-# The most open streams and long polls on a member. It is half of CALLS_AT_ONCE_MAX, to leave room for other calls.
+UNREAD_BYTES: Final = 1 * MIB  # A client may send this much on a streaming RPC before the member reads it.
+# The most streaming RPCs and long polls on a member. It is half of CALLS_AT_ONCE_MAX, to leave room for other calls.
 LONG_CALLS_MAX: Final = 15_000
-LONG_CALLS_PER_USER_MAX: Final = 12_000  # The most open streams and long polls of one user on a member.
+LONG_CALLS_PER_USER_MAX: Final = 12_000  # The most streaming RPCs and long polls of one user on a member.
 FETCH_WAIT_MS_MAX: Final = 20_000  # The longest long poll (`syb-wait-ms`). It is below the idle timeouts of proxies.
-STREAM_KEEPALIVE_S: Final = 5.0  # The keepalive interval of a consume stream, far below the idle timeouts of proxies.
-STREAM_AGE_S_MAX: Final = 3_600.0  # An older stream delivers no more messages, even if its connection may live longer.
-# The session of a consume stream expires after this time if its member dies. It covers STREAM_AGE_S_MAX with 10%
+STREAM_KEEPALIVE_S: Final = 5.0  # The keepalive interval of a Consume RPC, far below the idle timeouts of proxies.
+STREAM_AGE_S_MAX: Final = 3_600.0  # An older RPC delivers no more messages, even if its connection may live longer.
+# The session of a Consume RPC expires after this time if its member dies. It covers STREAM_AGE_S_MAX with 10%
 # jitter, plus LEASE_RENEWAL_MS_MAX for the last messages.
 STREAM_SESSION_MS: Final = 3 * 3_600 * 1000
 

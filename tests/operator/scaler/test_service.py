@@ -38,7 +38,7 @@ class Scaler:
     backlog: int | None = 0  # None while the cluster is unreachable
     coming: Sequence[int | None] = ()  # the backlogs of the next reads
 
-    async def read(self, namespace: str, name: str) -> int:
+    async def read(self, namespace: str, name: str, reader: str) -> int:
         assert (namespace, name) == ("shop", "orders")
         if self.coming:
             self.backlog, *self.coming = self.coming

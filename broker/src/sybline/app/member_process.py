@@ -37,6 +37,7 @@ from sybline.storage.files import RealFiles
 from sybline.telemetry.logging import set_level
 from sybline.telemetry.losses import log_losses, write_losses
 from sybline.telemetry.metrics import Metrics
+from sybline.telemetry.stream_metrics import ReadCounts
 from sybline.telemetry.unreadiness import UnreadinessLog
 from sybline.util.fail_stop import end_process, supervise
 
@@ -286,6 +287,8 @@ class MemberProcess:
             self._metrics.watch_tls(self._tls.stores)
         self._metrics.name_grpc_engine(self._api.engine.name, self._api.engine.version)
         self._metrics.watch_issuers(lambda: {each.name: not each.problem for each in self._signing_keys})
+        turns = self._api.services.streams.turns
+        self._metrics.watch_readers(ReadCounts(turns.delivered, turns.missed))
         self._metrics.watch_settings(self._live)
         if self._amqp is not None:
             self._metrics.watch_amqp(self._amqp.count)

@@ -101,7 +101,7 @@ class SnapshotReader:
         except TimeoutError:
             raise SourceLost(f"{self._address} does not respond") from None
         if not isinstance(response, pb.ReadSnapshotResponse):
-            raise SourceLost(f"{self._address} ended the stream")
+            raise SourceLost(f"{self._address} ended the streaming RPC")
         return response
 
 

@@ -44,7 +44,7 @@ class BlockingMessage(Delivered):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the message may be redelivered, because its stream ended or its lease expired before the ack."""
+        """Whether the message may be redelivered, because its RPC ended or its lease expired before the ack."""
         return self._message.is_lost
 
     @property
@@ -60,7 +60,7 @@ class BlockingMessage(Delivered):
             timeout: Seconds to wait; implies `wait`. Default: the broker's timeout.
 
         Raises:
-            AckError: With `wait`, if the lease had expired or the stream ended first.
+            AckError: With `wait`, if the lease had expired or the streaming RPC ended first.
             UnavailableError: With `wait`, if no member confirmed the ack in time.
         """
         self._settle(self._message.ack, wait, timeout)

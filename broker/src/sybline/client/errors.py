@@ -66,7 +66,7 @@ class BatchPublishError(BrokerError):
 
 
 class AckError(BrokerError):
-    """An ack, nack or reject was not confirmed, because the lease expired or the stream ended.
+    """An ack, nack or reject was not confirmed, because the lease expired or the streaming RPC ended.
 
     The message will be redelivered, or, if `outcome_unknown` is set, may be.
     """

@@ -24,7 +24,7 @@ class Confirmation:
     """The result of `ack`, `nack` and `reject`. Await it to wait until the cluster has stored that, or ignore it.
 
     Raises:
-        AckError: The lease had expired, or the stream ended first.
+        AckError: The lease had expired, or the streaming RPC ended first.
         UnavailableError: No member confirmed it in time.
     """
 
@@ -56,7 +56,7 @@ class Message(Delivered):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the message may be redelivered, because its stream ended or its lease expired before the ack."""
+        """Whether the message may be redelivered, because its RPC ended or its lease expired before the ack."""
         stream = self._stream
         return self._request in stream.late or (stream.is_over and stream.redelivers and not self._is_stored())
 
@@ -128,7 +128,7 @@ class Message(Delivered):
             if not ids:  # Otherwise an earlier ack has already woken the writer.
                 stream.has_pending.set()
                 if stream.is_over:
-                    text = "queue %r: an ack or nack came after the end of its stream; message %d is delivered again"
+                    text = "queue %r: an ack or nack came after the end of its RPC; message %d is delivered again"
                     log.warning(text, stream.queue, self.id)
             ids.append(self.id)
         return confirmation

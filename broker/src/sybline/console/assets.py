@@ -13,6 +13,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 
 from sybline.queue_options import LIMITS, POLICY_FIELDS
+from sybline.queue_options.combinations import RETENTION_OPTIONS
 from sybline.state_machine.declared import policy_keys
 
 _STATIC: Final = Path(__file__).parent / "static"
@@ -59,6 +60,12 @@ def _write_queue_fields() -> str:
             for each in POLICY_FIELDS
         ],
         "APPLY_TO": list(policy_keys.APPLY_TO),
-        "POLICY_KEYS": [*policy_keys.QUEUE_KEYS, policy_keys.CONSUMER_TIMEOUT, policy_keys.ALTERNATE],
+        "POLICY_KEYS": [
+            *policy_keys.QUEUE_KEYS,
+            policy_keys.CONSUMER_TIMEOUT,
+            policy_keys.ALTERNATE,
+            policy_keys.MAX_AGE,
+        ],
+        "RETENTION": RETENTION_OPTIONS,
     }
     return "".join(f"export const {name} = {json.dumps(table)};\n" for name, table in tables.items())

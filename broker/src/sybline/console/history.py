@@ -92,6 +92,7 @@ class History:
             "origin": None if queue.routing_keys else queue.dead_letters_of,  # only dead-letter queues have no key
             "consumers": counts.consumers,
             "ready": counts.ready,
+            **({"retained": counts.retained} if queue.HasField("stream") else {}),
             "leased": counts.leased,
             "delayed": counts.delayed + counts.waiting,
             "scheduled": counts.scheduled,

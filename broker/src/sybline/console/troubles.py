@@ -93,7 +93,9 @@ def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
         holds = f"It holds {size:,} of {limits.bytes:,} bytes."
     else:
         holds = f"It holds {messages:,} of {limits.messages:,} messages."
-    if fill >= 1:
+    if queue.stream.held:
+        yield Trouble(TroubleKind.FULL, "Disk space is low, so this stream may not grow. Lower its retention.")
+    elif fill >= 1:
         yield Trouble(TroubleKind.FULL, holds)
     if 0 < queue.counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000 or (trend and trend.has_rejected):
         total = _messages(count_rejected(queue))

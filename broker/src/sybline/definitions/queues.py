@@ -21,7 +21,7 @@ from sybline.definitions.model import (
 )
 from sybline.queue_options import LIMITS, POLICY_FIELDS, InvalidOption, QueueOptions, check_dead_letter_queue
 from sybline.state_machine.access import NOBODY
-from sybline.state_machine.declared.arguments import list_misspellings
+from sybline.state_machine.declared.arguments import STREAM, list_misspellings
 from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
 from sybline.state_machine.declared.queue_requests import show_definition
 from sybline.v1 import queues_pb2
@@ -67,6 +67,10 @@ def _define(name: str, given: Definition, has: Definition, defaults: QueueOption
         wanted = read_queue_request(given).define(defaults)
     except InvalidOption as error:
         raise InvalidDefinitions(f"queue {name}: {error}") from error
+    if has and (wanted.type == STREAM) != (has.get("type") == STREAM):
+        raise InvalidDefinitions(
+            f"queue {name}: its type cannot change to or from stream; make another queue, or delete this one first"
+        )
     if wanted.type or "type" not in has:
         return wanted
     kept: Definition = {key: has[key] for key in ("type", "durable", "arguments", "dead_letters") if key in has}

@@ -17,10 +17,10 @@ from sybline.management.vhosts import show_vhost
 from sybline.state_machine.actions import ADMINISTRATOR
 
 COMPATIBLE_VERSION: Final = "4.2.0"  # Tools choose their requests by RabbitMQ's version.
-# NServiceBus does not start without `stream_queue`, from which it infers that quorum queues work. It uses no stream.
+# NServiceBus does not start without `stream_queue`, from which it infers that quorum queues work.
 _FEATURE_FLAGS: Final = {
     "quorum_queue": "Support queues of type `quorum`",
-    "stream_queue": "Listed for clients that require it; Sybline has no streams",
+    "stream_queue": "Support queues of type `stream`",
 }
 _ALWAYS_ENABLED: Final = {"state": "enabled", "stability": "required", "provided_by": "rabbit", "doc_url": ""}
 

@@ -109,10 +109,10 @@ class QueueRoutes:
 
 
 def _count_messages(queue: QueueStats) -> dict[str, int]:
-    """As in RabbitMQ, parked messages count. One that is not due yet does not, so no autoscaler starts a worker."""
+    """As in RabbitMQ, parked and retained messages count. One that is not due does not, so no worker is started."""
     return {
-        "messages": queue.ready + queue.leased + queue.parked,
-        "messages_ready": queue.ready,
+        "messages": queue.ready + queue.leased + queue.parked + queue.retained,
+        "messages_ready": queue.ready + queue.retained,
         "messages_unacknowledged": queue.leased,
     }
 

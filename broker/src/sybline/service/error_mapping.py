@@ -114,7 +114,7 @@ def _frame_missing(rejected: Rejected) -> CallError:
     if not newest:
         text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
         return call_error("ABORTED", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
-    text = "a frame of this producer is missing: open a stream again and send what is not confirmed"
+    text = "a frame of this producer is missing: open the streaming RPC again and send what is not confirmed"
     return call_error("UNAVAILABLE", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
 
 
@@ -358,7 +358,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.OPTION_FIXED: _naming_option("the option {1} of queue {0} is fixed; to change it, create another queue"),
     Reason.OPTIONS_CHANGED: _text("ABORTED", "other calls keep changing the options of queue {0}; try again"),
     Reason.QUEUE_LOCKED: _text("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
-    Reason.FETCH_NOT_ALLOWED: _naming_option("queue {0} has the option {1}, so it delivers only to consume streams"),
+    Reason.FETCH_NOT_ALLOWED: _naming_option("queue {0} has the option {1}, so it delivers only by a streaming RPC"),
     Reason.VHOST_NOT_FOUND: _text("NOT_FOUND", "the virtual host was deleted"),
     Reason.DEFAULT_VHOST: _text("FAILED_PRECONDITION", "the default virtual host cannot be deleted"),
     Reason.VHOST_FULL: _vhost_full,

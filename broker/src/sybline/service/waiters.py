@@ -22,7 +22,7 @@ class LongCalls:
     """The open streams and long polls of this member."""
 
     def __init__(self, machine: Callable[[], StateMachine]) -> None:
-        self._counts = VhostCounts("streams and long polls", machine)
+        self._counts = VhostCounts("streaming RPCs and long polls", machine)
         self._endings: set[Callable[[], None]] = set()  # One for each open call.
         self._open = Counter[str]()  # The number of open calls per user.
         self.has_ended = False  # Whether this member is shutting down.
@@ -40,7 +40,7 @@ class LongCalls:
         if self._open[user] >= limits.LONG_CALLS_PER_USER_MAX or not self._counts.has_room(
             vhost, limits.LONG_CALLS_MAX
         ):
-            text = "limit reached: {} open streams and waiting calls on this member, {} of them of user {}"
+            text = "limit reached: {} open streaming RPCs and waiting calls on this member, {} of them of user {}"
             values = (len(self._endings), self._open[user], user)
             raise call_error("RESOURCE_EXHAUSTED", text, *values, reason="LIMIT", retry_after_s=_RETRY_AFTER_S)
         self._endings.add(end)

@@ -22,6 +22,7 @@ from sybline.telemetry.exposition import Durations, Family, label_text, write_fa
 from sybline.telemetry.member_metrics import MetricsSource, write_clients, write_member
 from sybline.telemetry.queue_metrics import QueueTable
 from sybline.telemetry.settings_metrics import SettingsSource, write_settings
+from sybline.telemetry.stream_metrics import ReadCounts, write_streams
 from sybline.telemetry.tls_metrics import TlsSource, write_tls
 from sybline.telemetry.vhost_metrics import write_vhosts
 from sybline.v1 import (
@@ -83,6 +84,7 @@ class Metrics:
         self._settings: SettingsSource | None = None
         self._session_store_is_up: Callable[[], bool] | None = None
         self._count_amqp: Callable[[], AmqpCounts] | None = None
+        self._read_counts = ReadCounts({}, {})
         self._queues = QueueTable()
         self._process = _build_process_registry()
 
@@ -168,6 +170,10 @@ class Metrics:
         """Include the AMQP listener in every scrape."""
         self._count_amqp = count
 
+    def watch_readers(self, counts: ReadCounts) -> None:
+        """Include the readers of streams in every scrape."""
+        self._read_counts = counts
+
     def render(self) -> bytes:
         """Return all metrics in the Prometheus text format."""
         issuers = [(label_text(issuer=name), int(is_up)) for name, is_up in self._issuers().items()]
@@ -205,6 +211,7 @@ class Metrics:
             write_member(member),
             write_clients(machine, queues),
             self._queues.write(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
+            write_streams(machine, queues, self._read_counts),
             write_vhosts(map(machine.vhost, vhosts)),
         ]
 

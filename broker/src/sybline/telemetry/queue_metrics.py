@@ -151,7 +151,7 @@ class QueueTable:
             vhosts: The stored name of each virtual host, by number.
         """
         shown, others = _capped(queues, vhosts)
-        rows = [(_queue_labels(queue.name, vhosts[queue.vhost]), queue) for queue in shown]
+        rows = [(queue_labels(queue.name, vhosts[queue.vhost]), queue) for queue in shown]
         counters = self._others.count(shown, others, self._keep_deleted(rows, deleted, now_ms))
         removed = {labels: _expected_removals(each) | each.counters.removed for labels, each in rows}
         removed |= {labels: reasons for labels, (_, reasons) in self._deleted.items()}
@@ -193,7 +193,8 @@ class QueueTable:
         return others
 
 
-def _queue_labels(name: str, vhost: str) -> str:
+def queue_labels(name: str, vhost: str) -> str:
+    """Return the labels of a queue, given the stored name of its virtual host."""
     return f"{label_text(queue=name)},{vhost_label(vhost)}" if vhost else label_text(queue=name)
 
 
@@ -239,7 +240,7 @@ def _fill_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[s
     highest: dict[tuple[str, str], float] = {}
     for queue in queues:
         leased = 0 if queue.options.limits_exclude_unacked else queue.leased
-        messages = queue.ready + leased + queue.delayed + queue.parked + queue.scheduled
+        messages = queue.ready + leased + queue.delayed + queue.parked + queue.scheduled + queue.retained
         size_bytes = queue.bytes - queue.excluded_bytes
         is_nacking = queue.options.overflow == "skip" and queue.declared.type.skips_are_rejections
         for limit, ratio in fill_ratios(messages, queue.size, size_bytes, queue.max_bytes).items():

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TypeVar
 
 from grpc import StatusCode
@@ -47,15 +48,15 @@ class Backlogs:
         self._clusters: defaultdict[Key, _Cluster] = defaultdict(_Cluster)
         self._threads = ThreadPoolExecutor(limits.WORKERS_MAX, thread_name_prefix="scaler")
 
-    async def read(self, namespace: str, name: str) -> int:
-        """Return the ready plus unacked messages of a SyblineQueue, or raise ScalerError."""
+    async def read(self, namespace: str, name: str, reader: str = "") -> int:
+        """Return the ready plus unacked messages of a SyblineQueue, or a reader's lag, or raise ScalerError."""
         try:
             async with asyncio.timeout(limits.SCALER_TIMEOUT_S):
                 self._forget_unused()
                 queue = await self._in_thread(self._find_queue, namespace, name)
                 cluster = self._clusters[queue.cluster]
                 async with cluster.lock:
-                    return await self._in_thread(self._count, cluster, queue)
+                    return await self._in_thread(self._count, cluster, queue, reader)
         except TimeoutError:
             text = f"the backlog of {QUEUE_KIND} {namespace}/{name} was not read within {limits.SCALER_TIMEOUT_S:g} s"
             raise ScalerError(StatusCode.UNAVAILABLE, text) from None
@@ -87,7 +88,7 @@ class Backlogs:
             raise ScalerError(StatusCode.NOT_FOUND, f"there is no {QUEUE_KIND} {name} in the namespace {namespace}")
         return Resource(body)
 
-    def _count(self, cluster: _Cluster, queue: Resource) -> int:
+    def _count(self, cluster: _Cluster, queue: Resource, reader: str) -> int:
         try:
             if self._now_s() >= cluster.expires_s:
                 body = self._brokers.find_cluster(queue.cluster)
@@ -98,10 +99,8 @@ class Backlogs:
             if not Scope.of(body, queue.namespace, queue.vhost).allows(queue.target):
                 text = f"spec.tenants of the cluster does not allow {queue.namespace} to use the queue {queue.target}"
                 raise ScalerError(StatusCode.PERMISSION_DENIED, text)
-            request = queues_pb2.GetQueueRequest(name=queue.target)
-            vhost = resolve_vhost(body, queue.vhost)
-            found = broker.call("Queues.GetQueue", request, vhost=vhost, timeout_s=limits.ADMIN_TIMEOUT_S)
-            return count_backlog(found.queue)
+            call = partial(broker.call, vhost=resolve_vhost(body, queue.vhost), timeout_s=limits.ADMIN_TIMEOUT_S)
+            return _read_backlog(call, queue.target, reader)
         except ClusterUnavailable as error:
             self._remember(cluster, str(error))
             raise ScalerError(StatusCode.UNAVAILABLE, str(error)) from error
@@ -110,3 +109,14 @@ class Backlogs:
 
     def _remember(self, cluster: _Cluster, found: tuple[Json, Broker] | str) -> None:
         cluster.found, cluster.expires_s = found, self._now_s() + limits.SCALER_LOOKUP_S
+
+
+def _read_backlog(call: Callable[[str, Any], Any], name: str, reader: str) -> int:
+    if reader:
+        listed = call("Queues.ListReaders", queues_pb2.ListReadersRequest(name=name)).readers
+        # An unknown reader has to start once, so that the cluster stores its offset.
+        return next((each.lag for each in listed if each.name == reader), 1)
+    queue = call("Queues.GetQueue", queues_pb2.GetQueueRequest(name=name)).queue
+    if queue.HasField("stream"):
+        raise ScalerError(StatusCode.INVALID_ARGUMENT, f"{name} is a stream, so metadata.reader must name its reader")
+    return count_backlog(queue)

@@ -16,7 +16,7 @@ from sybline_operator.scaler.errors import ScalerError
 from sybline_operator.scaler.trigger import Trigger, parse_trigger
 
 METRIC: Final = "sybline-backlog"  # KEDA adds the trigger's index, and tells ScaledObjects apart by a label.
-ReadBacklog = Callable[[str, str], Awaitable[int]]  # by namespace and name of a SyblineQueue; raises ScalerError
+ReadBacklog = Callable[[str, str, str], Awaitable[int]]  # by namespace, SyblineQueue and reader; raises ScalerError
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
@@ -54,7 +54,7 @@ class _Scaler:
 
     async def GetMetrics(self, request: keda_pb2.GetMetricsRequest, context: _Context) -> Any:
         async with _trigger(request.scaled_object_ref, context) as trigger:
-            backlog = await self._read_backlog(trigger.namespace, trigger.queue)
+            backlog = await self._read_backlog(trigger.namespace, trigger.queue, trigger.reader)
             value = keda_pb2.MetricValue(metric_name=METRIC, metric_value=backlog, metric_value_float=backlog)
             return keda_pb2.GetMetricsResponse(metric_values=[value])
 
@@ -77,7 +77,7 @@ class _Scaler:
                 await asyncio.sleep(limits.SCALER_STREAM_POLL_S)
 
     async def _is_active(self, trigger: Trigger) -> bool:
-        return await self._read_backlog(trigger.namespace, trigger.queue) > trigger.activation_target
+        return await self._read_backlog(trigger.namespace, trigger.queue, trigger.reader) > trigger.activation_target
 
 
 @contextlib.asynccontextmanager

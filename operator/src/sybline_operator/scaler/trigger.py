@@ -12,7 +12,7 @@ from sybline_operator.scaler.errors import ScalerError
 
 DEFAULT_TARGET: Final = 10
 _NUMBER_MAX: Final = 1_000_000_000
-_KEYS: Final = ("queue", "target", "activationTarget")
+_KEYS: Final = ("queue", "target", "activationTarget", "reader")
 _KEYS_OF_KEDA: Final = ("scalerAddress", "enableTLS", "unsafeSsl")  # KEDA reads these, and passes them on too
 _NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")  # Names become part of a URL of the API server.
 
@@ -25,6 +25,7 @@ class Trigger:
     queue: str  # the name of a SyblineQueue in that namespace
     target: int  # messages of backlog per replica
     activation_target: int  # with a backlog of at most this, the workload may scale to zero
+    reader: str = ""  # of a stream; its lag is the backlog
 
 
 def parse_trigger(namespace: str, metadata: Mapping[str, str]) -> Trigger:
@@ -41,6 +42,7 @@ def parse_trigger(namespace: str, metadata: Mapping[str, str]) -> Trigger:
         queue,
         target=_read_number(metadata, "target", default=DEFAULT_TARGET, minimum=1),
         activation_target=_read_number(metadata, "activationTarget", default=0, minimum=0),
+        reader=metadata.get("reader", ""),
     )
 
 

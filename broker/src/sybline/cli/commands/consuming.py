@@ -29,7 +29,7 @@ _SLOW_S: Final = 0.5  # if the reader needs longer for the leased messages, fewe
 _ACK_S: Final = 1.0  # the longest interval between two acks
 _RENEW_S: Final = 10.0  # well below usual leases
 _END_S: Final = 10.0  # for the final ack and the logout, beyond the command's deadline
-_NOTHING_LEASED: Final = ("FETCH_NOT_ALLOWED", "QUEUE_NOT_FOUND", "FORBIDDEN")
+_NOTHING_LEASED: Final = ("FETCH_NOT_ALLOWED", "NOT_FOR_STREAMS", "QUEUE_NOT_FOUND", "FORBIDDEN")
 
 
 class _Format(NamedTuple):
@@ -141,18 +141,19 @@ async def _consume(consumer: "_Consumer", arguments: argparse.Namespace) -> None
         except CallFailed as error:
             if wanted is None or not error.is_transient:  # A transient error was retried until the deadline.
                 raise
-            raise CommandFailed(f"{_too_few(consumer.printed, arguments)}; {error}") from error
+            raise CommandFailed(f"{too_few(consumer.printed, arguments)}; {error}") from error
         if fetched:
             await consumer.print(fetched)
         elif wanted is None:
             return
         elif consumer.left_s <= PAUSE_S:
-            raise CommandFailed(_too_few(consumer.printed, arguments))
+            raise CommandFailed(too_few(consumer.printed, arguments))
         else:
             await asyncio.sleep(PAUSE_S)
 
 
-def _too_few(printed: int, arguments: argparse.Namespace) -> str:
+def too_few(printed: int, arguments: argparse.Namespace) -> str:
+    """Return the error text for fewer messages than --count."""
     return f"{printed} of {arguments.count} messages came within {arguments.timeout:g} s"
 
 

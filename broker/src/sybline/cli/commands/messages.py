@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 
 from sybline import limits
 from sybline.cli.arguments import add_command, one_of, parse_text, signed_number, warn_of_missing_unit, whole_number
+from sybline.cli.commands.stream_flags import place
 from sybline.cli.connection import add_vhost_argument
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
@@ -37,6 +38,7 @@ examples:
   sybline consume orders | head -1       ack one message and requeue the others
   sybline consume orders --peek          print up to 100 messages and leave them in the queue
   sybline consume orders --output json   one object per line, with the routing key, exchange and headers
+  sybline consume events --from first    print all messages of a stream, which keeps them
 
 A message is acked after it was printed and, if the output is a pipe, after the next program has read it. When that
 program exits, and on Ctrl-C, SIGTERM and SIGHUP, the other messages are requeued in order, without a failed attempt.
@@ -46,7 +48,7 @@ Delivery is at least once: a message is printed again if the command is killed b
 messages that other consumers hold. Meanwhile other consumers may get later messages first. If the command is killed in
 that moment, the leases expire and count as a failed attempt. `sybline queues peek` takes no lease.
 
-A queue that is exclusive or has a single active consumer is consumed by a stream, one message at a time, and cannot be
+A queue that is exclusive or has a single active consumer is consumed one message at a time, and cannot be
 peeked here. While another consumer is the active one, the command stands by until the timeout.
 
 In JSON, a body that is not UTF-8 is written as "base64:...", and --peek prints at most 32 messages or 1 MiB.
@@ -104,6 +106,11 @@ def add_to(commands: Any) -> None:
     consume.add_argument("queue", metavar="QUEUE", help="queue to consume from")
     consume.add_argument(
         "--count", type=whole_number(1), metavar="N", help="number of messages (default: until the queue is empty)"
+    )
+    consume.add_argument("--from", dest="start", **place("where to start in a stream"))
+    consume.add_argument("--reader", metavar="NAME", help="in a stream, continue where this name has stopped")
+    consume.add_argument(
+        "--filter", action="append", metavar="VALUE", help="in a stream, only this x-stream-filter-value; repeatable"
     )
     mode = consume.add_mutually_exclusive_group()
     mode.add_argument("--peek", action="store_true", help="print messages and leave them in the queue; see below")

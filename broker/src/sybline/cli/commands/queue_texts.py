@@ -1,6 +1,7 @@
 """Queues and their messages as text, for `sybline queues …`."""
 
 from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
 from typing import Final
 
 from sybline.cli.commands.queue_status import consumer_lines, status_rows
@@ -16,6 +17,7 @@ from sybline.queue_options import FIELDS, LIMITS, POLICY_FIELDS, Limit, QueueFie
 from sybline.v1 import queues_pb2 as pb
 
 NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
+_NOT_OF_STREAMS: Final = ("failed messages", "ready", "leased", "totals")
 _BODY_CHARACTERS: Final = 60
 
 _Row = dict[str, str]  # cells by column
@@ -43,6 +45,7 @@ def _queue_row(queue: pb.Queue) -> _Row:
         "SIZE": format_bytes(counts.bytes),
         "OLDEST": format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
         "CONSUMERS": str(counts.consumers),
+        "RETAINED": f"{counts.retained:,}" if queue.HasField("stream") else "",
         "SCHEDULED": _count(counts.scheduled),
         "BLOCKED": _count(counts.blocked),
         "OPTIONS": _describe_options(QueueOptions.effective_of(queue)),
@@ -78,7 +81,19 @@ def describe_queue(queue: pb.Queue) -> str:
         *((f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())),
         *status_rows(queue),
     ]
+    if queue.HasField("stream"):
+        rows = [*(row for row in rows if row[0] not in _NOT_OF_STREAMS), *_stream_rows(queue)]
     return "\n".join([*format_table([row for row in rows if row[1]]), *consumer_lines(queue)])
+
+
+def _stream_rows(queue: pb.Queue) -> Iterator[tuple[str, str]]:
+    stream, counts = queue.stream, queue.counts
+    yield "retained", f"{counts.retained:,} messages, {format_bytes(counts.bytes)}"
+    if counts.retained:
+        yield "offsets", f"{stream.first_offset} to {stream.next_offset - 1}"
+        yield "since", datetime.fromtimestamp(stream.first_ms // 1000, UTC).isoformat()
+    yield "trimmed", _count(stream.first_offset)
+    yield "named readers", str(stream.readers)
 
 
 def _describe_limits(options: QueueOptions) -> str:

@@ -21,6 +21,8 @@ from sybline.cli.commands.queue_texts import (
     list_queues_table,
 )
 from sybline.cli.commands.removals import name_vhost, remove
+from sybline.cli.commands.stream_flags import place
+from sybline.cli.commands.stream_reading import replay
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
@@ -38,6 +40,7 @@ examples:
   sybline queues update orders --message-ttl 1h --retry-delay 5s
   sybline queues peek orders-dlq                           show dead letters and their reasons
   sybline queues redrive orders                            move dead letters back to orders
+  sybline queues replay events orders --from 2h            add the last two hours of a stream to orders
   sybline queues allow orders --publish shop --consume role:workers
 
 Exit status: 0 on success, 1 if the request was rejected or failed, 2 for invalid arguments.
@@ -75,9 +78,10 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
     ),
     argument(
         "--type",
-        choices=("classic", "quorum"),
+        choices=("classic", "quorum", "stream"),
         default="",
-        help="give it RabbitMQ's defaults, as a declaration over AMQP does (default: Sybline's)",
+        help="a stream keeps its messages after they are read; the others give a queue RabbitMQ's defaults, as a "
+        "declaration over AMQP does (default: Sybline's)",
     ),
     argument(
         "--arguments",
@@ -204,10 +208,15 @@ async def _unbind(client: MemberClient, arguments: Namespace) -> CommandResult:
         metavar="ID",
         help="show only the unacked messages of this session; see `sybline sessions list`",
     ),
+    argument("--from", dest="start", **place("where to start in a stream")),
 )
 async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.PeekMessagesRequest(
-        name=arguments.name, page_size=arguments.count, after=arguments.after, session=arguments.session
+        name=arguments.name,
+        page_size=arguments.count,
+        after=arguments.after,
+        session=arguments.session,
+        start=arguments.start,
     )
     response = await client.call("Queues.PeekMessages", request)
     lines = list_messages_table(arguments.name, response.messages, time.time_ns() // 1_000_000)
@@ -272,6 +281,16 @@ async def _redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
         if not moved or not request.count or arguments.id:
             break
     return CommandResult(done, f"{done.moved:,} messages moved out of {request.name}")
+
+
+QUEUES.command(
+    "replay",
+    "add a range of a stream's messages to a queue",
+    argument("name", metavar="STREAM"),
+    argument("target", metavar="QUEUE"),
+    argument("--from", dest="start", required=True, **place("the start of the range")),
+    argument("--until", **place("its end, which is not included, and is next by default")),
+)(replay)
 
 
 # --- access ---

@@ -1,11 +1,11 @@
-"""`sybline consume` on a stream: with a priority, and for exclusive queues and those with a single active consumer."""
+"""`sybline consume` by a streaming RPC: with a priority, or from an exclusive or single-consumer queue."""
 
 import argparse
 import asyncio
 from datetime import datetime
 from typing import Final
 
-from sybline.cli.commands import consuming
+from sybline.cli.commands import consuming, stream_reading
 from sybline.cli.commands.publishing import CommandBroker, connected_broker
 from sybline.cli.member_client import CallFailed, CommandFailed
 from sybline.client.access import Access
@@ -16,11 +16,16 @@ _IDLE_S: Final = 0.25  # After this long without a message, the command checks w
 
 
 async def consume(arguments: argparse.Namespace, access: Access) -> int:
-    """Like `consuming.consume`, but use a stream if the queue or a priority needs one."""
+    """Like `consuming.consume`, but use a streaming RPC if the queue or a priority needs one."""
+    if arguments.start or arguments.reader or arguments.filter:
+        return await stream_reading.consume(arguments, access)
     try:
         if arguments.priority is None:
             return await consuming.consume(arguments, access)
     except CallFailed as error:
+        if error.reason == "NOT_FOR_STREAMS":
+            text = f"{arguments.queue} is a stream: say where to start, with --from first, --from next or --reader NAME"
+            raise CommandFailed(text) from error
         if error.reason != "FETCH_NOT_ALLOWED":
             raise
         if arguments.peek:

@@ -3,6 +3,7 @@ import { call, can } from "./api.js";
 import { bodyView, decode, fromBase64 } from "./body.js";
 import { ask, command } from "./dialog.js";
 import { age, button, h, pairs, put, setText, table } from "./dom.js";
+import { PLACES } from "./readers.js";
 import { explain } from "./redrive.js";
 
 const PAGE = 50;
@@ -16,6 +17,8 @@ function moment(ms) {
 }
 
 const stateOf = (message) => message.state.replace("MESSAGE_STATE_", "").toLowerCase();
+
+const isRetained = (message) => stateOf(message) === "retained";
 
 /** Return what steers the delivery of a message. */
 const deliveryOf = (message) => [
@@ -69,7 +72,7 @@ function messageRows(queue, message, number, actions) {
   const failures = letter?.failures || message.failures;
   const row = h(
     "tr",
-    h("td.n", String(number)),
+    h("td.n", isRetained(message) ? message.id : String(number)),
     h("td", open),
     h("td.wide", stateOf(message)),
     h("td.wider.due", moment(message.ready_at_ms) || "–"),
@@ -86,7 +89,7 @@ export function messageTable(name) {
     note = h("p", "Peeking does not consume messages."),
     more = h("button", { type: "button", hidden: true, onclick: () => load(next) }, "Show more");
   const mayPeek = can("PeekQueue", name);
-  let next, shown;
+  let next, shown, start;
 
   /** Return a button that does something to one message. */
   function act(message, title, text, line, method, kind) {
@@ -116,13 +119,13 @@ export function messageTable(name) {
     );
   const remove = (message) => act(message, "Delete", "It will be lost.", "queues purge", "Queues/PurgeQueue", "danger");
   const actions = (message) => [
-    message.dead_letter && can("RedriveQueue", name) && redrive(message),
+    message.dead_letter && !isRetained(message) && can("RedriveQueue", name) && redrive(message),
     message.state === "MESSAGE_STATE_READY" && can("PurgeQueue", name) && remove(message),
   ];
 
   async function load(after) {
     try {
-      const page = await call("Queues/PeekMessages", { name, page_size: PAGE, after, body_bytes_max: 20000 });
+      const page = await call("Queues/PeekMessages", { name, page_size: PAGE, after, start, body_bytes_max: 20000 });
       if (after === "0") {
         rows.replaceChildren();
         shown = 0;
@@ -130,7 +133,8 @@ export function messageTable(name) {
       rows.append(...page.messages.flatMap((message) => messageRows(name, message, ++shown, actions)));
       next = page.next;
       more.hidden = next === "0";
-      setText(note, shown ? "Oldest first. Peeking does not consume messages." : "The queue is empty.");
+      const none = start ? "There is no message from there on." : "The queue is empty.";
+      setText(note, shown ? "Oldest first. Peeking does not consume messages." : none);
     } catch (error) {
       setText(note, error.message);
     }
@@ -148,5 +152,16 @@ export function messageTable(name) {
     table(COLUMNS, rows, "table.messages"),
     more,
   );
-  return { section, begin };
+
+  /** Add the form with which a stream is browsed by offset or time. */
+  function offerSeeking() {
+    const place = h("input", { "aria-label": "Start at", placeholder: "Offset, age or time", title: PLACES });
+    function onsubmit(event) {
+      event.preventDefault();
+      start = place.value.trim();
+      begin();
+    }
+    again.replaceWith(h("form.actions", { onsubmit }, place, h("button", { type: "submit" }, "Show")));
+  }
+  return { section, begin, offerSeeking };
 }

@@ -1,5 +1,5 @@
 // The queues page: depth and rates of all queues, and which ones need attention.
-import { createQueue } from "./actions.js";
+import { createQueue, createStream } from "./actions.js";
 import { go, pathOf } from "./address.js";
 import { canAny, fetchData, fetchListing, showsAll, vhostOf } from "./api.js";
 import { sparkline } from "./chart.js";
@@ -31,7 +31,7 @@ const VIEWS = [
   ["Growing", has("growing")],
   ["Busy", (q) => q.in + q.out > 100],
   ["Dead letters", (q) => q.origin !== null || q.dead_letters],
-  ["Empty", (q) => q.ready + q.leased + q.delayed + q.scheduled === 0],
+  ["Empty", (q) => q.ready + q.leased + q.delayed + q.scheduled === 0 && !q.retained],
 ];
 
 const keyOf = (q) => JSON.stringify([q.vhost, q.name]);
@@ -98,7 +98,12 @@ export function queuesPage(main) {
   const body = h("tbody"),
     rest = h("p.none");
   main.append(
-    h("header.head", h("h1", "Queues"), canAny(["CreateQueue"]) && button("New queue", createQueue, "primary")),
+    h(
+      "header.head",
+      h("h1", "Queues"),
+      canAny(["CreateQueue"]) &&
+        h("div.actions", button("New queue", createQueue, "primary"), button("New stream", createStream)),
+    ),
     h(
       "section.tiles",
       { "aria-label": "All queues together" },
@@ -133,6 +138,7 @@ export function queuesPage(main) {
     const { cells, note, ready, held, moves, spark, row } = viewOf(q);
     setText(ready, count(q.ready));
     const others = [q.blocked && `${short(q.blocked)} blocked`, q.scheduled && `+${short(q.scheduled)} scheduled`];
+    if ("retained" in q) others.push(`${short(q.retained)} retained`);
     setText(held, others.filter(Boolean).join(", "));
     setText(cells.in, rate(q.in));
     setText(cells.out, rate(q.out));

@@ -9,7 +9,7 @@ from sybline.definitions.model import SIDES, Definition, InvalidDefinitions, rea
 from sybline.definitions.rabbitmq.export import RabbitQueue, RabbitVhost
 from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.queue_options import FIELDS, LIMITS, QueueOptions
-from sybline.state_machine.declared.arguments import EFFECTIVE_ARGUMENTS, QUEUE_TYPE, queue_options
+from sybline.state_machine.declared.arguments import EFFECTIVE_ARGUMENTS, MAX_AGE, QUEUE_TYPE, STREAM, queue_options
 from sybline.state_machine.declared.policy_keys import INERT_KEYS
 from sybline.state_machine.declared.queue_definition import BUILT_IN, TYPES, derive_options
 
@@ -48,7 +48,7 @@ class ConvertedQueue:
         self._queue = queue
         self._policies = policies
         self.kind = _find_type(queue, vhost)
-        self.notes = [*_explain_arguments(queue.arguments)]
+        self.notes = [*_explain_arguments(queue.arguments, self.kind)]
         self.entry = self._declare(vhost)
         if queue.sybline is not None:
             self._add_own_options(dict(queue.sybline))
@@ -64,7 +64,7 @@ class ConvertedQueue:
             arguments[QUEUE_TYPE] = self.kind
         if type(limit := arguments.get(_DELIVERY_LIMIT)) is int:
             arguments[_DELIVERY_LIMIT] = max(limit, -1)  # Every negative number means no limit.
-        queue_options({QUEUE_TYPE: self.kind})  # Its error says what replaces a stream.
+        queue_options({QUEUE_TYPE: self.kind})  # It rejects an unknown type.
         entry: Definition = {"type": self.kind, "durable": self._queue.durable, "arguments": arguments}
         if self.kind == "quorum" and vhost.has_delivery_limit and limit is None:
             entry["defaults"] = _QUORUM_DEFAULTS
@@ -85,6 +85,8 @@ class ConvertedQueue:
         """Return the entry for members that store only options: those with which it behaves as in RabbitMQ for now."""
         if "type" not in self.entry:
             return self.entry
+        if self.kind == STREAM:
+            raise ValueError("streams need all members to be upgraded; import again after that")
         self.notes.append(_UPGRADE)
         expected = _derive(self.entry, self._exported_policy)
         declared = queue_options(self.entry["arguments"]).specified()  # Programs repeat these.
@@ -95,7 +97,7 @@ class ConvertedQueue:
 
     def repair(self, has: Definition) -> Definition | None:
         """Return the new entry of a queue that an earlier release imported, or None if it is no such queue."""
-        if self._queue.sybline is not None or has.get("dead_letters") or not has["routing_keys"]:
+        if self._queue.sybline is not None or self.kind == STREAM or has.get("dead_letters") or not has["routing_keys"]:
             return None
         return self._restore_arguments(has) if "type" in has else self._restore_type(has)
 
@@ -124,7 +126,7 @@ class ConvertedQueue:
 
     def compare(self, has: Definition, *, has_types: bool) -> str:
         """Return how an existing queue differs from this one, or "" if it does not."""
-        if has_types:
+        if has_types or self.kind == STREAM:
             return _show_differences(_describe(has), _describe(self.entry))
         differences = _show_differences(_derive(has), _derive(self.entry | {"defaults": {}}))
         return differences and _show_differences(_derive(has), _derive(self.without_type()))
@@ -145,12 +147,13 @@ def _show_differences(has: Mapping[str, Any], wanted: Mapping[str, Any]) -> str:
     return "; ".join(f"{name} is {old or 'none'}, not {new or 'none'}" for name, old, new in values if old != new)
 
 
-def _explain_arguments(arguments: Mapping[str, Any]) -> Iterator[str]:
+def _explain_arguments(arguments: Mapping[str, Any], kind: str) -> Iterator[str]:
     """Those that tune RabbitMQ's storage need no note, because every queue is on disk on all members."""
     for key in arguments:
         if (
             key not in EFFECTIVE_ARGUMENTS
             and key.removeprefix("x-") not in INERT_KEYS
+            and (key, kind) != (MAX_AGE, STREAM)
             and not key.startswith("x-quorum-")
         ):
             yield explain_inert(key)

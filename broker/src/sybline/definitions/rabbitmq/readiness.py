@@ -33,7 +33,9 @@ class Readiness:
     def describe(self) -> str:
         """Return the report as text."""
         lines = ["Carries over:", *(f"  {what}: {count:,}" for what, count in self.counts.items())]
-        backlog = [each["messages"] for each in self.queues if each["messages"]]
+        streams = {(each.vhost, each.queue) for each in self.risks if each.risk == "stream"}
+        moved = (each for each in self.queues if (each["vhost"], each["name"]) not in streams)
+        backlog = [each["messages"] for each in moved if each["messages"]]
         messages = f"Messages are not imported. To move: {sum(backlog):,}, in {len(backlog):,} of the queues."
         parts = (
             "\n".join(lines),

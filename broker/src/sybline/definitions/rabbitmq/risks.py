@@ -16,6 +16,8 @@ ADVICE: Final = {
     "length-limit": f"it overflows while nobody consumes it; {_FOLLOW}, and switch consumers before producers",
     "expiry": f"it is deleted while it is unused; {_FOLLOW} from the import on",
     "auto-delete": "it is deleted with its last consumer, and is not moved; let its consumers drain it on RabbitMQ",
+    "stream": "its messages and stored offsets are not moved, and it starts again at offset 0; switch its producers, let "
+    "its readers finish on RabbitMQ, and start them here at `first`",
     "dead-letters": "switch the consumers of its dead letters before its own",
     "delivery-limit": "a consumer that stops with unacked messages uses up an attempt; stop consumers gracefully",
     "large-messages": "its backlog may have a message above 4 MiB, which moves only if limits.body_bytes_max allows it",
@@ -36,6 +38,9 @@ def find_risks(vhost: RabbitVhost, running: Iterable[RunningQueue]) -> Iterator[
     sections = [_compile(vhost.policies), _compile(vhost.operator_policies)]
     for each in vhost.queues:
         declared = each.arguments.get("x-queue-type") or each.type or vhost.default_queue_type
+        if declared in ("stream", "rabbit_stream_queue"):
+            yield Risk(vhost.name or "/", each.name, "stream")
+            continue
         kind = "quorum" if declared == "quorum" else "classic"
         keys = {key: value for section in sections for key, value in _match(section, each.name, kind).items()}
         queue = RunningQueue(vhost.name, each.name, arguments=each.arguments, effective_policy_definition=keys)

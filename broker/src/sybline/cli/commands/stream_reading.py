@@ -1,0 +1,102 @@
+"""`sybline consume` on a stream, and `sybline queues replay`."""
+
+import asyncio
+import json
+import sys
+import time
+from argparse import Namespace
+from typing import Final
+
+from sybline import limits
+from sybline.cli.arguments import print_lines
+from sybline.cli.commands.consuming import open_output, print_body, too_few
+from sybline.cli.connection import UsageError
+from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient, connected
+from sybline.cli.output import CommandResult, as_dict
+from sybline.cli.signals import finish
+from sybline.client.access import Access
+from sybline.v1 import messaging_pb2, queues_pb2
+
+_END_S: Final = 10.0  # For the final ack, beyond the command's deadline.
+_PROGRESS_S: Final = 1.0
+_FETCH: Final = "Messaging.FetchMessages"
+
+
+async def consume(arguments: Namespace, access: Access) -> int:
+    """Print --count messages, or all up to the end. A named reader acks those that were printed."""
+    if arguments.peek or arguments.priority is not None:
+        raise UsageError("--peek and --priority do not apply to a stream, whose messages stay for every reader")
+    options = {"start": arguments.start, "reader": arguments.reader, "filters": arguments.filter}
+    request = messaging_pb2.FetchMessagesRequest(queue=arguments.queue, stream=options)
+    async with connected(access, timeout_s=arguments.timeout) as client:
+        try:
+            await _print_messages(client, request, arguments)
+        finally:
+            if arguments.reader and request.cursor:
+                client.extend(_END_S)
+                request.max_messages = 1
+                del request.stream.filters[:]  # This call only acks, so it need not search.
+                await finish(client.call_with_retries(_FETCH, request))
+    return 0
+
+
+async def _print_messages(
+    client: MemberClient, request: messaging_pb2.FetchMessagesRequest, arguments: Namespace
+) -> None:
+    """Keep the cursor of the request behind the last printed message."""
+    output, printed, wanted = open_output("nothing was read"), 0, arguments.count or sys.maxsize
+    while printed < wanted:
+        request.max_messages, before = min(wanted - printed, limits.FETCHED_MESSAGES_MAX), request.cursor
+        response = await client.call_with_retries(_FETCH, request)
+        if response.missed:
+            print_lines([f"retention has deleted {response.missed:,} messages before they were read"], kind="warning: ")
+        for message in response.messages:
+            line = message.body if arguments.output == "body" else _json_line(message)
+            try:
+                async with asyncio.timeout(client.left_s):
+                    await print_body(output, line)
+            except TimeoutError:
+                raise CommandFailed("timed out waiting for the reader of standard output") from None
+            request.cursor, printed = message.cursor, printed + 1
+        request.cursor = response.cursor
+        if request.cursor == before:
+            if arguments.count is None:
+                return
+            if client.left_s <= PAUSE_S:
+                raise CommandFailed(too_few(printed, arguments))
+            await asyncio.sleep(PAUSE_S)
+
+
+def _json_line(message: messaging_pb2.FetchedMessage) -> bytes:
+    fields = as_dict(message) | {"id": message.offset}
+    del fields["cursor"]
+    return json.dumps(fields).encode()
+
+
+async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
+    """Replay a range in batches. The first one fixes its end, and each has the whole timeout."""
+    request = queues_pb2.ReplayStreamRequest(
+        name=arguments.name, target=arguments.target, start=arguments.start, end=arguments.until
+    )
+    total, shown_s = queues_pb2.ReplayStreamResponse(), time.monotonic()
+    try:
+        while True:
+            client.extend(arguments.timeout)
+            done = await client.call_newer("Queues.ReplayStream", request)
+            if total.end_offset and (
+                missed := min(done.next_offset - done.replayed, total.end_offset) - total.next_offset
+            ):
+                print_lines([f"retention has deleted {missed:,} messages before their replay"], kind="warning: ")
+            done.replayed += total.replayed
+            total, left = done, done.end_offset - done.next_offset
+            if not left:
+                return CommandResult(total, f"{total.replayed:,} messages replayed into {request.target}")
+            request.start, request.end = str(total.next_offset), str(total.end_offset)
+            if time.monotonic() - shown_s >= _PROGRESS_S:
+                shown_s = time.monotonic()
+                print_lines([f"{total.replayed:,} of {total.replayed + left:,} messages replayed"])
+    finally:
+        if total.next_offset < total.end_offset:
+            print_lines(
+                [f"{total.replayed:,} messages replayed; continue with --from {request.start} --until {request.end}"]
+            )

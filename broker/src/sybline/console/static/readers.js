@@ -1,0 +1,73 @@
+// The table of a stream's named readers, with their lag and their actions.
+import { call, can } from "./api.js";
+import { ask, command } from "./dialog.js";
+import { button, count, h, setText, table } from "./dom.js";
+
+export const PLACES = "first, last, next, an offset, an age such as 1h, or a time such as 2030-01-31T08:00:00Z";
+const COLUMNS = { Reader: "", Offset: "n wide", Lag: "n", Missed: "n wide", Actions: "" };
+
+const reset = (name, reader) =>
+  ask({
+    title: `Reset reader ${reader}`,
+    text: "Its running instance is fenced, and continues at the new offset when it reconnects.",
+    fields: [{ name: "start", label: "Continue at", hint: PLACES, required: true }],
+    action: "Reset",
+    shown: ({ start }) => command("readers reset", name, reader, ["--to", start || "PLACE"]),
+    async run({ start }) {
+      const { offset } = await call("Queues/ResetReader", { name, reader, start: start.trim() });
+      return `${reader} continues at offset ${offset}.`;
+    },
+  });
+
+const remove = (name, reader) =>
+  ask({
+    title: `Delete reader ${reader}`,
+    text: "Its stored offset will be lost, and its running instance is fenced.",
+    action: "Delete",
+    danger: true,
+    shown: () => command("readers delete", name, reader),
+    async run() {
+      await call("Queues/DeleteReader", { name, reader });
+      return `${reader} was deleted.`;
+    },
+  });
+
+/** Return the section, and `draw(readers)`, which takes them as ListReaders returns them. */
+export function readerTable(name) {
+  const rows = h("tbody"),
+    note = h("p"),
+    list = table(COLUMNS, rows, "table.readers");
+  const drawRow = ({ name: reader }) =>
+    h(
+      "tr",
+      h("td", reader),
+      h("td.n.wide"),
+      h("td.n"),
+      h("td.n.wide"),
+      h(
+        "td",
+        can("PurgeQueue", name) &&
+          h(
+            "div.actions",
+            button("Reset", () => reset(name, reader)),
+            button("Delete", () => remove(name, reader), "danger"),
+          ),
+      ),
+    );
+  let before;
+  return {
+    section: h("section.card.table", h("header.head", h("div", h("h2", "Named readers"), note)), list),
+    draw(readers) {
+      setText(note, readers.length ? "" : "No reader has stored an offset.");
+      list.hidden = !readers.length;
+      const names = JSON.stringify(readers.map((each) => each.name));
+      if (names !== before) rows.replaceChildren(...readers.map(drawRow)); // New rows would drop the focus.
+      before = names;
+      readers.forEach(({ offset, lag, missed }, at) =>
+        [offset, count(Number(lag)), count(Number(missed))].forEach((text, column) =>
+          setText(rows.rows[at].cells[column + 1], text),
+        ),
+      );
+    },
+  };
+}
