@@ -42,6 +42,7 @@ from sybline.state_machine.commands import (
     DeleteOwnedQueue,
     DeletePolicy,
     DeleteQueue,
+    DeleteReader,
     DeleteRole,
     DeleteUser,
     DeleteVhost,
@@ -53,10 +54,12 @@ from sybline.state_machine.commands import (
     EnqueueMoved,
     EnqueuePart,
     Expressions,
+    HoldStreams,
     KeepExchange,
     LeaseMessages,
     Nack,
     OpenIdentitySession,
+    OpenReader,
     OpenSession,
     Owner,
     Permission,
@@ -74,7 +77,10 @@ from sybline.state_machine.commands import (
     RenewSession,
     RenewSubscriptions,
     ReplaceRole,
+    Replay,
+    ReplayedMessage,
     ResetAccess,
+    ResetReader,
     RouteDeadLetters,
     Scope,
     SetClaim,
@@ -86,6 +92,7 @@ from sybline.state_machine.commands import (
     SetQueueOwner,
     SetTopicPermissions,
     SetUserTags,
+    StoreOffset,
     Subscribe,
     Tick,
     TokenPermissions,
@@ -103,7 +110,7 @@ from sybline.state_machine.meta import Meta
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import SessionOpened
 from tests.support.delivery_options import changed_policy, random_marks, random_policy
-from tests.support.queue_definitions import declaration_of, random_definition
+from tests.support.queue_definitions import declaration_of, random_definition, stream_declaration
 from tests.support.replicas import PASSWORD, START_MS, batch, consumer_named, frame_of, ranges_of
 
 Log = list[tuple[Meta, AnyCommand]]
@@ -175,6 +182,8 @@ class CommandLog:
     def _vary(self, command: AnyCommand) -> AnyCommand:
         """Replace some frames and ticks by the commands that members propose in their place."""
         machine = self._machine
+        if machine.version >= versions.STREAMS and len(self.log) % 10 == 3:
+            return self._use_stream()
         if machine.version < 4 or len(self.log) % 5:
             return command
         if isinstance(command, EnqueueFrame) and machine.version >= EnqueueMoved.since and len(self.log) % 2:
@@ -185,6 +194,25 @@ class CommandLog:
             queue, wanted = machine.unknown_routing_keys(10) if machine.lacks_routing_keys() else (1, [])
             return RouteDeadLetters(queue, tuple((key, "a", b"") for key, _ in wanted))
         return command
+
+    def _use_stream(self) -> AnyCommand:
+        """Its routing key is also a target of dead letters."""
+        rng, caller = self._rng, self._caller()
+        if (stream := self._machine.stream(self._machine.queue_number(caller.key("s")))) is None:
+            return stream_declaration(caller, "s", "k2", retention_ms=60_000, retention_bytes=rng.choice((0, 20)))
+        named, holder = (caller, "s", stream.number), rng.choice((b"1", b"2"))
+        offset = rng.randint(stream.first_offset, stream.next_offset)
+        found = (ReplayedMessage(each.position + each.shift, 1, 0, 1, "g") for each in stream.read(offset, 1, 1))
+        return rng.choice(
+            (
+                OpenReader(*named, "r", holder, offset),
+                StoreOffset(*named, "r", holder, offset),
+                ResetReader(*named, "r", offset),
+                DeleteReader(*named, "r"),
+                Replay(*named, rng.choice(QUEUES), offset, tuple(found)),
+                HoldStreams(rng.random() < 0.3),
+            )
+        )
 
     def _append(self, command: AnyCommand) -> None:
         rng = self._rng

@@ -11,6 +11,7 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.patterns.matcher import compile_pattern
 from sybline.state_machine.policy import QueuePolicy
 from tests.support.plain_log import PlainLog
+from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import FOR_EVER_MS, PASSWORD, ranges_of, token_named
 
 Step = Callable[[], object]
@@ -299,6 +300,8 @@ def small_commands_in_a_large_cluster(log, size):
         log.give_back(root, "q", ids[1:2])
         log.discard(root, "q", ids[2:])
         log.settle(root, "q", log.fetch(root, "q"))
+        log.apply(stream_declaration(root, "stream", "q"))
+        stream = root, "stream", log.machine.queue_number("stream")
         user = log.user("ann", "ROOT")
         epoch = log.machine.credential("ann").epoch
         for command in (
@@ -313,6 +316,12 @@ def small_commands_in_a_large_cluster(log, size):
             c.Redrive(root, "q-dlq", 1),
             c.RouteDeadLetters(1, ()),
             c.Purge(root, "q"),
+            c.OpenReader(*stream, "r", b"holder", 0),
+            c.StoreOffset(*stream, "r", b"holder", 1),
+            c.ResetReader(*stream, "r", 0),
+            c.DeleteReader(*stream, "r"),
+            c.Replay(*stream, "q", 0, ()),
+            c.HoldStreams(True),
             c.Bind(root, "q", "key"),
             c.Unbind(root, "q", "key"),
             c.SetQueueAccess(root, "q", ("root",), ()),

@@ -73,7 +73,12 @@ class LoneBroker:
         self.journal = Journal.open(
             ROOT, cluster_id="test", member=1, first=static_configuration((1,)), files=self.disk, options=self.options
         )
-        self.state = MachineState(factory=StateMachine, replied=self._replied, counters=Counters())
+        self.state = MachineState(
+            factory=StateMachine,
+            replied=self._replied,
+            counters=Counters(),
+            read_page=lambda number: self.journal.checkpoints.read_page(number),
+        )
         self.node = RaftNode(
             member=1,
             journal=self.journal,

@@ -59,3 +59,9 @@ def random_definition(rng):
 def declaration_of(caller, name, definition, key=""):
     config, policy = derive_own(definition)
     return DeclareQueue(caller, name, key or name, policy=policy, definition=definition, **structs.asdict(config))
+
+
+def stream_declaration(caller, name, key="", **options):
+    return declaration_of(
+        caller, name, QueueRequest(type="stream", options=QueueOptions(**options)).define(DEFAULTS), key
+    )

@@ -85,8 +85,6 @@ class ConvertedQueue:
         """Return the entry for members that store only options: those with which it behaves as in RabbitMQ for now."""
         if "type" not in self.entry:
             return self.entry
-        if self.kind == STREAM:
-            raise ValueError("streams need all members to be upgraded; import again after that")
         self.notes.append(_UPGRADE)
         expected = _derive(self.entry, self._exported_policy)
         declared = queue_options(self.entry["arguments"]).specified()  # Programs repeat these.

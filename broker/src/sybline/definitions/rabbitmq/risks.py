@@ -16,8 +16,8 @@ ADVICE: Final = {
     "length-limit": f"it overflows while nobody consumes it; {_FOLLOW}, and switch consumers before producers",
     "expiry": f"it is deleted while it is unused; {_FOLLOW} from the import on",
     "auto-delete": "it is deleted with its last consumer, and is not moved; let its consumers drain it on RabbitMQ",
-    "stream": "its messages and stored offsets are not moved, and it starts again at offset 0; switch its producers, let "
-    "its readers finish on RabbitMQ, and start them here at `first`",
+    "stream": "its messages and stored offsets are not moved, and it starts again at offset 0; switch its producers, "
+    "let its readers finish on RabbitMQ, and start them here at `first`",
     "dead-letters": "switch the consumers of its dead letters before its own",
     "delivery-limit": "a consumer that stops with unacked messages uses up an attempt; stop consumers gracefully",
     "large-messages": "its backlog may have a message above 4 MiB, which moves only if limits.body_bytes_max allows it",

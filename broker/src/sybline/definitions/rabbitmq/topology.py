@@ -24,6 +24,7 @@ from sybline.definitions.rabbitmq.queues import ConvertedQueue, explain_inert
 from sybline.definitions.rules import check_rules
 from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.service.exchange_records import ExchangeRecord
+from sybline.state_machine.declared.arguments import STREAM
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE, EXCHANGE
 from sybline.state_machine.queues.routing import matching, topics
@@ -128,6 +129,8 @@ class RabbitTopology:
         options, has = converted.options, self._current.queues.get(name)
         _check_names(Definitions({name: converted.entry | options}, {}, {}, {}))
         self._check_supported(name, options["dead_letter_exchange"], options["dead_letter_routing_key"])
+        if converted.kind == STREAM and self._current.state_version < DEFINITIONS_SINCE:
+            raise _SkippedError("streams need all members to be upgraded; import again after that")
         self.queue_names.add(name)
         if has is None:
             self.queues[name] = converted.entry if self._declares else converted.without_type()

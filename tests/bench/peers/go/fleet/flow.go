@@ -117,7 +117,7 @@ func (t *traffic) produce(publish func([]byte) error) {
 
 func (t *traffic) send(publish func([]byte) error, body []byte, due time.Time) {
 	binary.LittleEndian.PutUint64(body, uint64(due.UnixNano()))
-	t.backlog.Add(1)
+	t.backlog.Add(copies())
 	check(publish(body))
 	if t.measures.Load() {
 		t.confirmed.add(due)

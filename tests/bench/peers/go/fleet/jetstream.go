@@ -37,6 +37,10 @@ func (jetStreamClient) declare(address, queue string) error {
 	}
 	defer connection.Close()
 	ctx := context.Background()
+	if *streamStart != "" {
+		_, err = streams.CreateOrUpdateStream(ctx, jetstream.StreamConfig{Name: queue, Replicas: 3, MaxAge: messageTTL})
+		return err
+	}
 	if _, err := streams.Consumer(ctx, queue, durable); err == nil {
 		return nil
 	}
@@ -67,13 +71,21 @@ func (jetStreamClient) publisher(address, queue string) (func([]byte) error, err
 	}, err
 }
 
+func findConsumer(streams jetstream.JetStream, queue string) (jetstream.Consumer, error) {
+	if *streamStart == "" {
+		return streams.Consumer(context.Background(), queue, durable)
+	}
+	policies := map[string]jetstream.DeliverPolicy{"first": jetstream.DeliverAllPolicy, "next": jetstream.DeliverNewPolicy}
+	return streams.OrderedConsumer(context.Background(), queue, jetstream.OrderedConsumerConfig{DeliverPolicy: policies[*streamStart]})
+}
+
 func (jetStreamClient) consume(address, queue string, subscribed func(), handle func([]byte) bool) error {
 	connection, streams, err := openJetStream(address)
 	if err != nil {
 		return err
 	}
 	defer connection.Close()
-	consumer, err := streams.Consumer(context.Background(), queue, durable)
+	consumer, err := findConsumer(streams, queue)
 	if err != nil {
 		return err
 	}
@@ -89,6 +101,9 @@ func (jetStreamClient) consume(address, queue string, subscribed func(), handle 
 		}
 		if !handle(message.Data()) {
 			select {} // Next would pull another message, whether or not this one is acked
+		}
+		if *streamStart != "" {
+			continue // an ordered consumer has no acks
 		}
 		if err := message.Ack(); err != nil {
 			return err

@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	scenario   = flag.String("scenario", "flow", "flow, idle or failover")
+	scenario   = flag.String("scenario", "flow", "flow, idle, failover, fill or backlog")
 	protocol   = flag.String("protocol", "sybline", "sybline, rabbitmq or jetstream")
 	addresses  = flag.String("addresses", "", "comma-separated members; connections use them in turn")
 	user       = flag.String("user", "sybline", "user name")
@@ -56,7 +56,7 @@ var clients = map[string]func() client{
 	"jetstream": func() client { return jetStreamClient{} },
 }
 
-var scenarios = map[string]func() figures{"flow": flow, "idle": idle, "failover": failover}
+var scenarios = map[string]func() figures{"flow": flow, "idle": idle, "failover": failover, "fill": fill, "backlog": backlog}
 
 var secure *tls.Config // nil without TLS
 
@@ -85,7 +85,12 @@ func address(number int) string {
 	return all[number%len(all)]
 }
 
-func queue(number int) string { return fmt.Sprintf("%s-%d-%d", *scenario, *queues, number%*queues) }
+func queue(number int) string {
+	if *streamStart != "" {
+		return "stream"
+	}
+	return fmt.Sprintf("%s-%d-%d", *scenario, *queues, number%*queues)
+}
 
 func phase() time.Duration { return time.Duration(*seconds * float64(time.Second)) }
 

@@ -33,6 +33,10 @@ func (rabbitMQClient) declare(address, queue string) error {
 		return err
 	}
 	defer connection.Close()
+	if *streamStart != "" {
+		_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "stream", "x-max-age": "1D"})
+		return err
+	}
 	_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{
 		"x-queue-type": "quorum", "x-dead-letter-exchange": deadLetterExchange,
 		"x-delivery-limit": maxAttempts - 1, "x-message-ttl": messageTTL.Milliseconds(),
@@ -75,7 +79,11 @@ func (rabbitMQClient) consume(address, queue string, subscribed func(), handle f
 	if err := channel.Qos(*prefetch, 0, false); err != nil {
 		return err
 	}
-	messages, err := channel.Consume(queue, "", false, false, false, false, nil)
+	arguments := amqp.Table{}
+	if *streamStart != "" {
+		arguments["x-stream-offset"] = *streamStart
+	}
+	messages, err := channel.Consume(queue, "", false, false, false, false, arguments)
 	if err != nil {
 		return err
 	}

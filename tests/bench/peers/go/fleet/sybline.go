@@ -72,6 +72,11 @@ func (c *syblineClient) declare(address, queue string) error {
 		return err
 	}
 	defer connection.Close()
+	if *streamStart != "" {
+		definition := &admin.QueueDefinition{Type: "stream", Arguments: `{"x-max-age": "1D"}`}
+		_, err = admin.NewQueuesClient(connection).DefineQueue(c.session, &admin.DefineQueueRequest{Name: queue, Definition: definition})
+		return err
+	}
 	_, err = admin.NewQueuesClient(connection).DeclareQueue(c.session, &admin.DeclareQueueRequest{Name: queue, Options: &admin.QueueOptions{
 		MaxMessages: proto.Uint64(queueSize), DeadLetterExchange: proto.String(deadLetterExchange),
 		MaxAttempts: proto.Uint32(maxAttempts), MessageTtlMs: proto.Uint64(uint64(messageTTL.Milliseconds())),
@@ -127,7 +132,11 @@ func (c *syblineClient) consume(address, queue string, subscribed func(), handle
 		return stream.Send(request)
 	}
 	// Recv returns the reason why a Send failed. The response to the first keepalive shows that the stream is served.
-	_ = send(&sybline.ConsumeRequest{Queue: queue, Credit: uint32(*prefetch), Keepalive: true})
+	first := &sybline.ConsumeRequest{Queue: queue, Credit: uint32(*prefetch), Keepalive: true}
+	if *streamStart != "" {
+		first.Stream = &sybline.StreamOptions{Start: *streamStart}
+	}
+	_ = send(first)
 	go func() {
 		for time.Sleep(rand.N(keepalive)); send(&sybline.ConsumeRequest{Keepalive: true}) == nil; {
 			time.Sleep(keepalive)

@@ -1,0 +1,106 @@
+"""Streams through the command line, and what running readers make of an administrator's changes."""
+
+import asyncio
+import json
+import os
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+import sybline
+from sybline.telemetry.stream_metrics import ReadCounts, write_streams
+from sybline.v1 import messaging_pb2
+from tests.support.admin_cli import Typed, ask
+from tests.support.api_server import Api
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE, parse_metrics
+from tests.support.python_client import connect
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def broker(api: Api, typed: Typed) -> AsyncIterator[sybline.Broker]:
+    assert (await typed("queues create s --type stream --retention 1m"))[0] == 0
+    async with connect(api) as connected:
+        for body in (b"a", b"b", b"c"):
+            await connected.publish("s", body, {"h": "v"}, priority=2)
+            api.log.advance(10)
+        yield connected
+
+
+async def consume(api: Api, flags: str) -> bytes:
+    command = "consume", "s", *flags.split(), "--server", api.address, "--user", ADMIN
+    environment = os.environ | {"SYB_PASSWORD": ADMIN_PASSWORD}
+    process = await asyncio.create_subprocess_exec(SYBLINE, *command, stdout=asyncio.subprocess.PIPE, env=environment)
+    printed, _ = await process.communicate()
+    assert process.returncode == 0
+    return printed
+
+
+async def test_a_named_reader_continues_and_can_be_managed(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+    assert await consume(api, "--from first --reader r --count 2") == b"a\nb\n"
+    assert (await typed("readers list s"))[1].splitlines()[1].split()[:3] == ["r", "2", "1"]
+    assert json.loads(await consume(api, "--reader r --output json"))["offset"] == 2
+    assert await typed("readers reset s r --to 25s") == (0, "reader r continues at offset 1")
+    assert "has no reader" in (await typed("readers reset s typo --to first"))[1]
+    assert await typed("readers delete s r --yes") == (0, "reader r is deleted")
+    assert await typed("readers list s") == (0, "no named readers")
+
+
+async def test_a_running_reader_follows_a_reset_and_ends_with_its_permission(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
+    await api.add_user("ann")
+    async with broker.consume("s", start="last", reader="r", prefetch=1) as reader:
+        last = await anext(reader)
+        await typed("readers reset s r --to first")
+        last.ack()
+        assert (await anext(reader)).offset == 0
+    async with broker.consume("s", start="first", prefetch=1) as reader:
+        first = await anext(reader)
+        await typed("queues allow s --consume ann")
+        first.ack()
+        with pytest.raises(sybline.PermissionDeniedError):
+            await anext(reader)
+
+
+async def test_an_overtaken_reader_is_told_and_counted(api: Api, broker: sybline.Broker) -> None:
+    async with broker.consume("s", start="first", reader="r", prefetch=1) as reader:
+        first = await anext(reader)
+        api.log.advance(45)
+        await first.ack()
+        assert ((await anext(reader)).offset, reader.missed) == (2, 1)
+    turns, machine = api.server.services.streams.turns, api.log.machine
+    page = parse_metrics(write_streams(machine, machine.queue_stats(), ReadCounts(turns.delivered, turns.missed)))
+    assert page['sybline_stream_trimmed_messages_total{queue="s"}'] == 2
+    assert page['sybline_stream_missed_messages_total{queue="s"}'] == 1
+    assert page['sybline_stream_reader_lag_messages{queue="s",reader="r"}'] == 1
+    request = messaging_pb2.FetchMessagesRequest(queue="s", stream={"start": "0"})
+    assert (await ask(api.address, "Messaging.FetchMessages", request)).missed == 2
+
+
+async def test_a_replay_adds_a_range_once_and_stops_at_a_full_queue(broker: sybline.Broker, typed: Typed) -> None:
+    await broker.create_queue("q", max_messages=2)
+    assert await typed("queues replay s q --from 25s --until 15s") == (0, "1 messages replayed into q")
+    status, printed = await typed("queues replay s q --from first --timeout 3")
+    assert status == 1
+    assert "continue with --from 2 --until 3" in printed
+    async with broker.consume("q", prefetch=2) as worker:
+        got = [await anext(worker) for _ in range(2)]
+    assert [(each.body, each.headers["h"], each.priority) for each in got] == [(b"b", "v", 2), (b"a", "v", 2)]
+
+
+async def test_a_stream_is_shown_browsed_and_exported(broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
+    assert "0 to 2" in (await typed("queues show s"))[1]
+    assert [line.split()[0] for line in (await typed("queues peek s --from 25s"))[1].splitlines()] == ["ID", "1", "2"]
+    assert "does not support a purge" in (await typed("queues purge s --yes"))[1]
+    exported, _ = json.JSONDecoder().raw_decode((await typed("definitions export --output json"))[1])
+    (file := tmp_path / "d.json").write_text(json.dumps({"queues": {"s": {}}}))
+    assert "type cannot change" in (await typed(f"definitions apply {file}"))[1]
+    before = await broker.queue_info("s")
+    await broker.delete_queue("s")
+    file.write_text(json.dumps({"queues": exported["queues"]}))
+    assert (await typed(f"definitions apply {file}"))[0] == 0
+    after = await broker.queue_info("s")
+    assert (after.queue_type, after.options) == ("stream", before.options)
