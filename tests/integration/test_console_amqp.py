@@ -10,6 +10,7 @@ from tests.support.amqp import Amqp
 from tests.support.api_server import CLUSTER_ID, Api
 from tests.support.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
 from tests.support.console_scene import administer, fill, log_in, move_to, report_activity
+from tests.support.python_client import connect
 
 __all__ = ["amqp", "api", "context", "page", "port"]
 pytestmark = [pytest.mark.integration, IN_ONE_BROWSER]
@@ -277,3 +278,25 @@ async def test_the_overview_shows_the_last_successful_backup(page: Page, api: Ap
     api.log.advance(600)
     await move_to(page, "./")
     await expect(page.locator(".backup")).to_have_text(f"Last successful backup: 10 min ago ({HOSTILE})")
+
+
+async def test_a_stream_is_created_and_browsed_and_its_reader_is_reset(page: Page, api: Api) -> None:
+    await log_in(page)
+    await move_to(page, "queues")
+    await page.get_by_role("button", name="New stream").click()
+    await fill(page, "Create", "events was created.", name="events", retention_ms="7d")
+    async with connect(api) as broker:
+        for body in (b"zero", b"one", b"two"):
+            await broker.publish("events", body)
+        async with broker.consume("events", start="last", reader="billing") as reader:
+            await anext(reader)
+    await page.get_by_role("link", name="events").click()
+    lag = page.get_by_role("row", name="billing").get_by_role("cell").nth(2)
+    await expect(lag).to_have_text("1")
+    await page.get_by_label("Start at").fill("1")
+    await page.get_by_label("Start at").press("Enter")
+    await expect(page.locator("button.body")).to_have_text(["one", "two"])
+    await page.get_by_role("button", name="Reset").click()
+    await fill(page, "Reset", "billing continues at offset 0.", start="first")
+    await expect(lag).to_have_text("3")
+    await page.screenshot(path="/tmp/st/s.png", full_page=True)

@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from tests.bench.peers.celery_tasks import CELERY
 from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS, TLS_FLOWS
 from tests.bench.peers.scenarios import IN_GO, IN_GO_WITH_TLS, IN_PYTHON, Scenario
+from tests.bench.peers.streams import STREAMS
 
 BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream")
 # In the order in which they run.
-SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *TLS_FLOWS, *IN_GO_WITH_TLS, *MANY_CONSUMERS)
+SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *TLS_FLOWS, *IN_GO_WITH_TLS, *MANY_CONSUMERS, STREAMS)
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
 COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
@@ -43,6 +44,7 @@ PLANS: dict[str, Plan] = {
         Part(SYNCING, [f"tls-{name}" for name in BULK_ROWS], series=2),
     ),
     "headline": (Part(SYNCING, MAIN_ROWS),),
+    "streams": (Part(COMPARED, ("streams",), series=1),),
     "all": (
         Part(SYNCING, [each.name for each in (*FLOWS, CELERY)]),
         Part(BROKERS, [each.name for each in (*IN_GO, *IN_PYTHON)]),

@@ -54,7 +54,7 @@ def test_retention_by_age_deletes_only_what_is_older_and_offsets_go_on() -> None
 
 def test_a_policy_overrides_the_retention_by_bytes() -> None:
     log = with_stream(retention_bytes=4)
-    policy = c.Policy("p", "^s$", "streams", 0, json.dumps({"max-length-bytes": 10}), False)
+    policy = c.Policy("p", "^s$", json.dumps({"max-length-bytes": 10}), "streams")
     assert log.apply(c.PutPolicy(log.root, policy)) == Done()
     published = [log.publish("s", body=b"four")[0] for _ in range(5)]
     log.tick(1_000)

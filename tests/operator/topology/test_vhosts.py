@@ -11,6 +11,7 @@ from sybline_operator.scaler.backlogs import Backlogs
 from sybline_operator.scaler.errors import ScalerError
 from sybline_operator.topology import observed
 from tests.operator.topology_world import World
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
 SHOP = "shop/eu"  # A URL must encode it.
 USER = "shop.app"
@@ -79,6 +80,25 @@ async def test_the_scaler_reads_the_vhost_of_the_queue_only_while_it_is_granted(
         assert await backlogs.read("shop", "orders") == 0
         with pytest.raises(ScalerError, match="does not allow shop"):
             await backlogs.read("shop", "theirs")
+    finally:
+        await asyncio.to_thread(backlogs.close)
+
+
+async def test_a_resource_declares_a_stream_and_the_scaler_reads_the_lag_of_its_reader(tenant: World) -> None:
+    tenant.queue("events", name="events", vhost=SHOP, type="stream", retention="7d", retentionBytes="1Gi")
+    await tenant.settle()
+    await tenant.assert_at_rest()
+    async with sybline.connect(tenant.api.address, username=ADMIN, password=ADMIN_PASSWORD, vhost=SHOP) as broker:
+        assert (await broker.queue_info("events")).options.retention_bytes == 1 << 30
+        for _ in range(3):
+            await broker.publish("events", b"x")
+        async with broker.consume("events", start="first", reader="billing") as reader:
+            await (await anext(reader)).ack()
+    backlogs = Backlogs(tenant.brokers)
+    try:
+        assert [await backlogs.read("shop", "events", name) for name in ("billing", "new")] == [2, 1]
+        with pytest.raises(ScalerError, match="is a stream"):
+            await backlogs.read("shop", "events")
     finally:
         await asyncio.to_thread(backlogs.close)
 

@@ -21,7 +21,7 @@ from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
-from sybline.delivery.streams.reader import Reader
+from sybline.delivery.streams.reader import StreamReader
 from sybline.service.amqp_model.errors import Failure, no_leader_error, precondition_failed
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.tasks import ignore
@@ -99,7 +99,7 @@ class ChannelConsumers:
 
     async def send(self, owner: AmqpConsumer, deliveries: Sequence[Delivery]) -> int:
         """Read and write messages, and return how many still existed."""
-        bodies = owner.consumer if isinstance(owner.consumer, Reader) else self._context.bodies
+        bodies = owner.consumer if isinstance(owner.consumer, StreamReader) else self._context.bodies
         queue, writable = owner.consumer.key, self._client.wire.writable
         while not writable.is_set():  # The gets of other channels may have filled the socket.
             await writable.wait()

@@ -106,8 +106,8 @@ class StreamFetch:
     async def _begin(self) -> _Cursor:
         call, request, name = self._call, self._request, self._options.name
         if not request.cursor:
-            reading, token = await self._streams.start(call.caller, request.queue, self._options)
-            return _Cursor(reading.number, reading.offset, token)
+            start, token = await self._streams.start(call.caller, request.queue, self._options)
+            return _Cursor(start.number, start.offset, token)
         if (found := _CURSOR.fullmatch(request.cursor)) is None or bool(found[3]) != bool(name):
             raise invalid("cursor", "cursor must come from the previous response to the same reader")
         cursor = _Cursor(int(found[1]), int(found[2]), bytes.fromhex(found[3] or ""))

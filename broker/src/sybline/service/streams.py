@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.auth.tokens import new_consumer
 from sybline.delivery.streams.bodies import StreamBodies
 from sybline.delivery.streams.named_reader import StoringReader
-from sybline.delivery.streams.reader import Reader, Reading
+from sybline.delivery.streams.reader import ReaderStart, StreamReader
 from sybline.delivery.streams.turns import ReaderTurns
 from sybline.errors import SyblineError
 from sybline.service.context import ApiContext
@@ -53,7 +53,9 @@ class StreamOperations:
             raise rejection_error(found)
         return found
 
-    async def start(self, caller: Caller, name: str, options: ReadOptions, instance: str = "") -> tuple[Reading, bytes]:
+    async def start(
+        self, caller: Caller, name: str, options: ReadOptions, instance: str = ""
+    ) -> tuple[ReaderStart, bytes]:
         """Return where a reader starts. A named one replaces its predecessor, and gets a fencing token.
 
         Raises:
@@ -64,24 +66,24 @@ class StreamOperations:
         if not options.name:
             if options.start.kind == "offset":  # It is told how many messages it has missed.
                 offset = min(offset, options.start.value)
-            return Reading(self.turns, number, offset, options), b""
+            return ReaderStart(self.turns, number, offset, options), b""
         command = OpenReader(caller, name, number, options.name, new_consumer(), offset, instance, options.is_reconnect)
         if isinstance(reply := await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT), Rejected):
             raise rejection_error(reply)
         if (stored := self.find(caller, name, Action.GET_MESSAGES, number).reader(options.name)) is None:
             raise rejection_error(Rejected(Reason.READER_FENCED, name, (options.name,)))
-        return Reading(self.turns, number, stored.offset, options), command.holder
+        return ReaderStart(self.turns, number, stored.offset, options), command.holder
 
     async def open(
         self, caller: Caller, name: str, options: ReadOptions, on_change: Callable[[], None], instance: str = ""
-    ) -> Reader:
+    ) -> StreamReader:
         """Like `Consumers.open`, for a stream. The errors are those of `start`."""
         if (rejected := self._consumers.counts.check_share(caller.vhost, limits.AMQP_CONSUMERS_MAX)) is not None:
             raise rejection_error(rejected)
-        reading, token = await self.start(caller, name, options, instance)
+        start, token = await self.start(caller, name, options, instance)
         if not options.name:
-            return self._consumers.open_reader(caller, name, on_change, partial(Reader, reading))
-        reader = self._consumers.open_reader(caller, name, on_change, partial(StoringReader, reading))
+            return self._consumers.open_reader(caller, name, on_change, partial(StreamReader, start))
+        reader = self._consumers.open_reader(caller, name, on_change, partial(StoringReader, start))
         reader.begin(token)
         return reader
 

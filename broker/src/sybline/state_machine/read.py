@@ -32,7 +32,7 @@ from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Delivery, Moved, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.streams.history import History
+from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 
 
@@ -411,7 +411,7 @@ def _stats(queue: Queue) -> QueueStats:
     )
 
 
-def _stream_stats(history: History) -> StreamStats:
+def _stream_stats(history: StreamHistory) -> StreamStats:
     first_ms = history.segments[0].summary.first_ms if history.segments else None
     return StreamStats(history.first_offset, history.next_offset, first_ms, len(history.readers), bool(history.held_at))
 

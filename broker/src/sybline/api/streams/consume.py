@@ -24,7 +24,7 @@ from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.rows import Rows
-from sybline.delivery.streams.reader import Reader
+from sybline.delivery.streams.reader import StreamReader
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
@@ -53,9 +53,9 @@ class ConsumeStream:
     def __init__(self, services: MemberServices, call: Call) -> None:
         self._api_context = services.api_context
         self._gate = services.gate
-        self._bodies: BodyReader | Reader = services.bodies
+        self._bodies: BodyReader | StreamReader = services.bodies
         self._streams = services.streams
-        self._missed: int | None = None  # What the client knows of `Reader.missed`.
+        self._missed: int | None = None  # What the client knows of `StreamReader.missed`.
         self._consumers = services.gate.consumers
         self._directory = services.directory
         self._call = call
@@ -246,12 +246,12 @@ class ConsumeStream:
     def _is_answer_due(self) -> bool:
         """Return whether committed acks need a response of their own now. It costs as much as a delivery."""
         consumer = self._consumer
-        if isinstance(consumer, Reader) and consumer.missed != self._missed:
+        if isinstance(consumer, StreamReader) and consumer.missed != self._missed:
             return True
         if consumer.settled_tag == self._answered:
             return False
         is_awaited = self._awaited > self._answered or self._is_half_closed or consumer.failure is not None
-        if is_awaited or not self._gate.multiplexer.is_busy:
+        if is_awaited or (consumer.uses_leases and not self._gate.multiplexer.is_busy):
             return True
         loop = asyncio.get_running_loop()
         now_s = loop.time()
@@ -272,7 +272,7 @@ class ConsumeStream:
         if consumer.settled_tag != self._answered:
             self._answered, self._held_until_s = consumer.settled_tag, 0.0
             response.answered, response.answered_too_late = self._answered, consumer.too_late
-        if isinstance(consumer, Reader) and consumer.missed != self._missed:
+        if isinstance(consumer, StreamReader) and consumer.missed != self._missed:
             self._missed = response.stream.missed = consumer.missed
             response.stream.start_offset = consumer.start_offset
         return response

@@ -44,7 +44,7 @@ def _queue_row(queue: pb.Queue) -> _Row:
         "WAITING": f"{counts.waiting + counts.delayed:,}",
         "SIZE": format_bytes(counts.bytes),
         "OLDEST": format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
-        "CONSUMERS": str(counts.consumers),
+        "CONSUMERS": "-" if queue.HasField("stream") else str(counts.consumers),  # The log has no readers.
         "RETAINED": f"{counts.retained:,}" if queue.HasField("stream") else "",
         "SCHEDULED": _count(counts.scheduled),
         "BLOCKED": _count(counts.blocked),

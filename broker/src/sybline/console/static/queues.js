@@ -143,7 +143,7 @@ export function queuesPage(main) {
     setText(cells.in, rate(q.in));
     setText(cells.out, rate(q.out));
     setText(cells.leased, count(q.leased));
-    setText(cells.consumers, q.origin === null ? String(q.consumers) : "–");
+    setText(cells.consumers, q.origin === null && !("retained" in q) ? String(q.consumers) : "–");
     setText(cells.oldest_s, age(q.oldest_s));
     setText(note, q.troubles.map(({ kind }) => kind).join(", "));
     setText(moves, q.trouble ? "" : `${rate(q.in)} in · ${rate(q.out)} out`);

@@ -11,7 +11,7 @@ from msgspec import structs
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, RETRY_S
 from sybline.delivery.rows import Rows
-from sybline.delivery.streams.reader import Reader
+from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
 from sybline.state_machine.commands import Discard, Nack, PositionRange, StoreOffset
 from sybline.state_machine.replies import Done, Reason, Rejected
@@ -22,7 +22,7 @@ from sybline.util.tasks import ignore
 _NACKED_MAX: Final = 10_000  # With this many messages that wait for their redelivery, it reads no further.
 
 
-class StoringReader(Reader):
+class StoringReader(StreamReader):
     """It gets a nacked message again, and its offset does not pass that message until an ack or a reject."""
 
     def begin(self, token: bytes) -> None:

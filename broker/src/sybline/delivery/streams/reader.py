@@ -25,7 +25,7 @@ _SHORT_TURN: Final = (250, 256 * limits.KIB)
 _TAIL_MS: Final = 2_000  # A reader of older messages is in a backlog.
 
 
-class Reading(NamedTuple):
+class ReaderStart(NamedTuple):
     """What a reader has besides the arguments of a consumer."""
 
     turns: ReaderTurns
@@ -34,14 +34,14 @@ class Reading(NamedTuple):
     options: ReadOptions
 
 
-class Reader(Consumer):
+class StreamReader(Consumer):
     """A reader without a name. Its acks and nacks only free credit."""
 
     uses_leases = False
 
     def __init__(
         self,
-        reading: Reading,
+        start: ReaderStart,
         multiplexer: Multiplexer,
         machine: Callable[[], StateMachine],
         clock: Clock,
@@ -49,8 +49,8 @@ class Reader(Consumer):
         on_change: Callable[[], None],
     ) -> None:
         super().__init__(multiplexer, machine, clock, identity, on_change)
-        self._turns, self.number, self._cursor, self._options = reading
-        self.start_offset = reading.offset
+        self._turns, self.number, self._cursor, self._options = start
+        self.start_offset = start.offset
         self.missed = 0  # The messages that retention deleted before it had read them.
         self.is_behind = False
 

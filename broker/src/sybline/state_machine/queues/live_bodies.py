@@ -17,7 +17,7 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
-from sybline.state_machine.streams.history import History
+from sybline.state_machine.streams.history import StreamHistory
 from sybline.util.binary import KEYS, NUMBERS
 
 _RUNS_EACH_MIN: Final = 16  # The minimum for each list of a queue, even if earlier lists used up `runs_max`.
@@ -113,7 +113,7 @@ def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
         found.add([(position, 1, queue.bytes // queue.total) for position in positions])
 
 
-def _retained(history: History, start: int, found: _Found) -> list[_Row]:
+def _retained(history: StreamHistory, start: int, found: _Found) -> list[_Row]:
     rows: list[_Row] = []
     end = found.end
     for segment in history.overlapping(start, end):
@@ -124,7 +124,7 @@ def _retained(history: History, start: int, found: _Found) -> list[_Row]:
     return rows
 
 
-def _estimate_retained(history: History, start: int, end: int) -> tuple[int, int]:
+def _estimate_retained(history: StreamHistory, start: int, end: int) -> tuple[int, int]:
     """Count the segments that lie within the range, and a share of those that cross one of its ends."""
     runs = body_bytes = 0
     for each in (segment.summary for segment in history.overlapping(start, end)):

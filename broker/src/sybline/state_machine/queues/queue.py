@@ -23,7 +23,7 @@ from sybline.state_machine.queues.structures.messages import QueueMessages
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
-from sybline.state_machine.streams.history import History, HistoryPages
+from sybline.state_machine.streams.history import HistoryPages, StreamHistory
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.util.binary import column_from
@@ -174,7 +174,7 @@ class Queue(QueueMessages):
         self.policies = NO_MATCH
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
         if declared.type.is_stream:
-            self.history = History()
+            self.history = StreamHistory()
             self.config = self.history.restrict(config)
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.
         self.source: Queue | None = None  # For a dead-letter queue, its source queue while that exists.

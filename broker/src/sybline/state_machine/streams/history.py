@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.policy import QueueConfig, QueuePolicy
-from sybline.state_machine.streams.segments import Retained, Run, Segment, Summary
+from sybline.state_machine.streams.segments import IndexSegment, Retained, Run, Summary
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import column_bytes, column_from
 
@@ -23,6 +23,7 @@ _SEGMENT_BYTES: Final = 16 * limits.MIB
 _SEGMENT_MS: Final = 86_400_000
 _SEGMENTS_PER_RETENTION: Final = 16
 _GRACE_MS: Final = 1_000  # Readers at the tail get this long, however small the retention by bytes is.
+_GRACE_BYTES: Final = 256 * limits.MIB  # A clock that was set back must not suspend the retention by bytes.
 _READERS_PER_PAGE: Final = 64
 _offset, _last_ms, _ceiling = (attrgetter(f"summary.{name}") for name in ("offset", "last_ms", "ceiling"))
 
@@ -50,13 +51,13 @@ class HistoryPages(Stored, frozen=True):
 _readers_decoder = msgpack.Decoder(dict[str, NamedReader])
 
 
-class History:
+class StreamHistory:
     """The segments of a stream, oldest first. Call `changes` of the stream before any change."""
 
     __slots__ = ("held_at", "last_batch", "next_offset", "readers", "segments")
 
     def __init__(self) -> None:
-        self.segments: list[Segment] = []
+        self.segments: list[IndexSegment] = []
         self.next_offset = 0
         self.last_batch = (0, 0)  # The index of the last log entry that added messages, and the first offset of those.
         self.readers: Table[str, NamedReader] = Table(_READERS_PER_PAGE, msgpack.encode)
@@ -92,7 +93,7 @@ class History:
         self.next_offset += run.messages
 
     def _open_segment(self, run: Run, now_ms: int, ceiling: int) -> None:
-        self.segments.append(Segment(Summary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
+        self.segments.append(IndexSegment(Summary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
 
     def trim_due_ms(self, options: QueuePolicy, body_bytes: int) -> int | None:
         """Return the timer time at which the first segment is outside the retention, given the retained bytes."""
@@ -100,7 +101,7 @@ class History:
             return None
         first = self.segments[0].summary
         if 0 < options.retention_bytes <= body_bytes - first.body_bytes:
-            return first.last_ms + _GRACE_MS
+            return first.last_ms + _GRACE_MS if body_bytes < options.retention_bytes + _GRACE_BYTES else 0
         return first.last_ms + options.retention_ms if options.retention_ms else None
 
     # --- queries, which may read the disk ---
@@ -115,7 +116,7 @@ class History:
         at = bisect_left(self.segments, time_ms, key=_last_ms)
         return self.segments[at].offset_at(time_ms) if at < len(self.segments) else self.next_offset
 
-    def overlapping(self, start: int, end: int) -> Iterator[Segment]:
+    def overlapping(self, start: int, end: int) -> Iterator[IndexSegment]:
         """Yield the segments that may have a body with a position in [start, end)."""
         later = islice(self.segments, bisect_right(self.segments, start, key=_ceiling), None)
         return (each for each in later if each.summary.lowest < end)
@@ -133,7 +134,7 @@ class History:
         self.readers.load(saved.readers, reader, lambda page: _readers_decoder.decode(page).items())
         for summary, number in zip(saved.summaries, column_from(PAGE_NUMBERS, saved.segments), strict=True):
             is_closed = summary is not saved.summaries[-1]
-            segment = Segment(summary, b"" if is_closed and reader.read_later else reader.read(number))
+            segment = IndexSegment(summary, b"" if is_closed and reader.read_later else reader.read(number))
             segment.is_closed = is_closed
             reader.adopt(segment, number)
             self.segments.append(segment)

@@ -12,7 +12,7 @@ from sybline.state_machine.replies import Rejected
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules
-from sybline.state_machine.streams.history import History, NamedReader
+from sybline.state_machine.streams.history import NamedReader, StreamHistory
 from sybline.state_machine.streams.segments import Retained
 
 
@@ -31,7 +31,7 @@ class StreamView:
 
     __slots__ = ("_history", "_state", "first_offset", "next_offset", "number")
 
-    def __init__(self, state: State, number: int, history: History) -> None:
+    def __init__(self, state: State, number: int, history: StreamHistory) -> None:
         self._state = state
         self._history = history
         self.number = number

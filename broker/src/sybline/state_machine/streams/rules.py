@@ -27,7 +27,7 @@ from sybline.state_machine.queues.structures.groups import group_number
 from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.streams.history import History, NamedReader
+from sybline.state_machine.streams.history import NamedReader, StreamHistory
 from sybline.state_machine.streams.retention import may_grow
 from sybline.state_machine.vhosts import shares
 
@@ -46,7 +46,7 @@ def find_stream(state: State, caller: Caller, name: str, action: Action, number:
     return Rejected(Reason.NOT_A_STREAM, name) if stream.history is None else stream
 
 
-def _find_history(state: State, command: StreamCall, *actions: Action) -> History | Rejected:
+def _find_history(state: State, command: StreamCall, *actions: Action) -> StreamHistory | Rejected:
     for action in actions:
         stream = find_stream(state, command.caller, command.queue, action, command.number)
         if isinstance(stream, Rejected):
@@ -90,7 +90,7 @@ def decide_reset_reader(state: State, meta: Meta, command: ResetReader) -> Decis
 
 
 def _decide_put(
-    state: State, command: OpenReader | StoreOffset | ResetReader, history: History, reader: NamedReader
+    state: State, command: OpenReader | StoreOffset | ResetReader, history: StreamHistory, reader: NamedReader
 ) -> Decision:
     if not 0 <= reader.offset <= history.next_offset:
         raise ValueError("offset out of range")

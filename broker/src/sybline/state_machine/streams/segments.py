@@ -70,7 +70,7 @@ class _Runs(NamedTuple):
         return cls._make((*map(column_from, _CODES, columns), dead_letters))
 
 
-class Segment(Paged):
+class IndexSegment(Paged):
     """A summary and its runs."""
 
     __slots__ = ("_read_page", "_runs", "is_closed", "summary")

@@ -23,7 +23,7 @@ from sybline.state_machine.queues.structures.parking import Parked, Parking
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.sizes import OWN_SIZES, OwnSizes
-from sybline.state_machine.streams.history import History
+from sybline.state_machine.streams.history import StreamHistory
 
 SECOND_MAX: Final = (1 << 32) - 1
 _key = attrgetter("key")
@@ -97,7 +97,9 @@ class QueueMessages(Paged):
         self.marked: MarkTables | None = None
         self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
-        self.history: History | None = None  # Only a stream has one. Its other lists are empty, except the schedule.
+        self.history: StreamHistory | None = (
+            None  # Only a stream has one. Its other lists are empty, except the schedule.
+        )
         self.retained = self.retained_bytes = 0  # The messages in the history, and their part of `bytes`.
         self.holdings: dict[bytes, Holding] = {}
         self.bytes = 0  # of the bodies of all messages

@@ -1,0 +1,54 @@
+"""The table of docs/streams.md: a fleet publishes to one stream, and reads its backlog and its tail, with TLS."""
+
+import asyncio
+
+from tests.bench.peers.brokers import Broker
+from tests.bench.peers.fleet import FLOW_S, _run
+from tests.bench.peers.scenarios import Scenario, Setup, Values
+from tests.bench.peers.table import Row
+
+TABLE = "Speed"
+ROWS = {
+    "queue": Row("200 publishers to a queue", "/s", TABLE),
+    "stream": Row("200 publishers to a stream", "/s", TABLE),
+    "backlog": Row("One reader of a backlog, prefetch 1,000", "/s", TABLE),
+    "backlog_us": Row("… CPU of all members per message", "µs", TABLE),
+    "tail_ms": Row("100 readers at the tail, 50 messages/s: publish to receive, p50", "ms", TABLE),
+    "tail_us": Row("… CPU of all members per delivery", "µs", TABLE),
+    "entries": Row("… log entries per published message", "", TABLE),
+    "quiet_ms": Row("Confirm of a queue, p50", "ms", TABLE),
+    "replay_ms": Row("… while another client reads the backlog", "ms", TABLE),
+}
+BACKLOG = ("-scenario=backlog", "-stream=first", "-prefetch=1000")
+TRICKLE = ("-consumers=0", "-publishers=1", "-rate=100")
+
+
+async def _measure(broker: Broker, setup: Setup) -> Values:
+    async def run(*flags: str, longer_s: float = 0.0) -> dict[str, float]:
+        seconds = (setup.seconds or FLOW_S) + longer_s
+        counted, marks = await _run(broker, setup, seconds, *flags, *setup.tls_flags(has_tls=True))
+        first, last = marks["flow"], marks["end"]
+        used_us = 1e6 * (sum(last.members_cpu_s) - sum(first.members_cpu_s))
+        return counted | {"us": used_us, "entries": (last.log_index or 0) - (first.log_index or 0)}
+
+    await _run(broker, setup, 0, "-scenario=fill", "-stream=next", "-consumers=0", *setup.tls_flags(has_tls=True))
+    stream, queue = await run("-stream=next", "-consumers=0"), await run("-consumers=0")
+    backlog = await run(*BACKLOG)
+    tail = await run("-stream=next", "-consumers=100", "-prefetch=100", "-publishers=5", "-rate=50")
+    quiet = await run(*TRICKLE)
+    _, beside = await asyncio.gather(run(*BACKLOG, longer_s=2.0), run(*TRICKLE))
+    figures = {
+        "queue": queue["confirmed"] / queue["seconds"],
+        "stream": stream["confirmed"] / stream["seconds"],
+        "backlog": backlog["received"] / backlog["seconds"],
+        "backlog_us": backlog["us"] / backlog["received"],
+        "tail_ms": tail["received_p50_ms"],
+        "tail_us": tail["us"] / tail["received"],
+        "entries": tail["entries"] / tail["confirmed"],
+        "quiet_ms": quiet["confirmed_p50_ms"],
+        "replay_ms": beside["confirmed_p50_ms"],
+    }
+    return {ROWS[name]: value for name, value in figures.items() if value}
+
+
+STREAMS = Scenario("streams", tuple(ROWS.values()), _measure, spoils_cluster=True, has_tls=True)
