@@ -95,6 +95,9 @@ _REQUIRED: Final = {
 # Examples for required fields, keyed by field name or by `Message.field`. Destructive calls have no examples, because a
 # reader might send one unchanged.
 _EXAMPLES: Final[Mapping[str, Any]] = {
+    "reader": "billing",
+    "start": "1h",
+    "target": "orders-again",
     "AckUpdate.id": "AAAAAAAAAAAAAAAAAAAAAQ==",
     "BatchAckUpdate.id": ["AAAAAAAAAAAAAAAAAAAAAQ=="],
     "BatchNackUpdate.ids": ["AAAAAAAAAAAAAAAAAAAAAQ=="],

@@ -231,6 +231,11 @@ def _bytes_full(rejected: Rejected) -> CallError:
     )
 
 
+def _not_for_streams(rejected: Rejected) -> CallError:
+    text, what = "queue {} is a stream, which does not support {}", Word(rejected.values[0])
+    return call_error("FAILED_PRECONDITION", text, rejected.subject, what, reason=rejected.reason.name)
+
+
 def _limit(rejected: Rejected) -> CallError:
     (most,) = rejected.values
     return call_error(
@@ -365,7 +370,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.INVALID_BINDING: _invalid_binding,
     Reason.ROUTES_CHANGED: _routes_changed,
     Reason.NOT_A_STREAM: _text("FAILED_PRECONDITION", "queue {0} is not a stream"),
-    Reason.NOT_FOR_STREAMS: _naming_option("{0} is a stream, which does not support {1}"),
+    Reason.NOT_FOR_STREAMS: _not_for_streams,
     Reason.READER_FENCED: _text(
         "FAILED_PRECONDITION", "reader {1} of stream {0} was replaced by another instance, reset or deleted"
     ),
