@@ -284,7 +284,9 @@ async def test_a_stream_is_created_and_browsed_and_its_reader_is_reset(page: Pag
     await log_in(page)
     await move_to(page, "queues")
     await page.get_by_role("button", name="New stream").click()
-    await fill(page, "Create", "events was created.", name="events", retention_ms="7d")
+    await fill(
+        page, "Create", "events was created. Publish to the routing key events.", name="events", retention_ms="7d"
+    )
     async with connect(api) as broker:
         for body in (b"zero", b"one", b"two"):
             await broker.publish("events", body)
@@ -299,4 +301,3 @@ async def test_a_stream_is_created_and_browsed_and_its_reader_is_reset(page: Pag
     await page.get_by_role("button", name="Reset").click()
     await fill(page, "Reset", "billing continues at offset 0.", start="first")
     await expect(lag).to_have_text("3")
-    await page.screenshot(path="/tmp/st/s.png", full_page=True)
