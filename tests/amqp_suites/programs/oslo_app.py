@@ -41,7 +41,7 @@ def connect(url: str) -> oslo_messaging.Transport:
 
 
 def serve(name: str) -> None:
-    events.record_reconnects("oslo_messaging._drivers.impl_rabbit", "Reconnected to AMQP server")
+    events.record_reconnects("oslo.messaging._drivers.impl_rabbit", "Reconnected to AMQP server")
     target = oslo_messaging.Target(topic=events.run_name(), server=name)
     server = oslo_messaging.get_rpc_server(connect(events.url()), target, [Endpoint()])
     server.start(override_pool_size=1)
