@@ -453,6 +453,117 @@ spec:
                         maxLength: 253
                 default:
                   store: Log
+              oidc:
+                description: Logins with the JWTs of an OpenID Connect provider. It needs Sybline 0.5.0 or newer. A change
+                  triggers a rolling restart.
+                type: object
+                required: [issuer, audience]
+                properties:
+                  issuer:
+                    description: URL of the provider, exactly as in the claim iss.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  audience:
+                    description: Value that the claim aud must contain.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  jwksSecretRef:
+                    description: Secret with the provider's public keys, in place of discovery.
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Name of the Secret.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      key:
+                        description: Key of the key set in the Secret.
+                        type: string
+                        default: jwks.json
+                        minLength: 1
+                        maxLength: 253
+                  caSecretRef:
+                    description: Secret with the CAs of the provider. Defaults to those of the image.
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Name of the Secret.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      key:
+                        description: Key of the CAs in the Secret.
+                        type: string
+                        default: ca.crt
+                        minLength: 1
+                        maxLength: 253
+                  scopePrefix:
+                    description: Prefix of the scopes, or none. Defaults to the audience and a dot.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  scopesClaim:
+                    description: A claim with further scopes, besides scope.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  usernameClaim:
+                    description: Claim that names a client in listings. Defaults to sub.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  rolesClaim:
+                    description: Claim with the groups. Defaults to groups.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  roles:
+                    description: The roles that groups stand for.
+                    type: array
+                    items:
+                      type: object
+                      required: [group, role]
+                      properties:
+                        group:
+                          description: A value of the claim that rolesClaim names.
+                          type: string
+                          maxLength: 255
+                          pattern: ^[^\x00-\x1f]+$
+                        role:
+                          description: The role that it stands for.
+                          type: string
+                          maxLength: 255
+                          pattern: ^[^\x00-\x1f]+$
+                        vhost:
+                          description: Virtual host of the role. Defaults to the default one.
+                          type: string
+                          maxLength: 255
+                          pattern: ^[^\x00-\x1f]+$
+                    maxItems: 100
+              serviceAccounts:
+                description: Logins of pods without a password. It needs Sybline 0.5.0 or newer. A change triggers a rolling
+                  restart.
+                type: object
+                properties:
+                  enabled:
+                    description: Lets the pods of a SyblineUser's serviceAccountName log in with a projected token.
+                    type: boolean
+                    default: false
+                  audience:
+                    description: Audience of the projected tokens. Clusters with the same one accept the same tokens.
+                    type: string
+                    default: sybline
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  outliveToken:
+                    description: Keeps an AMQP connection open after its token has expired, for clients that cannot renew
+                      it.
+                    type: boolean
+                    default: false
               service:
                 description: The Service that clients connect to.
                 type: object
@@ -939,6 +1050,11 @@ spec:
                     type: string
                     enum: [Required, None]
                     default: None
+                  clientLogin:
+                    description: The name in a client certificate that logs in as a user. Whoever gets a certificate of the
+                      CA can then choose a user. By default, a certificate is no login.
+                    type: string
+                    enum: [CommonName, DistinguishedName, DNS, Email, URI]
                   extraNames:
                     description: Additional host names or addresses, without ports, at which clients reach the Service.
                     type: array
@@ -1264,6 +1380,45 @@ spec:
                     description: Compute resources of the console. Defaults to requests of 20m CPU and 64Mi memory.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
+                  oidc:
+                    description: Single sign-on with the provider in spec.oidc.
+                    type: object
+                    required: [clientId]
+                    properties:
+                      clientId:
+                        description: Client ID. Register the console's URL, with a trailing slash, as its redirect URI.
+                        type: string
+                        maxLength: 512
+                        pattern: ^[!-~]+$
+                      clientSecretRef:
+                        description: Secret with the client secret. A public client has none.
+                        type: object
+                        required: [name]
+                        properties:
+                          name:
+                            description: Name of the Secret.
+                            type: string
+                            minLength: 1
+                            maxLength: 253
+                          key:
+                            description: Key of the client secret in the Secret.
+                            type: string
+                            default: client-secret
+                            minLength: 1
+                            maxLength: 253
+                      scopes:
+                        description: Scopes to request besides openid.
+                        type: array
+                        items:
+                          type: string
+                          maxLength: 512
+                          pattern: ^[!-~]+$
+                        maxItems: 64
+                      token:
+                        description: Which token the console logs in with.
+                        type: string
+                        enum: [Access, ID]
+                        default: Access
                   ingress:
                     description: An Ingress for browsers outside of the cluster.
                     type: object
@@ -2709,6 +2864,8 @@ spec:
             x-kubernetes-validations:
             - rule: '!has(self.passwordFrom) || !has(self.rotatePassword)'
               message: rotatePassword is for generated passwords; with passwordFrom, change that Secret
+            - rule: '!has(self.serviceAccountName) || (!has(self.passwordFrom) && !has(self.rotatePassword))'
+              message: a user with serviceAccountName has no password; remove passwordFrom and rotatePassword
             properties:
               cluster:
                 description: The SyblineCluster. It cannot be changed.
@@ -2802,6 +2959,12 @@ spec:
                 type: string
                 maxLength: 253
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+              serviceAccountName:
+                description: A ServiceAccount of this namespace, whose pods log in as this user with a projected token. The
+                  user and its Secret then have no password. The cluster needs spec.serviceAccounts.enabled.
+                type: string
+                maxLength: 253
+                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
               passwordFrom:
                 description: A Secret in this namespace that has the password. A change there rotates it. Without this field,
                   the password is generated.

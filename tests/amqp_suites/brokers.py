@@ -75,10 +75,17 @@ class RabbitMQ:
 
 @contextlib.contextmanager
 def sybline(
-    directory: Path, *, members: int = 3, program: Path = SYBLINE, management: bool = False
+    directory: Path,
+    *,
+    members: int = 3,
+    program: Path = SYBLINE,
+    management: bool = False,
+    settings: dict[str, str] | None = None,
 ) -> Iterator[Sybline]:
     """Run Sybline with its data and logs in `directory`."""
-    with Cluster(directory, members=members, amqp=True, management=management, settings=STEADY) as cluster:
+    with Cluster(
+        directory, members=members, amqp=True, management=management, settings=STEADY | (settings or {})
+    ) as cluster:
         for member in cluster.members.values():
             member.program = program
         leader = asyncio.run(cluster.start_and_wait())
@@ -98,10 +105,13 @@ def sybline(
 
 
 @contextlib.contextmanager
-def rabbitmq(directory: Path, *, management: bool = False) -> Iterator[RabbitMQ]:
+def rabbitmq(directory: Path, *, management: bool = False, oauth2: str = "") -> Iterator[RabbitMQ]:
     """Run RabbitMQ with its data and logs in `directory`, after installing it if it is missing."""
     directory.mkdir(parents=True)
     nodes = RabbitMQNodes(install_rabbitmq(print), size=1, erlang_flags=ERLANG_FLAGS, management=management)
+    if oauth2:
+        nodes.plugins.append("rabbitmq_auth_backend_oauth2")
+        nodes.more_configuration = oauth2
     try:
         nodes.start_all(directory)
         asyncio.run(wait_for(nodes.all_listen, what="RabbitMQ listens", poll_s=0.2))

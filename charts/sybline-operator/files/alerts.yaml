@@ -188,6 +188,13 @@ groups:
         annotations:
           summary: "Logins fail on {{ $labels.namespace }}/{{ $labels.pod }}: Redis is unreachable or rejects writes"
           runbook_url: docs/operations/redis.md#health-check
+      - alert: SyblineTokenIssuerDown
+        expr: sybline_token_issuer_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot refresh the keys of {{ $labels.issuer }}"
+          runbook_url: docs/login.md#rules
       - alert: SyblineMemberRefusesSettings
         expr: increase(sybline_settings_reloads_refused_total[15m]) > 0
         labels: {severity: warning}

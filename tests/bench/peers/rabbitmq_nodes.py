@@ -39,6 +39,8 @@ class RabbitMQNodes(Processes):
         self._flags = f"-kernel inet_dist_use_interface {{127,0,0,1}} -start_epmd false {erlang_flags}"
         self._bin = installed / "bin"
         self._names = [f"m{number}" for number in range(1, size + 1)]
+        self.more_configuration = ""
+        self.plugins = ["rabbitmq_management", "rabbitmq_consistent_hash_exchange"]  # Only with `management`.
         self.ports: list[int] = []
         self.tls_ports: list[int] = []
         self.management_ports = {name: free_port() for name in self._names if management}
@@ -79,13 +81,13 @@ class RabbitMQNodes(Processes):
             f"cluster_formation.classic_config.nodes.{number} = {each}@localhost\n"
             for number, each in enumerate(self._names, 1)
         )
-        configuration = CONFIGURATION.format(port=port, size=len(self._names)) + nodes
+        configuration = CONFIGURATION.format(port=port, size=len(self._names)) + nodes + self.more_configuration
         if tls is not None:
             self.tls_ports.append(free_port())
             configuration += TLS.format(port=self.tls_ports[-1], files=tls)
         if name in self.management_ports:
             configuration += MANAGEMENT.format(port=self.management_ports[name])
-            (directory / "plugins").write_text("[rabbitmq_management,rabbitmq_consistent_hash_exchange].\n")
+            (directory / "plugins").write_text(f"[{','.join(self.plugins)}].\n")
         (directory / f"{name}.conf").write_text(configuration)
         settings = {
             "RABBITMQ_NODENAME": f"{name}@localhost",

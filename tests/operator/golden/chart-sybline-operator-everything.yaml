@@ -471,6 +471,14 @@ spec:
       for: 2m
       labels:
         severity: critical
+    - alert: SyblineTokenIssuerDown
+      annotations:
+        runbook_url: https://git.example/sybline/docs/login.md#rules
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} cannot refresh the keys of {{ $labels.issuer }}'
+      expr: sybline_token_issuer_up == 0
+      for: 5m
+      labels:
+        severity: warning
     - alert: SyblineMemberRefusesSettings
       annotations:
         runbook_url: https://git.example/sybline/docs/configuration.md#changing-settings-of-a-running-member

@@ -7,7 +7,14 @@ import pytest
 
 from sybline.client.url import parse_url
 from sybline.state_machine.actions import NAMED_ACTIONS, Action
-from sybline.state_machine.commands import AssignRole, DeleteUser, SetPassword, UnassignRole
+from sybline.state_machine.commands import (
+    AssignRole,
+    ClientIdentity,
+    DeleteUser,
+    SetIdentities,
+    SetPassword,
+    UnassignRole,
+)
 from tests.operator.topology_world import World
 from tests.support.api_server import HANG_S
 
@@ -213,3 +220,33 @@ async def test_a_user_that_was_enabled_by_hand_between_two_restores_returns_with
     world.user("app")
     await world.settle()
     assert (world.reason(path), "Rejected" in world.events()) == ("Applied", False)
+
+
+@pytest.mark.slow
+async def test_a_service_account_of_the_own_namespace_replaces_the_password(world: World) -> None:
+    def identities() -> tuple[ClientIdentity, ...]:
+        return world.machine.vhost(0).user(USER).identities
+
+    bound = (ClientIdentity("kubernetes", "system:serviceaccount:shop:worker"),)
+    world.user("app")
+    await world.settle()
+    password, path = world.secret("app")["SYB_PASSWORD"], world.user("app", serviceAccountName="worker")
+    await world.settle()
+    assert (world.reason(path), identities()) == ("NotAllowed", ())
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}], serviceAccounts={"enabled": True})
+    await world.settle()
+    assert (world.reason(path), identities()) == ("Applied", bound)
+    assert password not in str(world.secret("app"))
+    assert await accepts(world, password), "running pods have the grace period"
+    await world.assert_at_rest()
+    world.by_hand(SetIdentities(world.api.admin, USER, (ClientIdentity("x509", "other"),)))
+    world.restart_operator()
+    world.user("app", serviceAccountName="worker", passwordGracePeriod="0s")
+    await world.settle()
+    assert (identities(), await accepts(world, password)) == (bound, False)
+    rival = world.user("rival", serviceAccountName="worker")
+    await world.settle()
+    assert world.reason(rival) == "Conflict"
+    world.user("app")
+    await world.settle()
+    assert (identities(), await accepts(world, world.secret("app")["SYB_PASSWORD"])) == ((), True)

@@ -1,6 +1,5 @@
 """The console's pages and their JSON API. Every request is forwarded to a member with the cookie's session."""
 
-import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Sequence
@@ -21,6 +20,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from sybline import limits
+from sybline.auth.https import ProviderError
 from sybline.client.errors import read_reason
 from sybline.clock import Clock
 from sybline.console.assets import Assets
@@ -30,10 +30,13 @@ from sybline.console.browser import (
     SessionCookie,
     explain_plain_http,
     find_cookie,
+    read_small_body,
 )
 from sybline.console.gateway import CALL_S, Gateway, UserSession
 from sybline.console.history import Histories, History, ShownQueue, add_series
 from sybline.console.members import show_members
+from sybline.console.sign_on_routes import REFRESH_SUFFIX, SignOnRoutes, report_provider_error
+from sybline.console.single_sign_on import SignOnOptions, SingleSignOn
 from sybline.console.troubles import describe_vhost_limits, severity
 from sybline.console.vhosts import Listing, list_everywhere, list_selected, list_vhosts
 from sybline.documents.document import DocumentError
@@ -83,7 +86,9 @@ _UNAVAILABLE: Final = "the cluster is unavailable: it has no leader, or cannot b
 class Console:
     """Serves the pages of the console, and the calls that they make."""
 
-    def __init__(self, gateway: Gateway, clock: Clock, *, is_secure: bool, name: str = "") -> None:
+    def __init__(
+        self, gateway: Gateway, clock: Clock, *, is_secure: bool, name: str = "", sign_on: SignOnOptions | None = None
+    ) -> None:
         """Prepare the console.
 
         Args:
@@ -91,12 +96,14 @@ class Console:
             clock: Times the samples of the charts.
             is_secure: Browsers must use HTTPS. Without it, the cookie is still Secure for those that do.
             name: The name of the cluster on the pages. Default: the cluster id that the members report.
+            sign_on: The provider for single sign-on, if there is one.
         """
         self._gateway = gateway
         self._clock = clock
         self._histories = Histories()
         self._is_secure = is_secure
         self._name = name
+        self._sign_on = None if sign_on is None else SignOnRoutes(SingleSignOn(sign_on, clock), gateway, self._cookie)
 
     def build_app(self) -> Starlette:
         """Return the application."""
@@ -113,6 +120,10 @@ class Console:
             "/queue": {"GET": operation(self._queue, query=("name", _VHOST))},
             "/call/{service}/{method}": {"POST": operation(self._call, reads_body=True)},
         }
+        if self._sign_on is not None:
+            api["/sso-begin"] = {"POST": operation(self._sign_on.begin)}
+            api["/sso-finish"] = {"POST": operation(self._sign_on.finish, reads_body=True)}
+            api["/sso-refresh"] = {"POST": operation(self._sign_on.refresh)}
         return Starlette(
             middleware=[
                 Middleware(_Headers),
@@ -123,6 +134,7 @@ class Console:
             exception_handlers={
                 grpc.aio.AioRpcError: _rpc_error,
                 CallError: _malformed,
+                ProviderError: report_provider_error,
                 HTTPException: _no_route,
             },
             routes=[
@@ -147,6 +159,7 @@ class Console:
         token = await self._gateway.log_in(*await _read_login(request))
         response = JSONResponse({})
         response.set_cookie(cookie.name, token, **cookie.attributes)
+        _forget_refresh_token(request, response, cookie)
         return response
 
     async def _log_out(self, request: Request) -> Response:
@@ -158,6 +171,7 @@ class Console:
         response = JSONResponse({})
         cookie = self._cookie(request)
         response.delete_cookie(cookie.name, **cookie.attributes)
+        _forget_refresh_token(request, response, cookie)
         return response
 
     async def _me(self, request: Request) -> Response:
@@ -177,7 +191,15 @@ class Console:
             response = accounts_pb2.WhoAmIResponse(cluster_id=_read_cluster_id(error))
         cluster = self._name or response.cluster_id or self._gateway.addresses[0]  # Release 0.2.0 reports no id.
         problem = self._explain_plain_http(request)
-        return JSONResponse({**message_to_json(response), "cluster": cluster, "problem": problem, "vhosts": vhosts})
+        return JSONResponse(
+            {
+                **message_to_json(response),
+                "cluster": cluster,
+                "problem": problem,
+                "vhosts": vhosts,
+                "has_sso": self._sign_on is not None,
+            }
+        )
 
     def _session(self, request: Request) -> UserSession:
         token = request.cookies.get(self._cookie(request).name, "")
@@ -275,13 +297,15 @@ def _summarise(listing: Listing, rows: Sequence[ShownQueue]) -> dict[str, object
     }
 
 
+def _forget_refresh_token(request: Request, response: Response, cookie: SessionCookie) -> None:
+    if cookie.name + REFRESH_SUFFIX in request.cookies:
+        response.delete_cookie(cookie.name + REFRESH_SUFFIX, **cookie.attributes)
+
+
 async def _read_login(request: Request) -> tuple[str, str]:
-    """Return the user and the password. Anyone may send this request, so its size and its time are limited."""
+    """Return the user and the password."""
     try:
-        async with asyncio.timeout(limits.UNAUTHENTICATED_REQUEST_S_MAX):
-            given = parse_json(await read_body(request, _SMALL_BYTES), values_max=_LOGIN_VALUES_MAX)
-    except TimeoutError as error:
-        raise invalid("request", "the request body did not arrive in time") from error
+        given = parse_json(await read_small_body(request), values_max=_LOGIN_VALUES_MAX)
     except DocumentError as error:
         raise invalid("request", "the body must be JSON: {}", Word(str(error))) from error
     if not isinstance(given, dict) or {name: type(value) for name, value in given.items()} != _LOGIN_FIELDS:

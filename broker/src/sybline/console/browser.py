@@ -4,6 +4,7 @@ A proxy may rewrite the host, the port, the scheme and the path, and often does 
 relative URLs, and send their own base URL with every call in the header `Sybline-Console`.
 """
 
+import asyncio
 import re
 import zlib
 from dataclasses import dataclass
@@ -12,9 +13,12 @@ from typing import Final, Literal, TypedDict
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers
+from starlette.requests import Request
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from sybline import limits
+from sybline.rest.calls import read_body
 from sybline.service.errors import quote
 from sybline.service.validation import invalid
 
@@ -77,6 +81,15 @@ def explain_plain_http(headers: Headers) -> str:
         f"This console was started with --https, but this page was opened by plain HTTP ({quote(base)}), so the "
         "browser would drop the session cookie. Open it by HTTPS, or start the console without --https."
     )
+
+
+async def read_small_body(request: Request) -> bytes:
+    """Return the body of a login. Anyone may send such a request, so its size and its time are limited."""
+    try:
+        async with asyncio.timeout(limits.UNAUTHENTICATED_REQUEST_S_MAX):
+            return await read_body(request, limits.UNAUTHENTICATED_REQUEST_BYTES_MAX)
+    except TimeoutError as error:
+        raise invalid("request", "the request body did not arrive in time") from error
 
 
 class SameOriginOnly:

@@ -9,6 +9,7 @@ from sybline.client.access import Access
 from sybline.clock import Clock, SystemClock
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
+from sybline.console.single_sign_on import SignOnOptions
 from sybline.http.server import HttpServer
 
 
@@ -18,6 +19,7 @@ async def serve(
     *,
     is_secure: bool,
     name: str = "",
+    sign_on: SignOnOptions | None = None,
     say: Callable[[str], None],
     clock: Clock | None = None,
 ) -> None:
@@ -28,6 +30,7 @@ async def serve(
         address: The host and port to listen on.
         is_secure: See `Console`.
         name: See `Console`.
+        sign_on: See `Console`.
         say: Called with the console's URL once the port is open.
         clock: Default: the system clock.
 
@@ -36,7 +39,7 @@ async def serve(
     """
     host, port = host_and_port(address)
     gateway = Gateway(access)
-    app = Console(gateway, clock or SystemClock(), is_secure=is_secure, name=name).build_app()
+    app = Console(gateway, clock or SystemClock(), is_secure=is_secure, name=name, sign_on=sign_on).build_app()
     server = HttpServer(app, host, port, purpose="the console", capacity=limits.REST_CONNECTIONS_DEFAULT)
     try:
         await server.start()

@@ -296,6 +296,7 @@ _USER: Final[_Schema] = {
     **_ACCESS,
     "tags": _Entry.as_names,
     "inactive_tags": _Entry.as_names,
+    "identities": lambda entry: {issuer: each.as_names() for issuer, each in entry.as_entries()},
     "password_file": _Entry.as_text,
     "password_hash": _Entry.as_text,
     "disabled": _Entry.as_boolean,

@@ -411,7 +411,11 @@ def read_queue_request(queue: Definition) -> QueueRequest:
 def _define_user(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     password_hash = {"password_hash": user.password_hash} if user.password_hash else {}
     tags = {"tags": [*user.tags]} if user.tags else {}
-    return {**define_access(user, empty_roles), **tags, **password_hash}
+    subjects = {
+        each.issuer: [one.subject for one in user.identities if one.issuer == each.issuer] for each in user.identities
+    }
+    identities = {"identities": subjects} if subjects else {}
+    return {**define_access(user, empty_roles), **tags, **identities, **password_hash}
 
 
 def define_access(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:

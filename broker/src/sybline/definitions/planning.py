@@ -45,7 +45,7 @@ async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False
     if defined.state_version < VHOSTS_SINCE:
         return defined
     me = await call("Accounts.WhoAmI", accounts.WhoAmIRequest())
-    is_monitor = MONITORING in defined.users.get(me.username, {}).get("tags", ())
+    is_monitor = MONITORING in (*me.tags, *defined.users.get(me.username, {}).get("tags", ()))
     with_users = {name for user in users.users for name in user.vhosts}
     empty_roles = {role.name for role in roles.roles if not role.rights}
     if is_monitor or _may_read(me):
@@ -176,5 +176,6 @@ async def plan_from(
     me = await call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
     _check_readable(current, wanted.vhosts)
     plan = compare(current, wanted, delete=delete, caller=me.username)
-    await dry_run_changes(current, plan.changes, caller=None if is_dry_run else me.username)
+    is_in_copy = me.username in current.users  # Only the cluster can check the permissions of an unbound token.
+    await dry_run_changes(current, plan.changes, caller=me.username if is_in_copy and not is_dry_run else None)
     return plan

@@ -15,11 +15,13 @@ from sybline.definitions.model import (
     read_queue_request,
     write_definition,
 )
+from sybline.definitions.users import list_identities
 from sybline.service.errors import CallError, build_text
 from sybline.service.validation import (
     check_binding_key,
     check_dead_letter_target,
     check_exchange_name,
+    check_identities,
     check_new_exchange_name,
     check_notes,
     check_policy_name,
@@ -122,6 +124,7 @@ def _check(wanted: Definitions) -> None:
     for name, user in wanted.users.items():
         check_user_name(name)
         check_notes(user.get("tags", ()), what="tags", field="tags")
+        check_identities(list_identities(user))
         _check_permissions(name, user)
         if user.get("password_hash"):
             read_password_hash(user["password_hash"])

@@ -30,12 +30,17 @@ def change_user(name: str, has: Definition | None, user: Definition) -> Iterator
     roles = [*dict.fromkeys([DENY, *listed] if is_disabled else listed)]
     if has is None:
         password, password_hash = user.get("password"), user.get("password_hash")
-        if not password and not password_hash:
+        has_none = not password and not password_hash
+        if has_none and not user.get("identities"):
             raise InvalidDefinitions(f"user {name} is new and needs a password_file or a password_hash")
         new = pb.CreateUserRequest(username=name, password=password, password_hash=password_hash, roles=roles)
-        yield Change(f"create user {name} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new)
+        new.without_password, note = has_none, " without a password," * has_none
+        yield Change(
+            f"create user {name}{note} with the roles {', '.join(roles) or 'none'}", "Accounts.CreateUser", new
+        )
     yield from _change_tags(name, has or {}, user)
     yield from _set_permissions(name, has or {}, user)
+    yield from _change_identities(name, has or {}, user)
     if has is None:
         return
     for role in (role for role in roles if role not in has["roles"]):
@@ -57,6 +62,21 @@ def _change_tags(name: str, has: Definition, user: Definition) -> Iterator[Chang
         yield Change(f"tags of user {name}", "Accounts.SetUserTags", request, details)
 
 
+def list_identities(user: Definition) -> list[pb.Identity]:
+    """Return the identities of a user's entry, sorted."""
+    pairs = {(issuer, each) for issuer, subjects in user.get("identities", {}).items() for each in subjects}
+    return [pb.Identity(issuer=issuer, subject=subject) for issuer, subject in sorted(pairs)]
+
+
+def _change_identities(name: str, has: Definition, user: Definition) -> Iterator[Change]:
+    """An entry without the key leaves them alone, because an unbound subject gets what its own claims allow."""
+    old, new = list_identities(has), list_identities(user)
+    if "identities" in user and old != new:
+        request = pb.SetIdentitiesRequest(username=name, identities=new)
+        details = " -> ".join(show_names([each.subject for each in side]) for side in (old, new))
+        yield Change(f"identities of user {name}", "Accounts.SetIdentities", request, details)
+
+
 def role_of(change: Change) -> str:
     """Return the role that a change assigns or unassigns, or ""."""
     return getattr(change.request, "role", "")
@@ -66,7 +86,8 @@ def restricts_user(change: Change) -> bool:
     """Return whether a change of the caller's own user may take away what its other changes need."""
     if isinstance(change.request, pb.SetUserTagsRequest):
         return ADMINISTRATOR not in change.request.tags
-    return change.method in ("Accounts.UnassignRole", "Accounts.ClearPermissions") or role_of(change) == DENY
+    methods = "Accounts.UnassignRole", "Accounts.ClearPermissions", "Accounts.SetIdentities"
+    return change.method in methods or role_of(change) == DENY
 
 
 def rank_restriction(change: Change) -> int:

@@ -27,7 +27,7 @@ _VHOST_LIMITS: Final = "vhost-limits"
 _USE_OWN_EXPORT: Final = "`sybline definitions export` has them"
 _OMISSIONS: Final = {
     "passwords": "no hash is exported; `sybline definitions export --password-hashes` has them",
-    "roles": f"RabbitMQ has no roles, and no disabled users; {_USE_OWN_EXPORT}",
+    "roles": f"RabbitMQ has no roles, no bound identities, and no disabled users; {_USE_OWN_EXPORT}",
     "settings": f"RabbitMQ has other settings; {_USE_OWN_EXPORT}",
     "max_bytes and max_share of virtual hosts": f"RabbitMQ has none; {_USE_OWN_EXPORT}",
     "access lists of queues": f"RabbitMQ has none, so a copy admits more users; {_USE_OWN_EXPORT}",

@@ -80,6 +80,7 @@ _REQUIRED: Final = {
     "sybline.v1.SetQueueAccessRequest": "name access",
     "sybline.v1.SetQueueOwnerRequest": "name owner",
     "sybline.v1.SetUserTagsRequest": "username",
+    "sybline.v1.SetIdentitiesRequest": "username",
     "sybline.v1.SetPermissionsRequest": "username permissions",
     "sybline.v1.ClearPermissionsRequest": "username",
     "sybline.v1.SetTopicPermissionsRequest": "username permissions",

@@ -16,14 +16,17 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from sybline import limits
 from sybline.amqp_codec.fields import decode_table, encode_table
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
 from sybline.service.errors import BYTES_MAX, CallError, Word, call_error
+from sybline.state_machine.commands import ClientIdentity
 from sybline.state_machine.names import TOKEN_ACCOUNT_PREFIX
-from sybline.v1 import mq_pb2
+from sybline.v1 import accounts_pb2, mq_pb2
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # A fast path that most names pass.
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _USER_NAME: Final = re.compile(r"[!-~]+")
 _USER_NAME_FORBIDDEN: Final = ":/%,"
+_SERVICE_ACCOUNT: Final = re.compile(rf"{SERVICE_ACCOUNT_PREFIX}[a-z0-9-]+:[a-z0-9.-]+")
 _KEY_CHARACTERS: Final = re.compile(r"[!-~]+")
 _MILLISECONDS: Final = re.compile(r"[0-9]{1,9}")
 
@@ -143,6 +146,22 @@ def check_account_name(name: str) -> None:
         _check_bytes(name, "username", "username", limits.JWT_BYTES_MAX)
     else:
         check_user_name(name)
+
+
+def check_identities(identities: Sequence[ClientIdentity | accounts_pb2.Identity]) -> None:
+    """Check the identities that are to log in as one user."""
+    field = "identities"
+    if len(identities) > limits.IDENTITIES_PER_USER_MAX:
+        raise invalid(field, "a user has at most {} identities", limits.IDENTITIES_PER_USER_MAX)
+    for each in identities:
+        _check_bytes(each.issuer, "issuer", field, limits.SUBJECT_BYTES_MAX)
+        _check_bytes(each.subject, "subject", field, limits.SUBJECT_BYTES_MAX)
+        if not each.issuer:
+            raise invalid(field, "subject {} needs an issuer: name one, or set oidc.issuer", each.subject)
+        if not each.subject or not (each.issuer + each.subject).isprintable():
+            raise invalid(field, "issuer {} and subject {} must be printable and not empty", each.issuer, each.subject)
+        if each.issuer == KUBERNETES and not _SERVICE_ACCOUNT.fullmatch(each.subject):
+            raise invalid(field, "{} is not like system:serviceaccount:NAMESPACE:NAME", each.subject)
 
 
 def check_subscription(name: str) -> None:

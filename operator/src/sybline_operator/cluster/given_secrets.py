@@ -5,6 +5,8 @@ import ssl
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import msgspec
+
 from sybline.config import read_secret_text
 from sybline.tls.certificates import parse_certificates
 from sybline.tls.files import TlsFileError
@@ -14,6 +16,10 @@ from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.resource.sessions import SecretValue
 from sybline_operator.resource.spec import needed_values
+
+
+class _KeySet(msgspec.Struct):
+    keys: list[object]
 
 
 def unusable_values(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
@@ -58,6 +64,8 @@ def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
     try:
         if setting in ("password_file", "sentinel_password_file"):
             read_secret_text(found[setting])
+        elif setting == "jwks_file":
+            msgspec.json.decode(found[setting], type=_KeySet)
         elif setting == "ca_file":
             parse_certificates(found[setting], Path(setting))
         elif setting == "key_file" and "cert_file" in found:
@@ -66,6 +74,6 @@ def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
         return str(error).removeprefix(f"{setting}: ")
     except ssl.SSLError as error:
         return error.reason.lower().replace("_", " ") if error.reason else "it is not PEM"
-    except ValueError as error:
+    except (ValueError, msgspec.DecodeError) as error:
         return str(error)
     return ""

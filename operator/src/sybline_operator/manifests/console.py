@@ -1,11 +1,13 @@
 """Builds the Deployment, the Service and the Ingress of the web console."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, metadata, pod_metadata
 from sybline_operator.manifests.workload import RESTRICTED, RESTRICTED_POD
 from sybline_operator.names import CLIENT_PORT
+from sybline_operator.resource.part import SecretKeyRef
 
 DEPLOYMENT: Final = ("apps/v1", "Deployment")
 SERVICE: Final = ("v1", "Service")
@@ -66,6 +68,7 @@ def _container(wanted: Wanted) -> Json:
             f"--listen=0.0.0.0:{PORT}",
             f"--server={wanted.names.client_host}:{CLIENT_PORT}",
             *certificates,
+            *_sign_on_arguments(wanted),
             *(["--https"] if spec.console.ingress.https or spec.console.ingress.tls_secret_name else []),
         ],
         "ports": [{"name": "http", "containerPort": PORT, "protocol": "TCP"}],
@@ -80,13 +83,34 @@ def _container(wanted: Wanted) -> Json:
     }
 
 
+def _sign_on_arguments(wanted: Wanted) -> Iterator[str]:
+    provider, client = wanted.spec.oidc, wanted.spec.console.oidc
+    if provider is not None and client is not None:
+        yield from (f"--oidc-issuer={provider.issuer}", f"--oidc-client-id={client.client_id}")
+        yield f"--oidc-token={client.token.lower()}"
+        yield from (f"--oidc-scope={each}" for each in client.scopes)
+        yield from (f"--{name}={_MOUNTED}/{name}/value" for name in _sign_on_files(wanted))
+
+
+def _sign_on_files(wanted: Wanted) -> dict[str, SecretKeyRef]:
+    """Return the values that single sign-on needs. Each name is that of a flag and of a volume."""
+    provider, client = wanted.spec.oidc, wanted.spec.console.oidc
+    if provider is None or client is None:
+        return {}
+    given = {"oidc-ca": provider.ca_secret_ref, "oidc-client-secret-file": client.client_secret_ref}
+    return {name: each for name, each in given.items() if each is not None}
+
+
 def _volumes(wanted: Wanted) -> list[Json]:
-    """Return the certificates as volumes."""
+    """Return the certificates and the client secret as volumes."""
     volumes: list[Json] = []
     if wanted.spec.tls.enabled:
         volumes.append({"name": "ca", "configMap": {"name": wanted.names.client_ca_config_map}})
     if secret := wanted.spec.console.secret_name:
         volumes.append({"name": "proof", "secret": {"secretName": secret, "defaultMode": 0o440}})
+    for name, each in _sign_on_files(wanted).items():
+        items = [{"key": each.key, "path": "value"}]
+        volumes.append({"name": name, "secret": {"secretName": each.name, "defaultMode": 0o440, "items": items}})
     return volumes
 
 

@@ -54,6 +54,8 @@ def made_of(wanted: Wanted, settings: Json) -> MadeOf:
         extras["pepper"] = spec.pepper_secret_ref.model_dump()
     if spec.sessions.used_redis is not None:
         extras["sessions"] = spec.sessions.model_dump(exclude_defaults=True)
+    if spec.logins:
+        extras["logins"] = [spec.logins, spec.oidc and spec.oidc.model_dump(exclude_defaults=True)]
     definitions = "" if spec.definitions is None else digest([spec.definitions.model_dump(), wanted.definitions])
     written = {
         "image": spec.image,

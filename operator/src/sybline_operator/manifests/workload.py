@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
+from sybline.config.settings import variable_of
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
 from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata
@@ -36,9 +37,10 @@ from sybline_operator.names import (
     TEMPLATE_ANNOTATION,
     Names,
 )
+from sybline_operator.resource.logins import LOGIN_DIRECTORY, LOGIN_VOLUME, oidc_values
 from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.pod_rules import BROKER
-from sybline_operator.resource.sessions import REDIS_DIRECTORY, REDIS_VOLUME, redis_values
+from sybline_operator.resource.sessions import REDIS_DIRECTORY, REDIS_VOLUME, SecretValue, redis_values
 from sybline_operator.resource.spec import DEFINITIONS_VOLUME
 
 DEFINITIONS_DIRECTORY: Final = "/etc/sybline/definitions"
@@ -263,6 +265,8 @@ def _container(wanted: Wanted) -> Json:
             },
             *pepper_variables(wanted),
             *_definitions_file(wanted),
+            # These name files that an older pod lacks, so they are not in the configuration file either.
+            *({"name": variable_of(key), "value": value} for key, value in wanted.spec.logins.items()),
             *wanted.spec.pod_template.env,
         ],
         "ports": [{"name": name, "containerPort": port, "protocol": "TCP"} for name, port in ports.items()],
@@ -343,17 +347,25 @@ def _given_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
     spec = wanted.spec
     if spec.tls.enabled:
         yield TLS_DIRECTORY, {"name": "tls", "secret": {"secretName": wanted.names.tls_secret, "defaultMode": 0o440}}
-    redis = [
-        {"secret": {"name": value.secret, "items": [{"key": value.key, "path": value.file}]}}
-        for value in redis_values(spec.sessions)
-    ]
-    if redis:
+    login = list(map(_secret_source, oidc_values(spec.oidc)))
+    if spec.service_accounts.enabled:  # Every ServiceAccount may read the public keys, so members need no RBAC.
+        login += [
+            {"serviceAccountToken": {"path": "token", "expirationSeconds": 3600}},
+            {"configMap": {"name": "kube-root-ca.crt"}},
+        ]
+    if login:
+        yield LOGIN_DIRECTORY, _projected(LOGIN_VOLUME, login)
+    if redis := list(map(_secret_source, redis_values(spec.sessions))):
         yield REDIS_DIRECTORY, _projected(REDIS_VOLUME, redis)
     if (given := spec.definitions) is not None:
         # If both have a key, the last source wins.
         sources: list[Json] = [{"secret": {"name": given.secret_name}}] if given.secret_name else []
         sources += [{"configMap": {"name": given.config_map_name}}] if given.config_map_name else []
         yield DEFINITIONS_DIRECTORY, _projected(DEFINITIONS_VOLUME, sources)
+
+
+def _secret_source(value: SecretValue) -> Json:
+    return {"secret": {"name": value.secret, "items": [{"key": value.key, "path": value.file}]}}
 
 
 def _projected(name: str, sources: list[Json]) -> Json:

@@ -9,12 +9,14 @@ from ipaddress import ip_address, ip_network
 from typing import Any, Final
 
 from pydantic import ValidationError
+from pydantic.alias_generators import to_camel
 
 from sybline.config import ConfigError, check_tree
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_more
 from sybline_operator.names import Names
 from sybline_operator.resource import pod_rules
+from sybline_operator.resource.logins import LOGIN_VOLUME, oidc_values
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.services import Service
 from sybline_operator.resource.sessions import REDIS_VOLUME, redis_values, with_sessions
@@ -31,6 +33,8 @@ OWNED_KEYS: Final = {
     "tls": "spec.tls says where certificates come from",
     "passwords": "a pepper here could be read in a ConfigMap: name a Secret in spec.pepperSecretRef",
     "redis": "spec.sessions.redis says how to reach it",
+    "oidc": "spec.oidc names the provider",
+    "service_accounts": "spec.serviceAccounts also mounts what members need",
     "amqp": "spec.amqp also opens the port in the Services and the NetworkPolicy",
     "management": "spec.management also opens the port in the Services and the NetworkPolicy",
 }
@@ -85,6 +89,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
             "spec.console: members would reject it, because spec.tls.clientAuth is Required; name a Secret with a "
             "certificate in spec.console.secretName"
         )
+    problems += _check_logins(spec)
     problems += _check_backup(spec)
     problems += _check_service("spec.service", spec.service)
     problems += _check_external_service(spec)
@@ -95,6 +100,23 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
     if problems:
         raise SpecError(tuple(problems))
     return spec
+
+
+def _check_logins(spec: ClusterSpec) -> Iterator[str]:
+    is_https = spec.oidc is not None and spec.oidc.issuer.startswith("https://")
+    if spec.oidc is not None and not is_https and spec.oidc.jwks_secret_ref is None:
+        yield "spec.oidc.issuer must be an https URL, unless spec.oidc.jwksSecretRef has the keys"
+    elif spec.logins:
+        try:
+            check_tree({"development": True, "tls.enabled": spec.tls.enabled, **spec.logins}, under="spec")
+        except ConfigError as error:
+            yield from (re.sub(r"spec\.[\w.]+", lambda key: _to_field(key[0]), each) for each in error.problems)
+    if spec.console.oidc is not None and not is_https:
+        yield "spec.console.oidc needs an https URL in spec.oidc.issuer"
+
+
+def _to_field(setting: str) -> str:
+    return ".".join(map(to_camel, setting.split(".")))
 
 
 def _check_backup(spec: ClusterSpec) -> Iterator[str]:
@@ -124,7 +146,9 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
     named = [("spec.tls.secretName", spec.tls.secret_name)]
     if spec.definitions is not None:
         named.append(("spec.definitions.secretName", spec.definitions.secret_name))
-    named += [(value.field, value.secret) for value in redis_values(spec.sessions)]
+    named += [(value.field, value.secret) for value in (*redis_values(spec.sessions), *oidc_values(spec.oidc))]
+    if spec.console.oidc is not None and spec.console.oidc.client_secret_ref is not None:
+        named.append(("spec.console.oidc.clientSecretRef", spec.console.oidc.client_secret_ref.name))
     problems += [
         f"{field}: the Secret {secret} is the operator's; name another one"
         for field, secret in dict.fromkeys(named)
@@ -307,6 +331,7 @@ def _check_additions(spec: ClusterSpec) -> Iterator[str]:
     yield from pod_rules.variables("spec.podTemplate.env", extra.env)
     # These two names are reserved only when in use, because older specs may have volumes of the same names.
     own = pod_rules.OWN_VOLUMES | ({REDIS_VOLUME} if any(redis_values(spec.sessions)) else set())
+    own |= {LOGIN_VOLUME} if spec.logins else set()
     own |= set() if spec.definitions is None else {DEFINITIONS_VOLUME}
     yield from pod_rules.volumes("spec.podTemplate.volumes", extra.volumes, own)
     yield from pod_rules.containers("spec.podTemplate.containers", extra.containers, own)

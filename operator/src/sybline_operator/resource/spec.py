@@ -5,11 +5,13 @@ from datetime import timedelta
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import BeforeValidator, Field
+from pydantic.alias_generators import to_snake
 
 from sybline.addresses import default_amqp_port, default_management_port
 from sybline_operator.json_object import Json
 from sybline_operator.names import AMQP_PORT_NAME, MANAGEMENT_PORT_NAME
 from sybline_operator.resource.backup import Backup, Bootstrap, JobTemplate
+from sybline_operator.resource.logins import ConsoleOidc, Oidc, ServiceAccounts, login_settings, oidc_values
 from sybline_operator.resource.metadata import CommonMetadata, Entries, PodMetadata, UserEntries
 from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, Part, Positive, SecretKeyRef, TimeZone
 from sybline_operator.resource.schema import Rule, Schema, field
@@ -208,6 +210,11 @@ class Tls(Part):
     client_auth: Literal["Required", "None"] = field(
         "With Required, every client needs a certificate of the same CA.", "None"
     )
+    client_login: Literal["CommonName", "DistinguishedName", "DNS", "Email", "URI"] | None = field(
+        "The name in a client certificate that logs in as a user. Whoever gets a certificate of the CA can then "
+        "choose a user. By default, a certificate is no login.",
+        None,
+    )
     extra_names: list[HostOrAddress] = field(
         "Additional host names or addresses, without ports, at which clients reach the Service.", [], max_items=32
     )
@@ -326,6 +333,7 @@ class Console(Part):
         "",
     )
     resources: Json = field("Compute resources of the console. Defaults to requests of 20m CPU and 64Mi memory.", {})
+    oidc: ConsoleOidc | None = field("Single sign-on with the provider in spec.oidc.", None)
     ingress: ConsoleIngress = field(
         "An Ingress for browsers outside of the cluster.", ConsoleIngress(), stored_default={}
     )
@@ -415,6 +423,15 @@ class ClusterSpec(Part):
     sessions: Sessions = field(
         "Session store. See docs/operations/redis.md.", Sessions(), stored_default={"store": "Log"}
     )
+    oidc: Oidc | None = field(
+        "Logins with the JWTs of an OpenID Connect provider. It needs Sybline 0.5.0 or newer. A change triggers a "
+        "rolling restart.",
+        None,
+    )
+    service_accounts: ServiceAccounts = field(
+        "Logins of pods without a password. It needs Sybline 0.5.0 or newer. A change triggers a rolling restart.",
+        ServiceAccounts(),
+    )
     service: Service = field("The Service that clients connect to.", Service(), stored_default={})
     external_service: ExternalService | None = field(
         "A second Service, NAME-external, for clients outside Kubernetes. Add the names or addresses that they dial "
@@ -491,6 +508,15 @@ class ClusterSpec(Part):
     )
 
     @property
+    def logins(self) -> dict[str, str]:
+        """Return the broker's settings for tokens and certificates, by "section.key"."""
+        settings = login_settings(self.oidc, self.service_accounts)
+        if self.tls.client_login:
+            settings["tls.client_login"] = to_snake(self.tls.client_login)
+            settings["tls.client_auth"] = "required" if self.tls.client_auth == "Required" else "optional"
+        return settings
+
+    @property
     def optional_ports(self) -> dict[str, int]:
         """Return the enabled ports of members and Services, by name. Each name is also that of a field."""
         has_tls = self.tls.enabled
@@ -505,3 +531,4 @@ def needed_values(spec: ClusterSpec) -> Iterator[SecretValue]:
     if (pepper := spec.pepper_secret_ref) is not None:
         yield SecretValue("spec.pepperSecretRef", pepper.name, pepper.key)
     yield from redis_values(spec.sessions)
+    yield from oidc_values(spec.oidc)

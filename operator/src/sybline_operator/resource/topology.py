@@ -298,6 +298,13 @@ class UserSpec(InVhost):
         "if the cluster has spec.amqp.enabled. Defaults to the resource's name.",
         "",
     )
+    service_account_name: str = field(
+        "A ServiceAccount of this namespace, whose pods log in as this user with a projected token. The user and its "
+        "Secret then have no password. The cluster needs spec.serviceAccounts.enabled.",
+        "",
+        max_length=253,
+        pattern="^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$",
+    )
     password_from: PasswordRef | None = field(
         "A Secret in this namespace that has the password. A change there rotates it. Without this field, the "
         "password is generated.",
@@ -327,6 +334,10 @@ class UserSpec(InVhost):
         Rule(
             "!has(self.passwordFrom) || !has(self.rotatePassword)",
             "rotatePassword is for generated passwords; with passwordFrom, change that Secret",
+        ),
+        Rule(
+            "!has(self.serviceAccountName) || (!has(self.passwordFrom) && !has(self.rotatePassword))",
+            "a user with serviceAccountName has no password; remove passwordFrom and rotatePassword",
         ),
     )
 

@@ -26,7 +26,9 @@ from sybline_operator.topology.resources import API_VERSION, ClusterUnavailable,
 log = structlog.get_logger(__name__)
 M = TypeVar("M", bound=Message)
 _REASONS: Final = {
-    **dict.fromkeys(("OTHER_OWNER", "IS_DEAD_LETTER", "DEAD_LETTER_NAME_TAKEN", "USER_PROTECTED"), Reason.CONFLICT),
+    **dict.fromkeys(
+        ("OTHER_OWNER", "IS_DEAD_LETTER", "DEAD_LETTER_NAME_TAKEN", "USER_PROTECTED", "IDENTITY_BOUND"), Reason.CONFLICT
+    ),
     "VHOST_NOT_FOUND": Reason.VHOST_NOT_FOUND,
 }
 _INVALID: Final = ("INVALID_ARGUMENT", "INVALID_BINDING", "INVALID_PATTERN", "OPTION_FIXED")

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from sybline.definitions.claims import BindingKey
 from sybline.definitions.model import Definitions, define
+from sybline.state_machine.versions import IDENTITY_LOGINS
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, default_vhost, resolve_vhost
@@ -152,6 +153,14 @@ class Topology:
         if {*tags} - {"monitoring"} and self._settings.state_version < _TAGS_VERSION:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.5.0"))
         self.require_vhosts()
+
+    def require_service_accounts(self) -> None:
+        """Raise NotReady unless pods can log in with their ServiceAccounts."""
+        if not self.cluster["spec"].get("serviceAccounts", {}).get("enabled"):
+            text = "spec.serviceAccountName needs spec.serviceAccounts.enabled in the SyblineCluster"
+            raise NotReady(Reason.NOT_ALLOWED, text)
+        if self._settings.state_version < IDENTITY_LOGINS:
+            raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.5.0"))
 
     def find_vhost(self, name: str) -> Vhost:
         """Return the virtual host that a spec names, or raise NotReady."""

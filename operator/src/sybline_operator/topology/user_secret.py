@@ -71,6 +71,8 @@ class UserSecret:
     @property
     def version(self) -> str:
         """Return a text that changes with every write. Unlike a digest, it reveals nothing about the password."""
+        if self._spec.service_account_name:
+            return "no password"
         return f"{self._found['metadata']['uid']}/{self.resource_version}" if self._found else ""
 
     @property
@@ -120,11 +122,11 @@ class UserSecret:
         amqp = {environment.AMQP_URL_VARIABLE: self._amqp_url(password, listeners)} if listeners.amqp.enabled else {}
         vhost = {environment.VHOST_VARIABLE: self._vhost} if self._vhost else {}
         address = f"{self._cluster.client_host}:{CLIENT_PORT}"
-        login = f"{quote(resource.target, safe='')}:{quote(password, safe='')}"
+        login = f"{quote(resource.target, safe='')}:{quote(password, safe='')}@" if password else ""
         values = {
-            environment.URL_VARIABLE: f"sybline://{login}@{address}{format_path(self._vhost)}",
+            environment.URL_VARIABLE: f"sybline://{login}{address}{format_path(self._vhost)}",
             environment.USER_VARIABLE: resource.target,
-            environment.PASSWORD_VARIABLE: password,
+            **({environment.PASSWORD_VARIABLE: password} if password else {}),
             **({environment.CA_VARIABLE: ca} if ca else {}),
             **amqp,
             **vhost,

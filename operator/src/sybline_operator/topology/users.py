@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Final
 
+from sybline.identities import KUBERNETES, service_account_subject
 from sybline.role_names import own_role
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator import limits
@@ -54,6 +55,8 @@ def _check_spec(topology: Topology, resource: Resource, spec: UserSpec) -> None:
     """Raise NotReady for what is known to fail, before anything is changed."""
     if problems := list(check_metadata("spec.commonMetadata", spec.common_metadata)):
         raise NotReady(Reason.INVALID_SPEC, "; ".join(problems))
+    if spec.service_account_name:
+        topology.require_service_accounts()
     if spec.tags:
         topology.require_tags(spec.tags)
     owner = topology.users.get(resource.target, pb.User()).owner.name
@@ -129,17 +132,19 @@ def apply_user(
     found = topology.find_user(name, vhost)
     secret = UserSecret(api, resource, spec, vhost)
     elsewhere = [] if listed is None else _keep_to_vhost(topology, resource, listed, vhost)
-    drift = [*elsewhere, *_find_drift(topology, found, resource, has_secret=bool(secret.password))]
+    is_bound = bool(spec.service_account_name)  # Its password is "", which removes the one that it had.
+    drift = [*elsewhere, *_find_drift(topology, found, resource, has_secret=is_bound or bool(secret.password))]
     restored = found if found is not None and topology.is_from_backup(found.owner) else None
     send = partial(_send, topology, resource, vhost, restored)
-    stored, trusted = secret.password, secret.ca
+    stored, trusted = "" if is_bound else secret.password, secret.ca
     owner = topology.build_owner(resource.owner, resource.on_delete)
     is_current = found is not None and found.owner == owner and found.password_version == secret.version
-    if stored and resource.was_applied and (drift or not is_current):
+    if (stored or is_bound) and resource.was_applied and (drift or not is_current):
         send(stored, secret.version)
-    password = _choose_password(api, resource, spec, secret)
+    password = "" if is_bound else _choose_password(api, resource, spec, secret)
     secret.check_write(password, listeners)
-    if stored and not resource.was_applied:  # Unlike a repair, an edit waits until the rest of it is known to work.
+    # Unlike a repair, an edit waits until the rest of it is known to work.
+    if (stored or is_bound) and not resource.was_applied:
         send(stored, secret.version)
     if password != stored:
         send(password, "")
@@ -175,6 +180,7 @@ def _send(
     before = topology.users.get(name, pb.User())
     request.owner.CopyFrom(topology.build_owner(resource.owner, resource.on_delete))
     request.expected_owner, request.password, request.password_version = before.owner.name, password, version
+    request.identities.extend(_list_identities(resource))
     if restored is not None:  # Its password may have been revoked since the backup.
         request.owner.data, request.grace_ms = restored.owner.data, 0
     topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
@@ -211,6 +217,15 @@ def _build_request(resource: Resource, allowed: Allowed) -> pb.ApplyUserRequest:
     )
 
 
+def _list_identities(resource: Resource) -> list[pb.Identity]:
+    account = resource.spec.get("serviceAccountName")
+    return (
+        [pb.Identity(issuer=KUBERNETES, subject=service_account_subject(resource.namespace, account))]
+        if account
+        else []
+    )
+
+
 def _allowed_by(resource: Resource) -> Allowed:
     given = ((field, actions) for field, actions in ACTIONS.items() if resource.spec.get(field))
     return {action: frozenset(resource.spec[field]) for field, actions in given for action in actions}
@@ -244,6 +259,8 @@ def _find_other_permissions(topology: Topology, user: pb.User, resource: Resourc
     role = topology.roles.get(own_role(name), pb.Role())
     if _read_allowed(topology, name) != _allowed_by(resource) or any(right.deny for right in role.rights):
         yield f"user {name} had other permissions"
+    if list(user.identities) != _list_identities(resource):
+        yield f"user {name} had the identities [{', '.join(each.subject for each in user.identities)}]"
     if _read_roles(user) != set(resource.spec.get("roles", ())) - {own_role(name), DISABLED} or (
         own_role(name) not in user.roles
     ):

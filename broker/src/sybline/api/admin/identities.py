@@ -1,18 +1,14 @@
 """The methods of sybline.v1.Accounts that bind identities to users, and explain tokens."""
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
 
-from sybline import limits
 from sybline.api.admin.permissions import show_permissions
-from sybline.auth.claims import ClaimedPermissions, LoginRejectedError, check_name
-from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
+from sybline.auth.claims import ClaimedPermissions, LoginRejectedError
+from sybline.identities import KUBERNETES
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.service.errors import Word
 from sybline.service.member import MemberServices
-from sybline.service.validation import check_user_name, invalid
+from sybline.service.validation import check_identities, check_user_name
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedUser
 from sybline.state_machine.actions import Action
@@ -20,8 +16,6 @@ from sybline.state_machine.commands import ClientIdentity, SetIdentities
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.replies import Rejected
 from sybline.v1 import accounts_pb2 as pb
-
-_SERVICE_ACCOUNT: Final = re.compile(rf"{SERVICE_ACCOUNT_PREFIX}[a-z0-9-]+:[a-z0-9.-]+")
 
 
 class IdentityMethods:
@@ -85,21 +79,8 @@ def show_identity(identity: ClientIdentity) -> pb.Identity:
 
 def read_identities(api_context: ApiContext, given: Sequence[pb.Identity]) -> tuple[ClientIdentity, ...]:
     """Validate the identities in a request."""
-    if len(given) > limits.IDENTITIES_PER_USER_MAX:
-        raise invalid("identities", "a user has at most {} identities", limits.IDENTITIES_PER_USER_MAX)
     trusted = () if api_context.tokens is None else api_context.tokens.issuers
     default = next((each.keys.name for each in trusted if each.keys.name != KUBERNETES), "")
-    return tuple(_check(ClientIdentity(each.issuer or default, each.subject)) for each in given)
-
-
-def _check(identity: ClientIdentity) -> ClientIdentity:
-    if not identity.issuer:
-        raise invalid("identities", "subject {} needs an issuer, because oidc.issuer is not set", identity.subject)
-    try:
-        check_name(identity.issuer, "an issuer")
-        check_name(identity.subject, "a subject")
-    except LoginRejectedError as error:
-        raise invalid("identities", "{}", Word(error)) from error
-    if identity.issuer == KUBERNETES and not _SERVICE_ACCOUNT.fullmatch(identity.subject):
-        raise invalid("identities", "{} is not like system:serviceaccount:NAMESPACE:NAME", identity.subject)
-    return identity
+    identities = tuple(ClientIdentity(each.issuer or default, each.subject) for each in given)
+    check_identities(identities)
+    return identities

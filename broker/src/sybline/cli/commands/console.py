@@ -2,14 +2,17 @@
 
 import argparse
 import sys
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from sybline.addresses import split_address
 from sybline.cli.arguments import add_command
-from sybline.cli.connection import add_server_arguments, load_servers
+from sybline.cli.connection import UsageError, add_server_arguments, load_secret, load_servers
 from sybline.cli.runner import run_client
-from sybline.client.access import Access
-from sybline.util.text import trim
+from sybline.client.access import Access, load_certificates
+from sybline.util.text import trim, trim_path
+
+if TYPE_CHECKING:
+    from sybline.console.single_sign_on import SignOnOptions
 
 DEFAULT_LISTEN: Final = "localhost:8080"
 _EXAMPLES: Final = """\
@@ -43,8 +46,43 @@ def add_to(commands: Any) -> None:
     parser.add_argument(
         "--name", type=trim, default="", help="name of the cluster on every page (default: its member.cluster_id)"
     )
+    _add_sign_on_arguments(parser.add_argument_group("single sign-on"))
     add_server_arguments(parser)
     parser.set_defaults(run=run)
+
+
+def _add_sign_on_arguments(group: Any) -> None:
+    group.add_argument("--oidc-issuer", type=trim, metavar="URL", help="the provider, as in the members' oidc.issuer")
+    group.add_argument("--oidc-client-id", type=trim, metavar="ID", help="the console's client at the provider")
+    group.add_argument(
+        "--oidc-client-secret-file", type=trim_path, metavar="FILE", help="file with its secret, unless it is public"
+    )
+    group.add_argument(
+        "--oidc-scope", type=trim, action="append", metavar="SCOPE", help="scope to request besides openid; repeatable"
+    )
+    group.add_argument(
+        "--oidc-token", type=trim, choices=("access", "id"), help="the token to log in with (default: access)"
+    )
+    group.add_argument("--oidc-ca", type=trim_path, metavar="FILE", help="CAs of the provider (default: the system's)")
+
+
+def _load_sign_on(arguments: argparse.Namespace) -> "SignOnOptions | None":
+    """Return the options of single sign-on, or raise UsageError."""
+    from sybline.console.single_sign_on import SignOnOptions
+    from sybline.tls.files import TlsFileError
+
+    if not any(value for name, value in vars(arguments).items() if name.startswith("oidc_")):
+        return None
+    if not (arguments.oidc_client_id and (arguments.oidc_issuer or "").startswith("https://")):
+        raise UsageError("single sign-on needs --oidc-client-id, and an https URL in --oidc-issuer")
+    try:
+        if arguments.oidc_ca:
+            load_certificates(arguments.oidc_ca, None)
+    except TlsFileError as error:
+        raise UsageError(str(error)) from error
+    secret = load_secret(arguments.oidc_client_secret_file) if arguments.oidc_client_secret_file else ""
+    scopes, token = tuple(arguments.oidc_scope or ()), arguments.oidc_token or "access"
+    return SignOnOptions(arguments.oidc_issuer, arguments.oidc_client_id, secret, scopes, token, arguments.oidc_ca)
 
 
 def _address(text: str) -> str:
@@ -68,9 +106,17 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.signals import Stopped, run_until_stopped
     from sybline.console.serving import serve
 
+    sign_on = _load_sign_on(arguments)
     try:
         run_until_stopped(
-            serve(access, arguments.listen, is_secure=arguments.https, name=arguments.name, say=_print_url)
+            serve(
+                access,
+                arguments.listen,
+                is_secure=arguments.https,
+                name=arguments.name,
+                sign_on=sign_on,
+                say=_print_url,
+            )
         )
     except Stopped:  # nothing was under way that could be lost
         return 0

@@ -29,9 +29,25 @@ export async function parse(response) {
   throw Object.assign(new Error(message), { status });
 }
 
+let refreshing = null;
+
+/** Log in again with the provider's refresh token, and return whether that has worked. */
+function refreshLogin() {
+  if (!user.has_sso) return false;
+  const refresh = async () => (await parse(await send("sso-refresh", { method: "POST" }))).is_logged_in;
+  // A provider may revoke a refresh token that is used twice, so tabs take turns. Plain HTTP has no locks.
+  refreshing ??= (navigator.locks?.request(ME, refresh) ?? refresh())
+    .catch(() => false)
+    .finally(() => {
+      refreshing = null;
+    });
+  return refreshing;
+}
+
 /** Return the data of a route. Without a session, the login appears. */
 async function read(route, options) {
-  const response = await send(route, options);
+  let response = await send(route, options);
+  if (response.status === 401 && (await refreshLogin())) response = await send(route, options);
   if (response.status === 401) dispatchEvent(new Event("login"));
   return parse(response);
 }
@@ -59,7 +75,9 @@ export async function listAll(method, field, request, vhost) {
 }
 
 /** Load the logged-in user and its permissions. Return the user's name, or "" without a login. */
-export async function identify() {
+export const identify = async () => (await loadUser()) || ((await refreshLogin()) ? loadUser() : "");
+
+async function loadUser() {
   const response = await send("me").catch(() => null);
   if (response?.ok) localStorage.setItem(ME, await response.text());
   // Without a leader, no member can identify the user. The cached response still decides which pages to show.
@@ -96,6 +114,9 @@ export const hasVhost = () => showsAll() || (user.vhosts.length ? user.vhosts.so
 
 /** Return whether one of `knownVhosts` is that of the address bar. */
 export const isCurrentVhost = (vhost) => (namedVhost() ? vhost.name === namedVhost() : vhost.is_default);
+
+/** Return whether the console offers single sign-on. */
+export const hasSingleSignOn = () => Boolean(user.has_sso);
 
 /** Return why this browser cannot log in; "" if it can. */
 export const loginProblem = () => user.problem;

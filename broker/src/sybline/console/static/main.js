@@ -7,7 +7,7 @@ import { deadLettersPage } from "./dead_letters.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
 import { exchangePage } from "./exchange.js";
 import { exchangesPage } from "./exchanges.js";
-import { loginPage } from "./login.js";
+import { finishSignOn, loginPage } from "./login.js";
 import { membersPage } from "./members.js";
 import { overviewPage } from "./overview.js";
 import { policiesPage } from "./policies.js";
@@ -182,4 +182,4 @@ addEventListener("moved", async () => {
 });
 addEventListener("vhosts", show);
 addEventListener("login", askLogin);
-show();
+finishSignOn().then(show);

@@ -95,6 +95,8 @@ export function usersPage(main) {
         [...one.roles, ...one.inherited].join(", ") || (one.permissions ? "" : "none"),
         showPermissions(one, known, mayPermit),
         one.tags?.length > 0 && h("div.soft", `tags: ${showTags(one)}`),
+        one.identities?.length > 0 &&
+          h("div.soft", `identities: ${one.identities.map((each) => each.subject).join(", ")}`),
       ),
       h("td.n.wide", String(one.sessions)),
       h(

@@ -1,0 +1,112 @@
+"""The console as a client of an OpenID Connect provider: the authorization code flow with PKCE (RFC 7636).
+
+The console only obtains a token. A member verifies it, as it does that of any other client.
+"""
+
+import asyncio
+import base64
+import hashlib
+import hmac
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote_plus, urlencode
+
+from sybline.auth.https import HttpsClient, ProviderError, show
+from sybline.clock import Clock
+from sybline.identities import is_jwt
+
+_DISCOVERY_S: Final = 300.0
+_REQUESTS_MAX: Final = 16  # Anyone can cause a request to the provider.
+
+
+@dataclass(frozen=True, slots=True)
+class SignOnOptions:
+    """The flags `--oidc-…`."""
+
+    issuer: str
+    client_id: str
+    client_secret: str = field(default="", repr=False)
+    scopes: tuple[str, ...] = ()
+    token: str = "access"  # noqa: S105 - or "id"
+    ca_file: Path | None = None
+
+
+class Tokens(NamedTuple):
+    jwt: str
+    refresh_token: str  # It is empty if the provider has issued none.
+
+
+def _digest(text: str) -> str:
+    return base64.urlsafe_b64encode(hashlib.sha256(text.encode()).digest()).decode().rstrip("=")
+
+
+class SingleSignOn:
+    """It keeps nothing about a login: the browser has the verifier in a cookie. Methods raise ProviderError."""
+
+    def __init__(self, options: SignOnOptions, clock: Clock) -> None:
+        self._options, self._clock = options, clock
+        self._client = HttpsClient(options.ca_file)
+        self._discovered: Mapping[str, Any] = {}
+        self._discovered_s = -math.inf
+        self._slots = asyncio.Semaphore(_REQUESTS_MAX)
+
+    async def build_login_url(self, redirect_uri: str, verifier: str) -> str:
+        """Return where to send the browser."""
+        query = {
+            "response_type": "code",
+            "client_id": self._options.client_id,
+            "redirect_uri": redirect_uri,
+            "scope": " ".join(dict.fromkeys(("openid", *self._options.scopes))),
+            "state": _digest(f"state {verifier}"),
+            "code_challenge": _digest(verifier),
+            "code_challenge_method": "S256",
+        }
+        endpoint = await self._find_endpoint("authorization_endpoint")
+        return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query)}"
+
+    async def redeem(self, redirect_uri: str, verifier: str, returned: Mapping[str, str]) -> Tokens:
+        """Return the tokens for the query with which the provider has sent the browser back."""
+        if not verifier or not hmac.compare_digest(
+            returned.get("state", "").encode(), _digest(f"state {verifier}").encode()
+        ):
+            raise ProviderError("this browser has not begun the login, or did so too long ago; try again")
+        if "code" not in returned:
+            raise ProviderError(f"the provider says {show(returned.get('error_description') or returned.get('error'))}")
+        return await self._request_tokens(
+            grant_type="authorization_code", code=returned["code"], redirect_uri=redirect_uri, code_verifier=verifier
+        )
+
+    async def refresh(self, refresh_token: str) -> Tokens:
+        """Return newer tokens."""
+        return await self._request_tokens(grant_type="refresh_token", refresh_token=refresh_token)
+
+    async def _request_tokens(self, **form: str) -> Tokens:
+        options, authorization = self._options, ""
+        if options.client_secret:
+            pair = f"{quote_plus(options.client_id)}:{quote_plus(options.client_secret)}"
+            authorization = f"Basic {base64.b64encode(pair.encode()).decode()}"
+        else:
+            form["client_id"] = options.client_id
+        endpoint = await self._find_endpoint("token_endpoint")
+        async with self._take_slot():
+            found = await self._client.request(endpoint, authorization=authorization, form=form)
+        if not is_jwt(token := str(found.get(f"{options.token}_token"))):
+            raise ProviderError(f"the {options.token} token is no JWT; configure the provider, or change --oidc-token")
+        return Tokens(token, str(found.get("refresh_token") or form.get("refresh_token", "")))
+
+    async def _find_endpoint(self, name: str) -> str:
+        if self._clock.monotonic_s() - self._discovered_s >= _DISCOVERY_S:
+            async with self._take_slot():
+                self._discovered = await self._client.discover(self._options.issuer)
+            self._discovered_s = self._clock.monotonic_s()
+        if not (endpoint := str(self._discovered.get(name))).startswith("https://"):
+            raise ProviderError(f"the provider's {name} is no https URL")
+        return endpoint
+
+    def _take_slot(self) -> asyncio.Semaphore:
+        if self._slots.locked():
+            raise ProviderError("too many logins are waiting for the provider; try again")
+        return self._slots

@@ -1,0 +1,94 @@
+"""The parts of the spec for logins without a password, and the broker settings that follow from them. Pure."""
+
+from collections.abc import Iterator
+from typing import Annotated, Final, Literal
+from urllib.parse import quote
+
+from sybline_operator.resource.part import Name, ObjectName, Part, SecretKeyRef
+from sybline_operator.resource.schema import Schema, field
+from sybline_operator.resource.sessions import CaRef, SecretValue
+
+LOGIN_VOLUME: Final = "login"
+LOGIN_DIRECTORY: Final = f"/etc/sybline/{LOGIN_VOLUME}"
+ClaimText = Annotated[str, Schema(max_length=512, pattern="^[!-~]+$")]
+
+
+class JwksRef(SecretKeyRef):
+    """A reference to a key set in a Secret."""
+
+    key: ObjectName = field("Key of the key set in the Secret.", "jwks.json")
+
+
+class ClientSecretRef(SecretKeyRef):
+    """A reference to the secret of an OAuth client."""
+
+    key: ObjectName = field("Key of the client secret in the Secret.", "client-secret")
+
+
+class GroupRole(Part):
+    """A role for the tokens that have a group."""
+
+    group: Name = field("A value of the claim that rolesClaim names.")
+    role: Name = field("The role that it stands for.")
+    vhost: Name = field("Virtual host of the role. Defaults to the default one.", "")
+
+    @property
+    def text(self) -> str:
+        """Return it as the setting `oidc.roles` has it."""
+        return f"{quote(self.group)}={quote(self.role)}" + (f"@{quote(self.vhost)}" if self.vhost else "")
+
+
+class Oidc(Part):
+    """An OpenID Connect provider."""
+
+    issuer: ClaimText = field("URL of the provider, exactly as in the claim iss.")
+    audience: ClaimText = field("Value that the claim aud must contain.")
+    jwks_secret_ref: JwksRef | None = field("Secret with the provider's public keys, in place of discovery.", None)
+    ca_secret_ref: CaRef | None = field("Secret with the CAs of the provider. Defaults to those of the image.", None)
+    scope_prefix: ClaimText = field("Prefix of the scopes, or none. Defaults to the audience and a dot.", "")
+    scopes_claim: ClaimText = field("A claim with further scopes, besides scope.", "")
+    username_claim: ClaimText = field("Claim that names a client in listings. Defaults to sub.", "")
+    roles_claim: ClaimText = field("Claim with the groups. Defaults to groups.", "")
+    roles: list[GroupRole] = field("The roles that groups stand for.", [], max_items=100)
+
+
+class ServiceAccounts(Part):
+    """Logins with the tokens of ServiceAccounts."""
+
+    enabled: bool = field("Lets the pods of a SyblineUser's serviceAccountName log in with a projected token.", False)
+    audience: ClaimText = field(
+        "Audience of the projected tokens. Clusters with the same one accept the same tokens.", "sybline"
+    )
+    outlive_token: bool = field(
+        "Keeps an AMQP connection open after its token has expired, for clients that cannot renew it.", False
+    )
+
+
+class ConsoleOidc(Part):
+    """The console as a client of the provider."""
+
+    client_id: ClaimText = field("Client ID. Register the console's URL, with a trailing slash, as its redirect URI.")
+    client_secret_ref: ClientSecretRef | None = field("Secret with the client secret. A public client has none.", None)
+    scopes: list[ClaimText] = field("Scopes to request besides openid.", [], max_items=64)
+    token: Literal["Access", "ID"] = field("Which token the console logs in with.", "Access")
+
+
+def oidc_values(oidc: Oidc | None) -> Iterator[SecretValue]:
+    """Yield the values that members mount."""
+    if oidc is not None and (keys := oidc.jwks_secret_ref) is not None:
+        yield SecretValue("spec.oidc.jwksSecretRef", keys.name, keys.key, "jwks_file")
+    if oidc is not None and (ca := oidc.ca_secret_ref) is not None:
+        yield SecretValue("spec.oidc.caSecretRef", ca.name, ca.key, "ca_file", is_pem=True)
+
+
+def login_settings(oidc: Oidc | None, accounts: ServiceAccounts) -> dict[str, str]:
+    """Return the broker's settings, by "section.key"."""
+    settings = {f"oidc.{value.setting}": f"{LOGIN_DIRECTORY}/{value.file}" for value in oidc_values(oidc)}
+    if oidc is not None:
+        texts = {**dict(oidc), "roles": ",".join(each.text for each in oidc.roles)}
+        settings |= {f"oidc.{key}": text for key, text in texts.items() if isinstance(text, str) and text}
+    if accounts.enabled:
+        settings["service_accounts.audience"] = accounts.audience
+        settings["service_accounts.outlive_token"] = str(accounts.outlive_token).lower()
+        settings["service_accounts.directory"] = LOGIN_DIRECTORY
+    return settings

@@ -1,0 +1,56 @@
+"""`spec.oidc`, `spec.serviceAccounts`, `spec.tls.clientLogin` and `spec.console.oidc`."""
+
+import pytest
+
+from sybline.config import load_settings
+from sybline.config.values import split_role_mappings
+from sybline_operator.json_object import Json
+from sybline_operator.manifests import console
+from sybline_operator.planning.restarts import Cause, assess_restart
+from sybline_operator.resource.parsing import SpecError, parse_spec
+from sybline_operator.resource.spec import Restarts
+from tests.operator.desired import wanted
+from tests.operator.planning.test_restarts import NOON, running, wish
+from tests.operator.test_spec_amqp import ON, objects
+
+OIDC = {"issuer": "https://login.example", "audience": "mq", "caSecretRef": {"name": "company"}}
+
+
+def test_members_get_the_settings_and_the_files_that_these_name() -> None:
+    roles = [{"group": "cn=a,o=b", "role": "x@y", "vhost": "eu"}]
+    desired = wanted(oidc=OIDC | {"roles": roles}, serviceAccounts=ON, tls={"clientLogin": "URI"})
+    pod = objects(desired)[0]["spec"]
+    given = {each["name"]: each["value"] for each in pod["containers"][0]["env"][3:]}
+    settings = load_settings(None, given, {"development": "true", "tls.enabled": "true"}).settings
+    assert split_role_mappings(settings.oidc.roles) == [("cn=a,o=b", "x@y", "eu")]
+    assert (settings.service_accounts.audience, settings.tls.client_login) == ("sybline", "uri")
+    [mount] = (each["mountPath"] for each in pod["containers"][0]["volumeMounts"] if each["name"] == "login")
+    [(ca, token, _)] = (each["projected"]["sources"] for each in pod["volumes"] if each["name"] == "login")
+    assert str(settings.oidc.ca_file) == f"{mount}/{ca['secret']['items'][0]['path']}"
+    assert (str(settings.service_accounts.directory), token["serviceAccountToken"]["path"]) == (mount, "token")
+    pending = assess_restart(wish(desired), running(wanted()), Restarts(), approved_with="", now=NOON)
+    assert pending is not None
+    assert pending.cause is Cause.SPEC
+
+
+def test_the_console_gets_the_provider_and_its_client_secret() -> None:
+    client = {"clientId": "console", "clientSecretRef": {"name": "client"}, "token": "ID"}
+    pod = console.deployment(wanted(oidc=OIDC, console={**ON, "oidc": client}))["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+    assert {"--oidc-issuer=https://login.example", "--oidc-token=id"} <= {*container["args"]}
+    assert f"--oidc-client-secret-file={container['volumeMounts'][-1]['mountPath']}/value" in container["args"]
+    assert pod["volumes"][-1]["secret"]["items"] == [{"key": "client-secret", "path": "value"}]
+
+
+@pytest.mark.parametrize(
+    ("spec", "text"),
+    [
+        ({"oidc": OIDC | {"issuer": "http://login.example"}}, "spec.oidc.issuer must be an https URL"),
+        ({"serviceAccounts": {**ON, "audience": "https://kubernetes.default.svc"}}, "spec.serviceAccounts.audience"),
+        ({"tls": {"mode": "Disabled", "clientLogin": "DNS"}}, "spec.tls.clientLogin"),
+        ({"console": {"oidc": {"clientId": "console"}}}, "spec.console.oidc needs"),
+    ],
+)
+def test_a_spec_that_cannot_work_is_rejected(spec: Json, text: str) -> None:
+    with pytest.raises(SpecError, match=text):
+        parse_spec(spec)
