@@ -310,3 +310,16 @@ def test_an_urgent_proposal_ends_the_linger_of_one_batch() -> None:
         assert not commit.is_lingering
         assert not commit.should_linger(now_s + 0.2, in_flight=1)
         commit.end()
+
+
+@pytest.mark.parametrize(("cores", "linger_ms"), [(1.0, 26), (0.4, 64), (0.1, 100)])
+def test_a_member_with_a_share_of_a_core_lingers_for_as_much_work_but_not_for_long(
+    cores: float, linger_ms: int
+) -> None:
+    now_ms = 0
+    commit = GroupCommit(0.1, lambda: now_ms / 1000, lambda: cores * now_ms / 1000)
+    commit.on_flush(10, 0.0, in_flight=0)
+    commit.on_proposal(in_flight=1)
+    while commit.should_linger(now_ms / 1000, in_flight=1):
+        now_ms += 2
+    assert now_ms == linger_ms

@@ -277,7 +277,8 @@ COMMIT_NOTICE_DELAY_S: Final = (
 )
 TIMER_S_MIN: Final = 0.001  # The shortest timer, because uvloop rounds timers to milliseconds.
 CLOCK_SKEW_MS_MAX: Final = 5_000  # Wall clocks that differ by at most this much agree (L-10).
-GROUP_COMMIT_LINGER_S: Final = 0.025  # The longest linger for group commit on a busy member.
+GROUP_COMMIT_LINGER_S: Final = 0.1  # The longest linger for group commit on a busy member that has to wait for a core.
+GROUP_COMMIT_CPU_S: Final = 0.025  # The longest linger in CPU time of the event loop.
 WINDOW_ENTRIES_MAX: Final = 4_096  # The most entries in flight to one follower.
 WINDOW_BYTES_MAX: Final = 16 * MIB  # The most bytes in flight to one follower.
 # The most bytes buffered for the leader. Further proposals wait on the follower.

@@ -288,6 +288,16 @@ def test_commands_leave_a_busy_follower_together_when_as_many_callers_are_back_o
     assert len(bench.wire.sent) == 2 * CALLERS + 1, "they do not wait for long"
 
 
+def test_commands_wait_at_a_busy_follower_for_the_reply_to_its_last_batch(bench: Bench) -> None:
+    bench.lead(PEER)
+    for _ in range(3):
+        bench.propose()
+    assert len(bench.wire.sent) == 1
+    bench.answer(1)
+    bench.turn()
+    assert len(bench.wire.sent) == 3
+
+
 def test_commands_that_gather_when_the_leader_changes_leave_once_for_the_next_one(bench: Bench) -> None:
     bench.lead(PEER)
     bench.propose_in_one_turn(CALLERS)

@@ -230,9 +230,13 @@ class LeaderRoute:
         self.expect_proposal()
         return True
 
-    def expect_proposal(self, *, is_urgent: bool = False) -> None:
+    def expect_proposal(self, *, callers: int = 0, is_urgent: bool = False) -> None:
         """Count a caller for group commit. Its command is pending now, or `before_forward` will propose it."""
-        self._group_commit.on_proposal(in_flight=0, is_urgent=is_urgent)
+        self._group_commit.on_proposal(in_flight=self._count_forwarded(callers), is_urgent=is_urgent)
+
+    def _count_forwarded(self, callers: int) -> int:
+        """Return how many of the commands that await a reply have left for the leader."""
+        return max(0, callers - len(self._pending))
 
     @property
     def is_lingering(self) -> bool:
@@ -246,7 +250,7 @@ class LeaderRoute:
 
     def send_commands(self, now_s: float, *, callers: int) -> None:
         """Forward all pending commands to the leader, unless they linger. `callers` is how many await a reply."""
-        if self._group_commit.should_linger(now_s, in_flight=0):
+        if self._group_commit.should_linger(now_s, in_flight=self._count_forwarded(callers)):
             return
         proposed = self._group_commit.waiting  # counts callers, not the batches that `before_forward` makes of them
         self._before_forward()

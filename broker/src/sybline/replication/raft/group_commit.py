@@ -6,10 +6,11 @@ members, so larger batches make a busy member faster. On an idle member, lingeri
 Proposals therefore linger only if both conditions hold (ADR-0013):
 
 - More proposals are likely to arrive. Fewer are pending than there were callers recently, and each caller sends its
-  next command after its reply. On the leader it is also enough that the last batch is not committed yet.
+  next command after its reply. It is also enough that the last batch is not committed yet.
 - The event loop has been busy at least half of the time: since the last flush, and then between two checks.
 
-An urgent proposal ends the linger (ADR-0031).
+The linger is limited in CPU time, so that a member with only a share of a core still gets large batches. An urgent
+proposal ends the linger (ADR-0031).
 """
 
 import math
@@ -29,6 +30,8 @@ class GroupCommit:
         "_arrived_in_flight",
         "_check_s",
         "_checked_s",
+        "_cpu_ends_s",
+        "_cpu_s",
         "_ends_s",
         "_expected",
         "_last",
@@ -39,13 +42,15 @@ class GroupCommit:
         "waiting",
     )
 
-    def __init__(self, wait_s: float, work_s: Callable[[], float]) -> None:
-        """`wait_s` is the longest linger time. `work_s` returns the total busy time of the event loop's thread."""
+    def __init__(self, wait_s: float, work_s: Callable[[], float], cpu_s: Callable[[], float] = lambda: 0.0) -> None:
+        """`wait_s` is the longest linger time. `work_s` and `cpu_s` return the busy and CPU time of the event loop."""
         self.wait_s = wait_s
         self._work_s = work_s
+        self._cpu_s = cpu_s
         self.is_lingering = False  # whether the pending proposals are lingering
         self.waiting = 0  # number of pending proposals
         self._ends_s = -math.inf  # when they are flushed at the latest
+        self._cpu_ends_s = 0.0  # the same in CPU time
         self._checked_s = self._worked_s = 0.0  # time of the last check or flush, and `work_s` at that time
         self._check_s = 0.0  # when the next check is due
         self._expected = 0  # expected number of proposals in a batch
@@ -75,7 +80,8 @@ class GroupCommit:
         self.is_lingering = self.waiting > 0 and now_s < self._ends_s and self._expects_more(in_flight)
         if self.is_lingering and now_s >= self._check_s:
             worked_s = self._work_s()
-            self.is_lingering = 2 * (worked_s - self._worked_s) >= now_s - self._checked_s
+            is_busy = 2 * (worked_s - self._worked_s) >= now_s - self._checked_s
+            self.is_lingering = is_busy and self._cpu_s() < self._cpu_ends_s
             self._checked_s, self._worked_s, self._check_s = now_s, worked_s, now_s + limits.TIMER_S_MIN
         return self.is_lingering
 
@@ -90,4 +96,4 @@ class GroupCommit:
         self._expected = max(callers, int(self._expected * EXPECTED_KEPT))
         self._last, self._arrived_in_flight = commands, 0
         self._checked_s, self._worked_s, self._check_s = now_s, self._work_s(), now_s
-        self._ends_s = now_s + self.wait_s
+        self._ends_s, self._cpu_ends_s = now_s + self.wait_s, self._cpu_s() + limits.GROUP_COMMIT_CPU_S

@@ -80,6 +80,7 @@ class RaftNode(RaftCore):
         write_sent: Callable[[], None] = lambda: None,
         linger_s: float = 0.0,
         work_s: Callable[[], float] | None = None,
+        cpu_s: Callable[[], float] = lambda: 0.0,
         before_append: Callable[[], None] = lambda: None,
         awaits_commit: Callable[[], bool] = lambda: True,
         window_bytes: int = limits.WINDOW_BYTES_MAX,
@@ -89,6 +90,7 @@ class RaftNode(RaftCore):
 
         - `linger_s`: The longest linger time of `GroupCommit`.
         - `work_s`: Returns the event loop's busy time. If None, the loop counts as always busy.
+        - `cpu_s`: Returns its CPU time.
         - `before_append`: Called just before the queued proposals are appended (`Engine._flush_sources`). Commands
           that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
@@ -123,7 +125,7 @@ class RaftNode(RaftCore):
             listener=listener,
             distance=checkpoint or CheckpointDistance(),
         )
-        self.group_commit = GroupCommit(linger_s, work_s or self.now_s)
+        self.group_commit = GroupCommit(linger_s, work_s or self.now_s, cpu_s)
         self._notified_leader: tuple[int | None, int] = (None, 0)
         self._notified_membership: tuple[object, ...] = ()
         saved = journal.load_checkpoint()
