@@ -207,7 +207,7 @@ bench-neighbour: sync  ## the confirms of one virtual host while another one flo
 soak-connections: sync  ## the memory of three members while connections come and go, for an hour; MINUTES=n
 	$(BIN)/python -m tests.bench.connection_soak $(if $(MINUTES),--minutes $(MINUTES))
 
-bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 20 minutes; PLAN=headline: 7, PLAN=tls: 8, PLAN=all: 45; ONLY="names", RELEASE=commit, SECONDS=n
+bench-peers: sync  ## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=workers: 8, PLAN=all: 45; ONLY="names", RELEASE=commit, SECONDS=n
 	$(BIN)/python -m tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) \
 	  $(if $(SECONDS),--seconds $(SECONDS)) $(if $(ONLY),--only $(ONLY))
 

@@ -143,7 +143,7 @@ async def hold(broker: Broker, setup: Setup, *, has_tls: bool) -> None:
         await broker.start(setup.directory, setup.tls if has_tls else None)
         say(await _pids(broker))
         command = await fleet.command(broker, setup.go_program("fleet"))
-        say(shlex.join([*command, *setup.tls_flags(has_tls=has_tls)]))
+        say(shlex.join([*command, setup.tls_flag] if has_tls else command))
         await asyncio.Event().wait()
     finally:
         broker.stop()
@@ -175,7 +175,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         for failure in run.failures:
             say(f"Failed: {failure}")
     if arguments.docs:
-        page.update_docs(ROOT / "docs", where, rows, results)
+        page.update_docs(ROOT, where, rows, results)
     return run.failures
 
 
@@ -191,7 +191,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
         prog="python -m tests.bench.peers", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     names = [*plans.BROKERS, *(scenario.name for scenario in plans.SCENARIOS)]
-    parser.add_argument("--plan", choices=plans.PLANS, default="manual", help="see plans.py (default: %(default)s)")
+    parser.add_argument("--plan", choices=plans.PLANS, default="headline", help="see plans.py (default: %(default)s)")
     parser.add_argument("--only", nargs="+", choices=names, default=[], metavar="NAME", help=f"of {', '.join(names)}")
     parser.add_argument("--release", type=commit, metavar="COMMIT", help="also measure the members of this commit")
     parser.add_argument("--seconds", type=seconds, help="of each measurement (default: 3 for a fleet, otherwise 1)")
@@ -199,7 +199,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--minutes", type=whole_number(1, MINUTES_MAX), default=60, help="time limit (default: 60)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
-    parser.add_argument("--docs", action="store_true", help="replace the measured tables of the manual")
+    parser.add_argument("--docs", action="store_true", help="replace the measured tables of README and manual")
     parser.add_argument("--hold", action="store_true", help="only run the first broker, for profiling, until Ctrl-C")
     arguments = parser.parse_args()
     if "release" in arguments.only and not arguments.release:

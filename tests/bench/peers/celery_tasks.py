@@ -7,7 +7,6 @@ from pathlib import Path
 
 from tests.bench.machine import cpu_s
 from tests.bench.peers.brokers import Broker, Processes
-from tests.bench.peers.fleet import COST, FLEET
 from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
 from tests.support.waiting import wait_for
@@ -17,8 +16,8 @@ MEASURE_S = 3.0
 WARM_UP_S = 1.0
 APP = Path(__file__).with_name("celery_app.py")
 WORKER = ("worker", "--concurrency=2", "--without-gossip", "--without-mingle", "--without-heartbeat")
-RATE = Row("Celery tasks with late acks", "/s", FLEET)
-CPU = Row("Celery task: CPU of all members", "µs", COST)
+RATE = Row("Celery tasks with late acks", "/s", "Celery")
+CPU = Row("Celery task: CPU of all members", "µs", RATE.table)
 
 
 async def _measure(broker: Broker, setup: Setup) -> Values:

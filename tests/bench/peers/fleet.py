@@ -12,13 +12,13 @@ from statistics import mean
 
 from tests.bench.machine import cpu_s, resident_mib
 from tests.bench.peers.brokers import MEMBERS, Broker
-from tests.bench.peers.scenarios import TLS, Scenario, Setup, Values, tell
+from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
 
 FLEET, COST, CONSUMERS = "Fleet", "Cost per message", "Many consumers"
-CAPACITY = "Capacity"  # of docs/sizing.md; only Sybline has it
+CAPACITY, CONNECTIONS = "Capacity", "Cost of connections"  # of docs/sizing.md; only Sybline has them
+ONE_QUEUE, MANY_QUEUES, _UNARY = "1 queue", "20 queues", "1 queue, `SubmitMessage`"
 FLOW_S = 3.0
-TLS_FLOW_S = 2.0  # keeps the plan `tls` short
 IDLE_S = 10.0  # of each phase; longer than any interval of keepalives and lease renewals
 RUN_S_MAX = 480.0  # besides the measured phases; the program's own timeouts are shorter
 IDLE_CONSUMERS, FAILOVER_CONSUMERS = 10_000, 2_000
@@ -108,8 +108,8 @@ def flow_figures(counted: Mapping[str, float], first: Mark, last: Mark) -> dict[
 
 
 async def run_flow(broker: Broker, setup: Setup, seconds: float, *flags: str) -> dict[str, float]:
-    """Run publishers and consumers with these flags of the load program, and return `flow_figures`."""
-    counted, marks = await _run(broker, setup, seconds, *flags)
+    """Run publishers and consumers with TLS and these flags of the load program, and return `flow_figures`."""
+    counted, marks = await _run(broker, setup, seconds, *flags, setup.tls_flag)
     return flow_figures(counted, marks["flow"], marks["end"])
 
 
@@ -120,32 +120,26 @@ def _scenario_values(broker: Broker, name: str, figures: Mapping[str, float], ro
     return {row: figures[key] for key, row in rows.items() if key in figures}
 
 
-def _flow(name: str, title: str, *flags: str, rate: int = 0, has_tls: bool = False) -> Scenario:
-    if rate:
-        rows = {
-            "received_p50_ms": Row(f"{title}: publish to receive, p50", "ms", FLEET),
-            "received_p99_ms": Row(f"{title}: publish to receive, p99", "ms", FLEET),
-        }
+def flow_rows(title: str, *, has_rate: bool = False) -> dict[str, Row]:
+    """Return the rows of a flow, by the names of `flow_figures`."""
+    if has_rate:
+        rows = {f"received_{p}_ms": Row(f"{title}: publish to receive, {p}", "ms", FLEET) for p in ("p50", "p99")}
     else:
         rows = {"per_s": Row(title, "/s", FLEET), "per_core_s": Row(f"{title}: messages per core", "/s", CAPACITY)}
     rows["members_us"] = Row(f"{title}: CPU of all members", "µs", COST)
     rows["entries"] = Row(f"{title}: log entries", "", COST)
+    return rows
+
+
+def _flow(name: str, title: str, *flags: str, rate: int = 0) -> Scenario:
+    rows = flow_rows(title, has_rate=rate > 0)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
-        tls = setup.tls_flags(has_tls=has_tls)
-        figures = await run_flow(broker, setup, setup.seconds or FLOW_S, f"-rate={rate}", *flags, *tls)
-        return _scenario_values(broker, name, figures, rows)
-
-    return Scenario(name, tuple(rows.values()), measure, has_tls=has_tls)
-
-
-def _tls_flow(name: str, rows: Mapping[str, Row], *flags: str, peer_rows: Sequence[Row] = ()) -> Scenario:
-    """Return a flow of the table with TLS. A peer's rate also fills `peer_rows`, for which it has no other load."""
-
-    async def measure(broker: Broker, setup: Setup) -> Values:
-        figures = await run_flow(broker, setup, setup.seconds or TLS_FLOW_S, *flags, *setup.tls_flags(has_tls=True))
-        shared = dict.fromkeys(peer_rows, figures["per_s"]) if broker.kind == "peer" else {}
-        return {**_scenario_values(broker, name, figures, rows), **shared}
+        figures = await run_flow(broker, setup, setup.seconds or FLOW_S, f"-rate={rate}", *flags)
+        values = dict(_scenario_values(broker, name, figures, rows))
+        if title == ONE_QUEUE and broker.kind == "peer":  # It has no other way to publish.
+            values[flow_rows(_UNARY)["per_s"]] = figures["per_s"]
+        return values
 
     return Scenario(name, tuple(rows.values()), measure, has_tls=True)
 
@@ -157,11 +151,11 @@ def _idle(name: str, consumers: int) -> Scenario:
         rows[f"{phase}_cores"] = Row(f"… CPU of all members {text}", "cores", CONSUMERS)
     rows["mib_before"] = Row("… largest member before they connect", "MiB", CONSUMERS)
     rows["mib"] = Row("… largest member at the end", "MiB", CONSUMERS)
-    rows["per_core"] = Row("connections of a member per core", "consumers", CAPACITY)
-    rows["per_mib"] = Row("connections of a member per MiB", "consumers", CAPACITY)
+    rows["per_core"] = Row("connections of a member per core", "consumers", CONNECTIONS)
+    rows["per_mib"] = Row("connections of a member per MiB", "consumers", CONNECTIONS)
 
     async def measure(broker: Broker, setup: Setup) -> Values:
-        flags = ("-scenario=idle", f"-consumers={consumers}", *WAITING, *setup.tls_flags(has_tls=True))
+        flags = ("-scenario=idle", f"-consumers={consumers}", *WAITING, setup.tls_flag)
         figures, marks = await _run(broker, setup, IDLE_S, *flags)
         for phase, following in (("wait", "serve"), ("hold", "end")):
             first, last = marks[phase], marks[following]
@@ -192,23 +186,13 @@ def _failover(name: str, consumers: int) -> Scenario:
 
 
 FLOWS = (
-    _flow("fleet-1", "1 queue"),
+    _flow("fleet-1", ONE_QUEUE),
     _flow("fleet-1-prefetch-1", "1 queue, prefetch 1", "-prefetch=1"),
-    _flow("fleet-1-unary", "1 queue, `SubmitMessage`", "-unary"),
+    _flow("fleet-1-unary", _UNARY, "-unary"),
     _flow("rate-1000", "1,000/s offered", rate=1_000),
     _flow("rate-2000", "2,000/s offered", rate=2_000),
-    _flow("fleet-20", "20 queues", "-queues=20"),
+    _flow("fleet-20", MANY_QUEUES, "-queues=20"),
     _flow("fleet-20-prefetch-1", "20 queues, prefetch 1", "-queues=20", "-prefetch=1"),
     _flow("fleet-20-unary", "20 queues, `SubmitMessage`", "-queues=20", "-unary"),
-    _flow("fleet-1-tls", "1 queue, TLS", has_tls=True),
-    _flow("fleet-1-unary-tls", "1 queue, `SubmitMessage`, TLS", "-unary", has_tls=True),
-)
-_UNARY = Row("… `SubmitMessage`", "/s", TLS)
-TLS_FLOWS = (
-    _tls_flow("tls-fleet-1", {"per_s": Row("fleet, 1 queue", "/s", TLS)}, peer_rows=[_UNARY]),
-    _tls_flow("tls-fleet-1-prefetch-1", {"per_s": Row("… prefetch 1", "/s", TLS)}, "-prefetch=1"),
-    _tls_flow("tls-fleet-1-unary", {"per_s": _UNARY}, "-unary"),
-    _tls_flow("tls-rate-1000", {"received_p50_ms": Row("… 1,000/s offered, p50", "ms", TLS)}, "-rate=1000"),
-    _tls_flow("tls-fleet-20", {"per_s": Row("fleet, 20 queues", "/s", TLS)}, "-queues=20"),
 )
 MANY_CONSUMERS = (_failover("failover", FAILOVER_CONSUMERS), _idle("consumers", IDLE_CONSUMERS))

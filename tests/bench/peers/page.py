@@ -1,20 +1,38 @@
 """Keeps the results of several commands in a file, and writes their tables into the docs."""
 
 import json
+import math
 import re
 from collections.abc import Sequence
-from dataclasses import astuple
+from dataclasses import astuple, replace
 from pathlib import Path
+from statistics import median
 
-from tests.bench.peers import table
-from tests.bench.peers.fleet import CAPACITY, COST
-from tests.bench.peers.scenarios import PYTHON, TLS
+from tests.bench.peers import streams, table
+from tests.bench.peers.brokers import MEMBERS
+from tests.bench.peers.fleet import CAPACITY, CONNECTIONS, COST, FLEET, MANY_QUEUES, flow_rows
+from tests.bench.peers.scenarios import PYTHON
 from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
-MEASURED_ON = "Measured on "  # begins the line that names the machine
-TLS_MEASURED_ON = "The rows below were measured on "
-PAGES = {CAPACITY: "sizing.md", COST: "internals/benchmarks.md"}  # of the tables that are not in performance.md
+MEASURED_ON = "Measured on "  # begins the line below a table that names the machine
+SUMMARY = "Performance"
+PAGES = {  # of the tables that are not in docs/performance.md
+    SUMMARY: "README.md",
+    CAPACITY: "docs/sizing.md",
+    CONNECTIONS: "docs/sizing.md",
+    COST: "docs/internals/benchmarks.md",
+}
+SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
+    "20 queues": "250 connections, one message at a time, 20 queues",
+    "1 queue": "The same with one queue",
+    "1 queue, prefetch 1": "One queue, with prefetch 1",
+    "1,000/s offered: publish to receive, p50": "Publish to receive at 1,000 messages/s, p50",
+    "sequential publish, p50": "One publish at a time, p50",
+    "pipelined, 1 KiB": "Pipelined publishing",
+    "consume and ack a backlog": "Consuming a backlog",
+}
+ONLY_PRINTED = {PYTHON, streams.TABLE}
 _LEFT_OUT = ("release", "unsafe")
 
 
@@ -26,33 +44,70 @@ def merge(path: Path, results: Results) -> Results:
     return merged
 
 
-def update_docs(docs: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
-    """Replace the table of the sizing page, and each table in which Sybline was measured beside a peer.
+def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
+    """Replace the figures for sizing, each table in which Sybline was measured beside a peer, and their summary.
 
-    A release, a peer that does not fsync and the Python clients are left out.
+    A release, a peer that does not fsync, the Python clients and streams are left out.
 
     Raises:
         ValueError: a page has no place for a table or for the machine.
     """
     shown = {(column, row): values for (column, row), values in results.items() if column.kind not in _LEFT_OUT}
-    for name in sorted({row.table for _, row in shown} - {PYTHON}):
+    if any(column.kind == "peer" for column in table.columns_of(FLEET, shown)):
+        summary = _summarise(rows, shown)
+        rows = [*rows, *dict.fromkeys(row for _, row in summary)]
+        shown |= summary
+    for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
         kinds = {column.kind for column in table.columns_of(name, shown)}
-        if "ours" in kinds and ("peer" in kinds or name == CAPACITY):
-            _update(docs / PAGES.get(name, "performance.md"), name, rows, shown, machine)
+        if "ours" in kinds and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
+            _update(root / PAGES.get(name, "docs/performance.md"), name, rows, shown, machine)
+    if (cores := break_even_cores(shown)) is not None:
+        _replace(root / PAGES[CAPACITY], r"(about \*\*)[\d.]+(?= cores per node)", f"{cores:.1f}")
+
+
+def _summarise(rows: Sequence[Row], results: Results) -> Results:
+    """Return the medians of the main rows, and of the row with the lowest ratio of all."""
+    columns, by_title = (
+        table.columns_of(FLEET, results),
+        {row.title: row for row in rows if row.table not in ONLY_PRINTED},
+    )
+    titles = {by_title[title]: shown for title, shown in SUMMARY_TITLES.items()}
+    ratios = {
+        (row, each): table.compare(row, columns, results, each) for row in by_title.values() for each in table.RATIOS
+    }
+    worst, _ = min(ratios, key=lambda key: ratios[key] or math.inf)
+    titles[worst] = f"**The worst row:** {titles.get(worst, worst.title)}"
+    return {
+        (column, replace(row, title=title, table=SUMMARY)): [median(results[column, row])]
+        for row, title in titles.items()
+        for column in columns
+        if (column, row) in results
+    }
+
+
+def break_even_cores(results: Results) -> float | None:
+    """Return the cores per node with which RabbitMQ would reach Sybline's ceiling over AMQP, if it scaled linearly."""
+    rows = flow_rows(MANY_QUEUES)
+    ceiling = cost_us = None
+    for (column, row), values in results.items():
+        if row == rows["per_core_s"] and column.kind == "amqp":
+            ceiling = median(values)
+        elif row == rows["members_us"] and column.title.startswith("RabbitMQ"):
+            cost_us = median(values)
+    return ceiling * cost_us / 1e6 / MEMBERS if ceiling and cost_us else None
 
 
 def _update(path: Path, name: str, rows: Sequence[Row], results: Results, machine: str) -> None:
-    """Replace one table of a page, and the line that names its machine."""
+    """Replace the first table under a heading, and the line that names its machine."""
     lines: list[str] = []
     table.write(Report(lines.append), table.columns_of(name, results), [r for r in rows if r.table == name], results)
-    page = _replace(path.read_text(), rf"^(#+ {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+", lines)
-    start = TLS_MEASURED_ON if name == TLS else MEASURED_ON
-    path.write_text(_replace(page, rf"^(){start}.*\n", [start + machine]))
+    pattern = rf"^(#+ {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+\n{MEASURED_ON}.*"
+    _replace(path, pattern, "\n".join([*lines, "", MEASURED_ON + machine]))
 
 
-def _replace(page: str, pattern: str, lines: Sequence[str]) -> str:
+def _replace(path: Path, pattern: str, text: str) -> None:
     """Replace what the pattern matches after its first group."""
-    page, found = re.subn(pattern, lambda match: match[1] + "\n".join(lines) + "\n", page, flags=re.MULTILINE)
+    page, found = re.subn(pattern, lambda match: match[1] + text, path.read_text(), flags=re.MULTILINE)
     if found != 1:
-        raise ValueError(f"the page has {found} places that match {pattern!r}, and needs one")
-    return page
+        raise ValueError(f"{path} has {found} places that match {pattern!r}, and needs one")
+    path.write_text(page)

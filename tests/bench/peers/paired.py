@@ -1,9 +1,11 @@
 """Compares the CPU time per message of this tree, in the default virtual host and in another, with that of a commit.
 
     python -m tests.bench.peers.paired COMMIT [--seconds N] [--series N] [--expressions]
+        [--queues N] [--prefetch N] [--bulk]
 
 The three clusters run at the same time on one core, so that a change in that core's speed hits all of them. Each gets a
 fleet that saturates it, on the other cores. A fixed rate tells nothing here: each cluster gets the same CPU time.
+All have TLS, and the other virtual host has limits. With --bulk, two clusters compare their rates in the bulk rows.
 """
 
 import argparse
@@ -12,34 +14,36 @@ import os
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
-from dataclasses import replace
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import ExitStack, aclosing
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 from sybline.cli.arguments import seconds, whole_number
 from sybline.service.call import VHOST_KEY
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, vhosts_pb2, vhosts_pb2_grpc
 from tests.bench.peers import fleet, installing
 from tests.bench.peers.__main__ import SERIES_MAX, commit, prepare_process, say
-from tests.bench.peers.brokers import Broker
-from tests.bench.peers.scenarios import Setup, tell
+from tests.bench.peers.brokers import PREFETCH, Broker
+from tests.bench.peers.plans import BULK_ROWS
+from tests.bench.peers.scenarios import IN_GO, Setup, tell
 from tests.bench.peers.sybline import Sybline, SyblineMembers
 from tests.bench.report import Report
 
 VHOST = "bench/other"
 OLD, DEFAULT, OTHER = SIDES = ("commit", "default vhost", "other vhost")
-FLEET = ("-publishers=60", "-consumers=15")  # Three of these are about one usual fleet.
-# Narrow ones, because `.*` needs no search. They match the fleet's queues and the default exchange.
-EXPRESSIONS = {"configure": r"^\w+-\d+-\d+$", "write": r"^amq\.default$", "read": r"^(?!amq\.).*-\d+$"}
+CONSUMERS = 15
+FLEET = ("-publishers=60", f"-consumers={CONSUMERS}")  # Three of these are about one usual fleet.
+# Narrow ones, because `.*` needs no search. They match the fleet's queues and exchanges.
+EXPRESSIONS = {"configure": r"^\w+-\d+-\d+$", "write": r"^amq\.(default|fanout)$", "read": r"^(?!amq\.).*-\d+$"}
 CALL_S = 30.0
 Figures = Mapping[str, Mapping[str, float]]  # of one run, by side
 
 
 async def _create_vhost(members: SyblineMembers) -> None:
     async with await members.client() as client:
-        request = vhosts_pb2.PutVhostRequest(name=VHOST)
+        request = vhosts_pb2.PutVhostRequest(name=VHOST, limits={"max_bytes": 1 << 40, "max_share": 50})
         await vhosts_pb2_grpc.VhostsStub(client.channel).PutVhost(request, metadata=client.metadata, timeout=CALL_S)
 
 
@@ -63,12 +67,11 @@ async def _check_vhost_was_used(members: SyblineMembers) -> None:
         raise RuntimeError(f"the fleet's queues are in {used}, not in {VHOST!r}")
 
 
-async def _run_all(brokers: Mapping[str, Broker], setup: Setup) -> Figures:
-    assert setup.seconds is not None
+async def _run_all(brokers: Mapping[str, Broker], setup: Setup, run_s: float, flags: Sequence[str]) -> Figures:
     async with asyncio.TaskGroup() as tasks:
         runs = {
             side: tasks.create_task(
-                fleet.run_flow(broker, setup, setup.seconds, *FLEET, f"-vhost={VHOST if side == OTHER else ''}")
+                fleet.run_flow(broker, setup, run_s, *FLEET, *flags, f"-vhost={VHOST if side == OTHER else ''}")
             )
             for side, broker in brokers.items()
         }
@@ -77,35 +80,64 @@ async def _run_all(brokers: Mapping[str, Broker], setup: Setup) -> Figures:
     return figures
 
 
-async def measure(arguments: argparse.Namespace, directory: Path) -> dict[str, list[Figures]]:
-    """Return the runs of each protocol."""
-    python = installing.install_member_python(tell)
+async def _clusters(
+    arguments: argparse.Namespace, setup: Setup, sides: Sequence[str]
+) -> AsyncGenerator[tuple[str, dict[str, Any]], None]:
+    """Yield each protocol with new clusters of all sides, once for each series."""
+    python, cores = installing.install_member_python(tell), sorted(os.sched_getaffinity(0))
     installing.install_python_clients(tell)
     from tests.bench.peers.sybline_amqp import SyblineAmqp
 
-    setup = Setup(directory, installing.build_go_programs(tell), arguments.seconds)
-    results, cores = defaultdict(list), sorted(os.sched_getaffinity(0))
     for series in range(arguments.series):
+        first = series % len(sides)  # so that no side always starts first
         for protocol, make in (("gRPC", Sybline), ("AMQP", SyblineAmqp)):
-            order = SIDES[series % 3 :] + SIDES[: series % 3]  # so that no side always starts first
+            order = (*sides[first:], *sides[:first])
             brokers = {side: make(python, arguments.commit if side == OLD else None) for side in order}
             with ExitStack() as stack:
                 os.sched_setaffinity(0, cores[:1])  # Child processes inherit it.
                 for broker in brokers.values():
-                    data = stack.enter_context(tempfile.TemporaryDirectory(dir=directory))
+                    data = stack.enter_context(tempfile.TemporaryDirectory(dir=setup.directory))
                     stack.callback(broker.stop)
-                    await broker.start(Path(data))
+                    await broker.start(Path(data), setup.tls)
                 os.sched_setaffinity(0, cores[1:] or cores)
-                await _create_vhost(brokers[OTHER])
-                if arguments.expressions:
-                    await _use_expressions(brokers[DEFAULT], "/")
-                    await _use_expressions(brokers[OTHER], VHOST)
                 tell(f"series {series + 1}: {protocol}")
-                # The first fleet of the newest cluster starts late, and would have the machine to itself at the end.
-                await _run_all(brokers, replace(setup, seconds=1.0))
-                results[protocol].append(await _run_all(brokers, setup))
-                await _check_vhost_was_used(brokers[OTHER])
+                yield protocol, brokers
+
+
+async def measure(arguments: argparse.Namespace, setup: Setup) -> dict[str, list[Figures]]:
+    """Return the fleet's runs of each protocol."""
+    assert setup.seconds is not None
+    results, flags = defaultdict(list), (f"-queues={arguments.queues}", f"-prefetch={arguments.prefetch}")
+    async with aclosing(_clusters(arguments, setup, SIDES)) as clusters:
+        async for protocol, brokers in clusters:
+            await _create_vhost(brokers[OTHER])
+            if arguments.expressions:
+                await _use_expressions(brokers[DEFAULT], "/")
+                await _use_expressions(brokers[OTHER], VHOST)
+            # The first fleet of the newest cluster starts late, and would have the machine to itself at the end.
+            await _run_all(brokers, setup, 1.0, flags)
+            results[protocol].append(await _run_all(brokers, setup, setup.seconds, flags))
+            await _check_vhost_was_used(brokers[OTHER])
     return results
+
+
+async def compare_bulk(arguments: argparse.Namespace, setup: Setup, report: Report) -> None:
+    """Write this tree's rate divided by the commit's in the same run, for each bulk row."""
+    ratios = defaultdict(list)
+    async with aclosing(_clusters(arguments, setup, (OLD, DEFAULT))) as clusters:
+        async for protocol, brokers in clusters:
+            for scenario in (each for each in IN_GO if each.name in BULK_ROWS):
+                async with asyncio.TaskGroup() as tasks:
+                    runs = {side: tasks.create_task(scenario.measure(each, setup)) for side, each in brokers.items()}
+                for row, rate in runs[DEFAULT].result().items():
+                    ratios[protocol, row.title].append(rate / runs[OLD].result()[row])
+    report.table("", "", "ratio")
+    for titles, values in ratios.items():
+        report.row(*titles, _with_range(values))
+
+
+def _with_range(ratios: Sequence[float]) -> str:
+    return f"{median(ratios):.2f} ({min(ratios):.2f}\N{EN DASH}{max(ratios):.2f})"
 
 
 def write(report: Report, results: Mapping[str, Sequence[Figures]]) -> None:
@@ -115,8 +147,7 @@ def write(report: Report, results: Mapping[str, Sequence[Figures]]) -> None:
         costs = [f"{median(run[side]['members_us'] for run in runs):,.0f}" for side in SIDES]
         ratios = [sorted(run[OLD]["members_us"] / run[side]["members_us"] for run in runs) for side in SIDES[1:]]
         cores = median(sum(each["members_us"] * each["per_s"] for each in run.values()) / 1e6 for run in runs)
-        cells = [f"{median(each):.2f} ({each[0]:.2f}\N{EN DASH}{each[-1]:.2f})" for each in ratios]
-        report.row(title, *costs, *cells, f"{cores:.2f}")
+        report.row(title, *costs, *map(_with_range, ratios), f"{cores:.2f}")
 
 
 def main() -> int:
@@ -125,13 +156,21 @@ def main() -> int:
         prog="python -m tests.bench.peers.paired", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("commit", type=commit)
-    parser.add_argument("--seconds", type=seconds, default=10.0, help="of each run (default: 10)")
+    parser.add_argument("--seconds", type=seconds, help="of each run (default: 10, or 2 with --bulk)")
     parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=6, help="new clusters (default: 6)")
     parser.add_argument("--expressions", action="store_true", help="this tree's user has RabbitMQ's permissions")
+    parser.add_argument("--queues", type=whole_number(1, CONSUMERS), default=1, help="of the fleet (default: 1)")
+    parser.add_argument("--prefetch", type=whole_number(1, PREFETCH), default=10, help="of the fleet (default: 10)")
+    parser.add_argument("--bulk", action="store_true", help="measure the bulk rows instead of the fleet")
     arguments = parser.parse_args()
     prepare_process()
     with tempfile.TemporaryDirectory(prefix="sybline-bench-") as directory:
-        write(Report(say), asyncio.run(measure(arguments, Path(directory))))
+        each_s = arguments.seconds or (2.0 if arguments.bulk else 10.0)
+        setup = Setup(Path(directory), installing.build_go_programs(tell), each_s)
+        if arguments.bulk:
+            asyncio.run(compare_bulk(arguments, setup, Report(say)))
+        else:
+            write(Report(say), asyncio.run(measure(arguments, setup)))
     return 0
 
 

@@ -4,17 +4,17 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from tests.bench.peers.celery_tasks import CELERY
-from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS, TLS_FLOWS
-from tests.bench.peers.scenarios import IN_GO, IN_GO_WITH_TLS, IN_PYTHON, Scenario
+from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
+from tests.bench.peers.scenarios import IN_GO, IN_PYTHON, Scenario
 from tests.bench.peers.streams import STREAMS
 
 BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream")
 # In the order in which they run.
-SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *TLS_FLOWS, *IN_GO_WITH_TLS, *MANY_CONSUMERS, STREAMS)
+SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *MANY_CONSUMERS, STREAMS)
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
 COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
-MAIN_ROWS = ("fleet-1", "fleet-20", "rate-1000", "one")
+MAIN_ROWS = ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-1000", "one", "calls-8")
 BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
 
@@ -29,21 +29,12 @@ class Part:
 
 Plan = Sequence[Part]
 PLANS: dict[str, Plan] = {
-    "manual": (  # the other tables of docs/performance.md and docs/sizing.md
-        Part(SYNCING, (*MAIN_ROWS, *BULK_ROWS)),
-        Part(COMPARED, ("fleet-1-prefetch-1", "fleet-1-tls", "calls-8", "celery")),
-        Part(("sybline", "jetstream-always", "rabbitmq"), ("fleet-1-unary",)),
-        Part(OURS, ("fleet-1-unary-tls",)),
-        Part(("release",), ("fleet-1-tls",)),
+    "headline": (Part(SYNCING, (*MAIN_ROWS, *BULK_ROWS)), Part(OURS, ("fleet-1-unary",))),
+    "workers": (  # the other tables of docs/performance.md and docs/sizing.md
+        Part(("sybline", *OVER_AMQP), ("celery",)),
         Part(("sybline", *OVER_AMQP), ("failover",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
-    "tls": (  # the table "With TLS" of docs/performance.md
-        Part(SYNCING, [f"tls-{name}" for name in (*MAIN_ROWS, "fleet-1-prefetch-1")]),
-        Part(OURS, ("tls-fleet-1-unary",)),
-        Part(SYNCING, [f"tls-{name}" for name in BULK_ROWS], series=2),
-    ),
-    "headline": (Part(SYNCING, MAIN_ROWS),),
     "streams": (Part(COMPARED, ("streams",), series=1),),
     "all": (
         Part(SYNCING, [each.name for each in (*FLOWS, CELERY)]),

@@ -4,7 +4,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 
 from sybline.tls.files import TlsFiles
@@ -15,7 +15,6 @@ from tests.support.certificates import Authority, write_material
 
 LIGHT, BULK = "Light load", "Many messages on one connection"
 PYTHON = "Python clients"  # The manual leaves this table out, because it mostly measures the clients.
-TLS = "With TLS"
 FIGURE_S = 1.0
 FIGURE_S_MAX = 30.0  # besides the time that was asked for
 QUEUE = "bench"
@@ -41,9 +40,10 @@ class Setup:
         authority = Authority()
         return write_material(self.directory / "tls", authority.issue(), authority)
 
-    def tls_flags(self, *, has_tls: bool) -> list[str]:
-        """Return the flags of a Go program for a cluster with or without TLS."""
-        return [f"-ca={self.tls.ca}"] if has_tls else []
+    @property
+    def tls_flag(self) -> str:
+        """Return the flag of a Go program for a cluster with TLS."""
+        return f"-ca={self.tls.ca}"
 
     def go_program(self, name: str) -> Path:
         """Return a program of `go/`.
@@ -68,10 +68,9 @@ class Scenario:
 
 
 def _scenario(figure: Figure, table: str) -> Scenario:
-    name = {PYTHON: f"python-{figure.name}", TLS: f"tls-{figure.name}"}.get(table, figure.name)
+    name = f"python-{figure.name}" if table == PYTHON else figure.name
     rows = tuple(replace(row, table=table) for row in figure.rows)
-    has_tls = table == TLS
-    way = _with_python if table == PYTHON else partial(_with_go, has_tls=has_tls)
+    way = _with_python if table == PYTHON else _with_go
 
     async def measure(broker: Broker, setup: Setup) -> Values:
         await broker.create_queue(QUEUE)
@@ -83,18 +82,18 @@ def _scenario(figure: Figure, table: str) -> Scenario:
         tell(f"{broker.title}, {name}: {' '.join(f'{value:,.2f}' for value in values)}")
         return dict(zip(rows, values, strict=True))
 
-    return Scenario(name, rows, measure, has_tls=has_tls)
+    return Scenario(name, rows, measure, has_tls=table != PYTHON)
 
 
 async def _with_python(broker: Broker, figure: Figure, setup: Setup) -> tuple[float, ...]:
     return await figure.measure(broker, QUEUE, setup.seconds or FIGURE_S)
 
 
-async def _with_go(broker: Broker, figure: Figure, setup: Setup, *, has_tls: bool) -> tuple[float, ...]:
+async def _with_go(broker: Broker, figure: Figure, setup: Setup) -> tuple[float, ...]:
     arguments = (broker.protocol, await broker.address(QUEUE), QUEUE, figure.name, str(setup.seconds or FIGURE_S))
     process = await asyncio.create_subprocess_exec(
         setup.go_program("measure"),
-        *setup.tls_flags(has_tls=has_tls),
+        setup.tls_flag,
         *arguments,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
@@ -110,5 +109,4 @@ async def _with_go(broker: Broker, figure: Figure, setup: Setup, *, has_tls: boo
 
 
 IN_GO = tuple(_scenario(each, BULK if each.is_bulk else LIGHT) for each in FIGURES if each.in_go)
-IN_GO_WITH_TLS = tuple(_scenario(each, TLS) for each in FIGURES if each.in_go)
 IN_PYTHON = tuple(_scenario(each, PYTHON) for each in FIGURES)

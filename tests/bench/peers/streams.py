@@ -26,12 +26,12 @@ TRICKLE = ("-consumers=0", "-publishers=1", "-rate=100")
 async def _measure(broker: Broker, setup: Setup) -> Values:
     async def run(*flags: str, longer_s: float = 0.0) -> dict[str, float]:
         seconds = (setup.seconds or FLOW_S) + longer_s
-        counted, marks = await _run(broker, setup, seconds, *flags, *setup.tls_flags(has_tls=True))
+        counted, marks = await _run(broker, setup, seconds, *flags, setup.tls_flag)
         first, last = marks["flow"], marks["end"]
         used_us = 1e6 * (sum(last.members_cpu_s) - sum(first.members_cpu_s))
         return counted | {"us": used_us, "entries": (last.log_index or 0) - (first.log_index or 0)}
 
-    await _run(broker, setup, 0, "-scenario=fill", "-stream=next", "-consumers=0", *setup.tls_flags(has_tls=True))
+    await _run(broker, setup, 0, "-scenario=fill", "-stream=next", "-consumers=0", setup.tls_flag)
     stream, queue = await run("-stream=next", "-consumers=0"), await run("-consumers=0")
     backlog = await run(*BACKLOG)
     tail = await run("-stream=next", "-consumers=100", "-prefetch=100", "-publishers=5", "-rate=50")

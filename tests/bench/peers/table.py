@@ -95,10 +95,15 @@ def _number(row: Row, value: float) -> str:
 
 
 def _ratio(row: Row, columns: Sequence[Column], results: Results, ratio: Ratio) -> str:
+    value = compare(row, columns, results, ratio)
+    return "-" if value is None else f"{value:.2f}"
+
+
+def compare(row: Row, columns: Sequence[Column], results: Results, ratio: Ratio) -> float | None:
     """Return how many times better Sybline is than the best of the others: a higher rate, or a lower cost."""
     medians = {column: median(results[column, row]) for column in columns if results.get((column, row))}
     ours, others = ([medians[column] for column in side] for side in ratio.sides(medians))
     if not ours or not others:
-        return "-"
+        return None
     better, worse = (ours[0], max(others)) if row.more_is_better else (min(others), ours[0])
-    return f"{better / worse:.2f}" if worse else "-"
+    return better / worse if worse else None

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import shutil
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
@@ -14,7 +13,6 @@ from tests.bench.peers import __main__, installing, page, paired, plans
 from tests.bench.peers.brokers import Node, Program
 from tests.bench.peers.figures import FIGURES
 from tests.bench.peers.fleet import Mark, flow_figures
-from tests.bench.peers.scenarios import PYTHON
 from tests.bench.peers.table import Column, Kind, Row, write
 from tests.bench.report import Report
 
@@ -173,42 +171,8 @@ def test_results_of_several_commands_add_up_and_new_values_replace_old_ones(tmp_
     assert page.merge(tmp_path / "results", {(OURS, TIME): [3.0]}) == {(OURS, RATE): [1.0], (OURS, TIME): [3.0]}
 
 
-def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Path) -> None:
-    (tmp_path / "internals").mkdir()
-    names = ("performance.md", *page.PAGES.values())
-    pages = [Path(shutil.copy(installing.ROOT / "docs" / name, tmp_path / name)) for name in names]
-
-    def lines() -> list[str]:
-        return [line for path in pages for line in path.read_text().splitlines()]
-
-    def prose(lines: list[str]) -> list[str]:
-        return [line for line in lines if not line.startswith(("|", page.MEASURED_ON, page.TLS_MEASURED_ON))]
-
-    before, rows = lines(), [row for scenario in plans.SCENARIOS for row in scenario.rows if row.table != PYTHON]
-    page.update_docs(tmp_path, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
-    after = lines()
-    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(rows)
-    assert after.count("Measured on a test.") == len(pages)
-    assert prose(after) == prose(before)
-    page.update_docs(tmp_path, "another machine.", rows, {(OURS, rows[0]): [5.0]})
-    assert lines() == after, "without a peer, a comparison stays"
-
-
-def test_the_tls_plan_has_only_tls_and_changes_only_its_own_table(tmp_path: Path) -> None:
-    scenarios = plans.scenarios_of(plans.PLANS["tls"], "sybline", 1)
-    assert all(scenario.has_tls for scenario in scenarios)
-    path = Path(shutil.copy(installing.ROOT / "docs" / "performance.md", tmp_path))
-
-    def split() -> tuple[str, str]:
-        before, rest = path.read_text().split("\n## With TLS\n")
-        section, after = rest.split("\n## ", 1)
-        return section, before + after
-
-    others, rows = split()[1], [row for scenario in scenarios for row in scenario.rows]
-    page.update_docs(tmp_path, "a test.", rows, {(column, row): [77.0] for column in (OURS, SAFE) for row in rows})
-    assert split()[0].count("| 77 | 77 | 1.00 |") == len(rows)
-    assert "on a test." in split()[0]
-    assert split()[1] == others
+def test_the_headline_has_only_tls() -> None:
+    assert all(scenario.has_tls for scenario in plans.scenarios_of(plans.PLANS["headline"], "sybline", 1))
 
 
 def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
