@@ -8,6 +8,7 @@ from playwright.async_api import Page, expect
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, vhosts_pb2
 from tests.support.amqp import Amqp
 from tests.support.api_server import CLUSTER_ID, Api
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
 from tests.support.console_scene import administer, fill, log_in, move_to, report_activity
 from tests.support.python_client import connect
@@ -88,6 +89,7 @@ async def fill_two_tenants(amqp: Amqp) -> None:
     await us.call("basic.consume", queue="orders")
     first, _ = await us.receive(), await us.receive()
     us.send("basic.reject", delivery_tag=first["delivery_tag"], requeue=False)
+    await us.call("basic.qos")  # It waits for the reject.
 
 
 async def test_the_console_opens_on_all_virtual_hosts_with_their_problems(page: Page, amqp: Amqp) -> None:
@@ -105,6 +107,22 @@ async def test_the_console_opens_on_all_virtual_hosts_with_their_problems(page: 
     await page.get_by_role("row", name="1 rejected by a consumer").get_by_role("button", name="Redrive").click()
     await expect(page.locator("dialog .command code")).to_have_text("sybline queues redrive failed --vhost us")
     await fill(page, "Redrive", "1 message moved.")
+
+
+async def test_the_traffic_is_the_sum_of_all_virtual_hosts(page: Page, amqp: Amqp) -> None:
+    await fill_two_tenants(amqp)
+    await page.get_by_label("Password").wait_for()  # This page takes no samples of its own.
+    await page.request.post("/api/login", data={"user": ADMIN, "password": ADMIN_PASSWORD})
+    channels = [await amqp.channel(), await amqp.channel(virtual_host="us")]
+    for _ in range(2):
+        for channel in channels:
+            await channel.call("queue.declare", queue="jobs", durable=True)
+            for _ in range(10):
+                channel.publish("jobs", b"1")
+            await channel.call("basic.qos")
+        amqp.api.log.advance(2)
+        traffic = await (await page.request.get("/api/traffic?all=true")).json()
+    assert (traffic["ins"], [each["in"] for each in traffic["vhosts"]]) == ([10], [5, 0, 5])
 
 
 async def test_a_monitor_sees_the_clients_and_members_and_can_change_nothing(page: Page, amqp: Amqp) -> None:

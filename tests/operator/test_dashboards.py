@@ -39,6 +39,9 @@ class TwoVhosts(Machine):
     def vhost(self, number: int) -> Any:
         return super().vhost(0)
 
+    def stream(self, _: int) -> Any:
+        return Mock(first_offset=0, readers=list)
+
 
 def member_page() -> str:
     """Return the metrics of a member in which everything has happened once."""
@@ -47,7 +50,8 @@ def member_page() -> str:
     metrics.grpc_handled("/MQ.MQEndpoints/Login", "OK", 0.1)
     reasons = {"any": 1}
     counted = queue("q", vhost=1, counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
-    metrics.watch(Member(TwoVhosts(counted, queue("skipping", options=QueuePolicy(overflow="skip")))))
+    stream = queue("stream", vhost=1, stream=Mock(is_held=False, messages=0))
+    metrics.watch(Member(TwoVhosts(counted, stream, queue("skipping", options=QueuePolicy(overflow="skip")))))
     certificate = Mock(serial="1", not_after_s=1.0)
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])

@@ -106,6 +106,19 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} is low on {{ $labels.resource }}"
           runbook_url: docs/operations/storage.md#a-full-disk
+      - alert: SyblineStreamHeld
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_stream_held) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} may not grow, because disk space is low"
+          runbook_url: docs/streams.md#limits
+      - alert: SyblineStreamReaderMissedMessages
+        expr: sum by (namespace, sybline_io_cluster, vhost, queue) (increase(sybline_stream_missed_messages_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention deleted messages of the stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} before a reader got them"
+          runbook_url: docs/streams.md#retention
       # The thresholds of the next four alerts are those of the console, `sybline top` and `sybline queues show`.
       # A queue whose overflow is skip or drop_oldest is meant to be full at times.
       - alert: SyblineQueueFull

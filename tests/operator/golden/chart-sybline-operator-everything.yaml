@@ -368,6 +368,23 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: SyblineStreamHeld
+      annotations:
+        runbook_url: https://git.example/sybline/docs/streams.md#limits
+        summary: The stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} may not grow, because disk space is low
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_stream_held) == 1
+      for: 1m
+      labels:
+        severity: critical
+    - alert: SyblineStreamReaderMissedMessages
+      annotations:
+        runbook_url: https://git.example/sybline/docs/streams.md#retention
+        summary: Retention deleted messages of the stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host
+          {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} before a reader got them
+      expr: sum by (namespace, sybline_io_cluster, vhost, queue) (increase(sybline_stream_missed_messages_total[5m])) > 0
+      labels:
+        severity: warning
     - alert: SyblineQueueFull
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#a-queue-is-full

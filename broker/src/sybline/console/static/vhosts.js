@@ -150,7 +150,7 @@ const drawRow = (vhost) =>
       "td.text",
       h("a", { href: pathIn(vhost, "queues") }, vhost.name),
       vhost.is_default && h("small", " default"),
-      vhost.problems && h("div", h("small.warn", vhost.problems)),
+      vhost.problems && h("div.warn", vhost.problems),
     ),
     h("td.wide.text", [vhost.description, ...vhost.tags].filter(Boolean).join(" · ") || "–"),
     LIMITS.map((limit) => drawUsage(vhost, limit)),
