@@ -19,10 +19,10 @@ def read_options(subject: str, method: methods.BasicConsume, prefetch: int) -> R
     """Validate a basic.consume on a stream, with RabbitMQ's reply codes."""
     with checking_arguments(subject):
         options = read_consumer_arguments(method.arguments)
-    if method.no_ack:
-        raise AmqpError(ReplyCode.NOT_IMPLEMENTED, f"automatic acknowledgement not supported by stream {subject}")
     if not prefetch:
         raise precondition_failed(f"consumer prefetch count is not set for stream {subject}")
+    if method.no_ack:
+        raise AmqpError(ReplyCode.NOT_IMPLEMENTED, f"automatic acknowledgement not supported by stream {subject}")
     if method.exclusive:
         raise precondition_failed(f"stream {subject} has no exclusive consumers; use the argument x-stream-reader")
     return options
