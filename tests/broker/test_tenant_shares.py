@@ -221,7 +221,12 @@ async def test_grpc_connections_beyond_the_share_are_closed(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize(
-    ("serving", "path"), [(serving_rest_of, "/api/v1/info/queues/q"), (serving_management, "/api/queues/{}")]
+    ("serving", "path"),
+    [
+        (serving_rest_of, "/api/v1/info/queues/q"),
+        (serving_management, "/api/queues/{}"),
+        (serving_management, "/api/whoami"),
+    ],
 )
 async def test_http_connections_beyond_the_share_are_closed(amqp: Amqp, serving: Any, path: str) -> None:
     async with (

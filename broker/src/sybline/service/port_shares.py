@@ -7,7 +7,9 @@ from sybline.delivery.vhost_counts import VhostCounts
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.vhosts import shares
 from sybline.util.port_slots import PortSlot
 
@@ -23,17 +25,20 @@ class PortShares:
         """Count a call and its connection toward the caller's virtual host.
 
         Raises:
-            CallError: either exceeds its share. Such a connection is closed, or a leak would keep it open.
+            CallError: either exceeds its share. A new connection is then closed, or a leak would keep it open.
         """
         vhost = call.caller.vhost
         slot: PortSlot | None = getattr(call.context, "port_slot", None)  # grpcio does not expose its connections.
+        if vhost == DEFAULT_VHOST and slot is not None and slot.vhost != vhost:
+            vhost = self._find_own_vhost(call.caller)
         max_share = self._machine().vhost(vhost).max_share
         if slot is not None and slot.vhost != vhost:
             usage = slot.usage
             rejected = shares.check_share(usage.what, usage.capacity, max_share, usage.counts[vhost] + 1)
             # On a small port a share rounds down to zero, so the first connection is always admitted.
             if rejected is not None and usage.counts[vhost] and not self._is_exempt(call):
-                slot.evict()
+                if slot.vhost is None:  # Otherwise a proxy or the console shares it among tenants.
+                    slot.evict()
                 raise rejection_error(rejected)
             slot.assign(vhost)
         if max_share is not None:
@@ -42,6 +47,13 @@ class PortShares:
                 raise rejection_error(rejected)
             self._calls.add(vhost, 1)
             call.on_done(lambda: self._calls.add(vhost, -1))
+
+    def _find_own_vhost(self, caller: Caller) -> int:
+        """Every user may make calls without a virtual host. A tenant's must still count toward its own share."""
+        machine, user = self._machine(), caller.user
+        if not machine.has_session(caller) or machine.vhost(DEFAULT_VHOST).may_call(user):
+            return DEFAULT_VHOST
+        return next((each for each in machine.vhost_names() if machine.vhost(each).may_connect(user)), DEFAULT_VHOST)
 
     def _is_exempt(self, call: Call) -> bool:
         """Whoever may change the share must still get in, to find the leak or to raise the limit."""
