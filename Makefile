@@ -149,7 +149,7 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	$(BIN)/python -m tests.celery_suites $(ONLY)
 
 test-logins: sync  ## token logins with a real provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
-	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --timeout 900 tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
+	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
 
 # Ansible is large, and only the suite `management` needs it.
 test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences, queues, permissions or streams: SEED=n, N=sequences

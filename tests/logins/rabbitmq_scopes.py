@@ -25,13 +25,14 @@ auth_oauth2.resource_server_id = sybline
 auth_oauth2.signing_keys.{kid} = {path}
 """
 _VHOSTS = ("*", "*", "*", "%2F", "%2f", "shop", "s*p", "sho", "{team}", "")
+# RabbitMQ tries only the first place for the text after a `*`, so there `*s` does not match `shops`.
 _NAMES = (
     "*",
     "*",
     "*",
     "*",
     "shop.*",
-    "*s",
+    "*ts",
     "*o*e*",
     "amq.*",
     "amq%2Edefault",
@@ -40,7 +41,6 @@ _NAMES = (
     ".*",
     "%2A",
     "{team}.*",
-    "{vhost}*",
     "",
 )
 _KEYS = ("", "", "", "/*", "/shop.*", "/{team}.*", "/{vhost}.*", "/%23", "/pay*", "/", "/*/*")

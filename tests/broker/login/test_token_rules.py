@@ -147,7 +147,7 @@ async def test_a_key_file_replaces_discovery_and_claims_can_be_chosen(tmp_path: 
         oidc = {"issuer": issuer.url, "jwks_file": str(path), "scope_prefix": "none", "scopes_claim": "realm.roles"}
         async with serving_logins(tmp_path, oidc=oidc) as site:
             await site.expect(
-                OK, issuer.token(realm={"roles": ["write:{vhost}/amq.{team}", "tag:management"]}, team="default")
+                OK, issuer.token(realm={"roles": ["write:%2F/amq.{team}", "tag:management"]}, team="default")
             )
             await site.expect(DENIED, issuer.token(scope="write:*/amq.{team} tag:management", team="*"))
         assert issuer.requests == []
@@ -186,3 +186,15 @@ async def test_the_audit_log_names_issuer_and_subject(site: Site) -> None:
     assert [(each["by"], each["issuer"], each["subject"]) for each in lines] == [
         ("oidc:ann", site.provider.url, "ann")
     ] * 4
+
+
+async def test_a_topic_exchange_needs_a_scope_with_the_key_or_a_role(site: Site) -> None:
+    async def publishes(key: str, scope: str, *groups: str) -> bool:
+        channel = await site.amqp.channel("", password=site.provider.token(scope=scope, groups=groups))
+        await channel.call("confirm.select")
+        channel.publish(key, exchange="amq.topic")
+        return (await channel.receive()).name == "basic.ack"
+
+    scope = "sybline.write:*/* sybline.write:*/amq.*/{sub}.*"
+    assert [await publishes(key, scope) for key in ("ann.1", "bob.1", "")] == [True, False, False]
+    assert await publishes("bob.1", scope, "senders")

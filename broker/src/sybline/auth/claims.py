@@ -8,7 +8,7 @@ from urllib.parse import quote, unquote
 
 from sybline import limits
 from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
-from sybline.state_machine.accounts.scopes import VHOST_VARIABLE, fill_in_vhost, list_widest_expressions
+from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, list_widest_expressions
 from sybline.state_machine.commands import Expressions, Scope
 from sybline.state_machine.names import TOKEN_ACCOUNT_PREFIX
 from sybline.state_machine.patterns.matcher import compile_pattern
@@ -81,7 +81,8 @@ class ClaimRules:
             return rest
         if kind not in Expressions.__struct_fields__ or len(parts := rest.split("/")) not in (2, 3):
             return None
-        return Scope(kind, *(_translate(each, claims) for each in [*parts, "*"][:3]))
+        vhost, name, *key = (_translate(each, claims) for each in parts)
+        return Scope(kind, vhost, name, key[0] if key else NO_KEY)
 
 
 def account_named(name: str) -> str:

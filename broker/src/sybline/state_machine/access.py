@@ -16,6 +16,7 @@ from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, n
 from sybline.state_machine.accounts.grants import Grant, Grants
 from sybline.state_machine.accounts.outside import EXTERNAL_BYTES
 from sybline.state_machine.accounts.roles import DENY, ROOT
+from sybline.state_machine.accounts.scopes import ScopedTopics
 from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import (
     ADMINISTRATOR,
@@ -158,11 +159,14 @@ def check_needs(grants: Grants, action: Action, entity: str, needs: Sequence[Nee
 def check_topic(state: State, caller: Caller, action: Action, exchange: str, key: str) -> Rejected | None:
     """Return a rejection if a topic permission excludes the key of a publish or a binding (A-9)."""
     access = "write" if action in KEY_ACTIONS else "read"
-    topic = grants_of(state, caller).topics.get(exchange)
+    topics = grants_of(state, caller).topics
+    topic = topics.get(exchange)
     if topic is None or matches(getattr(topic, access), key):
         return None
     found = state.vhost_of(caller).exchanges.find(exchange)
     if found is None or found.kind != "topic":
+        return None
+    if isinstance(topics, ScopedTopics) and topics.has_role_for(action, destination_entity(exchange, key)):
         return None
     return Rejected(Reason.FORBIDDEN, destination_entity(exchange, key), (action.value, f"topic {access}", key))
 

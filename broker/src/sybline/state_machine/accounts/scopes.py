@@ -1,12 +1,13 @@
 """Joins the scopes of a token into the expressions and topic permissions that `Grants` evaluates (J-2)."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from sybline.state_machine.accounts.expressions import EVERYTHING, NOTHING, escape_name, matches
 from sybline.state_machine.commands import Expressions, Scope, TopicExpressions
 
 VHOST_VARIABLE: Final = "{vhost}"
+NO_KEY: Final = "x^"  # It matches nothing. As in RabbitMQ, a scope without a key allows none on a topic exchange.
 _CACHED_EXCHANGES_MAX: Final = 16
 
 
@@ -27,7 +28,9 @@ def fill_in_vhost(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
 
 
 def select_scopes(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
-    """Return the scopes that apply in a virtual host."""
+    """Return the scopes that apply in a virtual host. In RabbitMQ, a slash in `{vhost}` makes a scope malformed."""
+    if "/" in vhost:
+        scopes = (each for each in scopes if VHOST_VARIABLE not in each.vhost + each.name + each.key)
     return [each for each in fill_in_vhost(scopes, vhost) if matches(_join([each.vhost]), vhost)]
 
 
@@ -49,9 +52,11 @@ def list_widest_expressions(scopes: Sequence[Scope]) -> tuple[list[str], list[st
 class ScopedTopics:
     """The topic permissions of scopes. Unlike those of a user, they name their exchanges by patterns."""
 
-    __slots__ = ("_found", "_scopes")
+    __slots__ = ("_found", "_scopes", "has_role_for")
 
-    def __init__(self, scopes: Sequence[Scope]) -> None:
+    def __init__(self, scopes: Sequence[Scope], has_role_for: Callable[[str, str], bool]) -> None:
+        """`has_role_for` takes an action and an entity. Scopes add to roles, and do not restrict them."""
+        self.has_role_for = has_role_for
         self._scopes = scopes
         self._found: dict[str, TopicExpressions] = {}
 

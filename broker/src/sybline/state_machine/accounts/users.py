@@ -1,6 +1,7 @@
 """A stored user, and the temporary one that holds the permissions of a token."""
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 from msgspec import msgpack
@@ -129,5 +130,10 @@ class TokenUser(User):
     def build_grants(self, vhost: int) -> Grants:
         grants, scopes = super().build_grants(vhost), self._scopes_in(vhost)
         if any(each.key != EVERYTHING for each in scopes):
-            grants.topics = ScopedTopics(scopes)
+            of_roles = Grants(rule for role in self.effective_roles(vhost) for rule in role.rules)
+            grants.topics = ScopedTopics(scopes, partial(_permits, of_roles))
         return grants
+
+
+def _permits(grants: Grants, action: str, entity: str) -> bool:
+    return action in grants and grants[action].permits(entity, with_patterns=True)
