@@ -75,7 +75,8 @@ async def scene(tmp_path: Path) -> AsyncIterator[Scene]:
 
 
 async def test_logins_outlast_an_outage_and_follow_a_key_rotation(scene: Scene) -> None:
-    assert await scene.accepts(ADMIN_PASSWORD)
+    status = [SYBLINE, "members", "status", "--server", scene.cluster[1].address]
+    assert "cannot refresh the keys" in subprocess.check_output(status, env={"SYB_PASSWORD": ADMIN_PASSWORD}, text=True)
     async with scene.provider():
         first, unused = await scene.fetch_token(), await scene.fetch_token()
         assert await scene.accepts(first)

@@ -76,7 +76,11 @@ async def test_a_certificate_logs_in_only_if_configured_and_never_that_of_a_memb
             f"--server {cluster[1].address} --ca {files.ca} --cert {files.certificate} --key {files.key} --by-cert"
         )
         names = ["--certificate-name", "The shop", "--certificate-name", "member"]
-        assert await asyncio.to_thread(main, ["users", "set-identities", ADMIN, *names, *connection.split()]) == 0
+        commands = (
+            ["add", "shop", "--without-password"],
+            *(["set-identities", each, *names] for each in (ADMIN, "shop")),
+        )
+        assert [await asyncio.to_thread(main, ["users", *each, *connection.split()]) for each in commands] == [0, 1, 0]
         assert await logs_in(shop) == {True}
         for pair in (own, authority.issue(common_name=ADMIN), authority.issue(identity="", common_name="member")):
             assert await logs_in(pair) == {False}

@@ -147,7 +147,8 @@ async def test_a_key_file_replaces_discovery_and_claims_can_be_chosen(tmp_path: 
         oidc = {"issuer": issuer.url, "jwks_file": str(path), "scope_prefix": "none", "scopes_claim": "realm.roles"}
         async with serving_logins(tmp_path, oidc=oidc) as site:
             await site.expect(
-                OK, issuer.token(realm={"roles": ["write:%2F/amq.{team}", "tag:management"]}, team="default")
+                OK,
+                issuer.token(realm=[{"roles": ["write:%2F/amq.{team}"]}, {"roles": "tag:management"}], team="default"),
             )
             await site.expect(DENIED, issuer.token(scope="write:*/amq.{team} tag:management", team="*"))
         assert issuer.requests == []

@@ -186,3 +186,18 @@ async def test_commands_log_in_with_tokens_and_explain_them(
     shown = await run(f"users explain-token {path}")
     assert "read '^(?:a.*)$'" in shown
     assert "ignored: sybline.reed:*/*, eu (there is no virtual host eu)" in shown
+
+
+async def test_a_token_that_allows_nothing_gets_no_session(site: Site) -> None:
+    before, token = site.counts(), site.provider.token(scope="openid", groups=["own"])
+    assert (await (await site.amqp.dial()).log_in("", token))["reply_code"] == 530
+    assert (await site.rest.ask("POST", "/login", {"username": "", "password": token})).status == 401
+    assert (await site.management.ask("/whoami", authorization=f"Bearer {token}")).status == 401
+    assert site.counts() == before
+
+
+async def test_a_chosen_name_is_not_the_account_of_another_subject(tmp_path: Path) -> None:
+    async with serving_logins(tmp_path, oidc={"username_claim": "name"}) as site:
+        tokens = site.provider.token(name="billing"), site.provider.token(sub="billing")
+        names = [(await site.management.get("/whoami", f":{each}"))["name"] for each in tokens]
+        assert names == ["oidc:billing", "oidc:billing!sub"]

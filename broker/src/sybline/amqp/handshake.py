@@ -137,9 +137,12 @@ async def open_session(client: Client, credential: Credential | Proof, method: m
         context.api_context.find_vhost(method.virtual_host) != DEFAULT_VHOST
     ):  # It may have just been created or replaced.
         await client.catch_up()
-    user = credential.login.identity.subject if isinstance(credential, Proof) else credential.username
+    if isinstance(credential, Proof):
+        lack = f"subject {quote(credential.login.identity.subject)} has no scope or role"
+    else:
+        lack = f"user {quote(credential.username)} has no role"
     # A user without a role there must not learn whether it exists (V-3).
-    text = f"vhost {quote(client.vhost_name)} not found, or user {quote(user)} has no role in it"
+    text = f"vhost {quote(client.vhost_name)} not found, or {lack} in it"
     if (vhost := context.api_context.find_vhost(method.virtual_host)) is None:
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
     name = client.properties.get("connection_name") or client.properties.get("product")

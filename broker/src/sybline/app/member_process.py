@@ -387,6 +387,7 @@ class MemberProcess:
             settings_refused_because=self._live.refusal,
             settings_outweighed=self._list_overridden(),
             session_store_unreachable_because="" if self._redis is None else self._redis.store.trouble,
+            issuer_problems=tuple(each.problem for each in self._signing_keys if each.problem),
             grpc_engine=f"{self._api.engine.name} {self._api.engine.version}",
             scrapes=self._metrics.scrapes,
             last_scrape_age_s=self._metrics.last_scrape_age_s,

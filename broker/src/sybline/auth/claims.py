@@ -54,8 +54,6 @@ class ClaimRules:
 
     def read(self, claims: Mapping[str, Any], subject: str) -> ClaimedPermissions:
         """Return what a token allows, or raise LoginRejectedError if that exceeds a limit."""
-        name = next(_find_texts(claims, self.username_claim), subject)
-        check_name(name, self.username_claim)
         texts = (*_find_texts(claims, "scope"), *_find_texts(claims, self.scopes_claim))
         parsed = {each: self._parse(each, claims) for text in texts for each in text.split()}
         scopes = tuple(each for each in parsed.values() if isinstance(each, Scope))
@@ -64,13 +62,20 @@ class ClaimRules:
         roles = tuple(each for each in self.roles if each.value in groups)
         mapped = {each.value for each in roles}
         return ClaimedPermissions(
-            account_named(name),
+            self._name_account(claims, subject),
             scopes,
             tuple(each for each in parsed.values() if isinstance(each, str)),
             roles,
             tuple(text for text, found in parsed.items() if found),
             (*(text for text, found in parsed.items() if not found), *(each for each in groups if each not in mapped)),
         )
+
+    def _name_account(self, claims: Mapping[str, Any], subject: str) -> str:
+        name = subject if self.username_claim == "sub" else next(_find_texts(claims, self.username_claim), None)
+        if name is None:  # Another token may have this subject as its name. In a name, "!" is percent-encoded.
+            return account_named(subject) + "!sub"
+        check_name(name, self.username_claim)
+        return account_named(name)
 
     def _parse(self, text: str, claims: Mapping[str, Any]) -> Scope | str | None:
         """Return a scope, a tag, or None for a scope that is malformed or meant for another service."""
@@ -79,7 +84,7 @@ class ClaimRules:
             return None
         if kind == "tag":
             return rest
-        if kind not in Expressions.__struct_fields__ or len(parts := rest.split("/")) not in (2, 3):
+        if kind not in Expressions.__struct_fields__ or len(parts := rest.split("/")) not in (2, 3) or not parts[0]:
             return None
         vhost, name, *key = (_translate(each, claims) for each in parts)
         return Scope(kind, vhost, name, key[0] if key else NO_KEY)
@@ -97,11 +102,12 @@ def check_name(name: str, claim: str) -> None:
 
 
 def _find_texts(claims: Mapping[str, Any], path: str) -> Iterator[str]:
-    """Yield the strings of a claim. Dots lead into objects, unless a claim has the whole name, as URLs do."""
-    found: Any = claims
+    """Yield the strings of a claim. Dots lead into objects and lists, unless a claim has the whole name."""
+    found: list[Any] = [claims]
     for key in [path] if path in claims else path.split("."):
-        found = found.get(key) if isinstance(found, Mapping) else None
-    return (each for each in (found if isinstance(found, list) else [found]) if isinstance(each, str) and each)
+        values = [each.get(key) for each in found if isinstance(each, Mapping)]
+        found = [each for value in values for each in (value if isinstance(value, list) else [value])]
+    return (each for each in found if isinstance(each, str) and each)
 
 
 def _translate(pattern: str, claims: Mapping[str, Any]) -> str:

@@ -11,6 +11,7 @@ from sybline.identities import CERTIFICATES
 from sybline.state_machine.commands import ClientIdentity, VerifiedLogin
 from sybline.tls.signing import names_of
 
+_OPENSSL_NAMES: Final = {x509.NameOID.EMAIL_ADDRESS: "emailAddress", x509.NameOID.SERIAL_NUMBER: "serialNumber"}
 _ALTERNATIVE_NAMES: Final[dict[str, Any]] = {
     "dns": x509.DNSName,
     "email": x509.RFC822Name,
@@ -49,7 +50,7 @@ class CertificateReader:
 
 def _list_names(certificate: x509.Certificate, kind: str) -> list[str]:
     if kind == "distinguished_name":
-        return [certificate.subject.rfc4514_string()]
+        return [certificate.subject.rfc4514_string(_OPENSSL_NAMES)]
     if kind == "common_name":
         return [str(each.value) for each in certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)]
     names = names_of(certificate)

@@ -96,6 +96,7 @@ class MemberHealthInfo:
     settings_refused_because: str = ""
     short_of: tuple[str, ...] = ()  # the names of the resources with an alarm
     session_store_unreachable_because: str = ""
+    issuer_problems: tuple[str, ...] = ()  # why keys of token issuers cannot be refreshed
     settings_outweighed: tuple[str, ...] = ()  # this member's settings that the cluster overrides
     certificates: tuple[CertificateInUse, ...] = ()  # empty without TLS
     scrapes: int = 0  # of the metrics, by Prometheus

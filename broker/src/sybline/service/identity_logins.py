@@ -93,11 +93,11 @@ class IdentityLogins:
             raise self._reject(call, error) from None
         return await self._admit(call, Proof(login))
 
-    async def _admit(self, call: Call, proof: Proof) -> Proof:
-        """Any pod can get a valid token, so one without a user must not cost a log entry."""
-        if self._machine().check_login(proof.login) is not None:
+    async def _admit(self, call: Call, proof: Proof, *, needs_permissions: bool = False) -> Proof:
+        """Any pod or employee can get a valid token, so one that allows nothing must not take up a session."""
+        if self._machine().check_login(proof.login, needs_permissions=needs_permissions) is not None:
             await self._log.barrier(deadline_s=call.remaining_s())
-            if (rejected := self._machine().check_login(proof.login)) is not None:
+            if (rejected := self._machine().check_login(proof.login, needs_permissions=needs_permissions)) is not None:
                 raise self.report(call, proof, rejected)
         return proof
 
@@ -113,6 +113,7 @@ class IdentityLogins:
 
     async def open_session(self, call: Call, proof: Proof, token_hash: bytes, resume_token_hash: bytes) -> Caller:
         """Open a session with a token, or renew the one that has the older token (J-4)."""
+        await self._admit(call, proof, needs_permissions=True)  # For a connection, its virtual host decides that.
         token_ms, left_ms = self._api_context.settings.token_ms(), self._left_ms(proof)
         command = OpenIdentitySession(proof.login, left_ms, token_hash, new_consumer(), token_ms, resume_token_hash)
         return await self._propose(call, proof, command)

@@ -9,10 +9,10 @@ from sybline.state_machine.accounts import identity_login, listing
 from sybline.state_machine.accounts.expressions import Need
 from sybline.state_machine.accounts.listing import ListedRole, ListedSession
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.accounts.users import User
+from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.actions import IMPERSONATOR, Action
 from sybline.state_machine.commands import AddBinding, Caller, Owner, PasswordHash, RemoveBinding, VerifiedLogin
-from sybline.state_machine.replies import Rejected
+from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 
 
@@ -84,9 +84,11 @@ class AccountReads:
         session = self._state.sessions.get(consumer)
         return None if session is None else Caller(session.user, consumer).in_vhost(session.vhost)
 
-    def check_login(self, login: VerifiedLogin) -> Rejected | None:
+    def check_login(self, login: VerifiedLogin, *, needs_permissions: bool = False) -> Rejected | None:
         """Return a rejection unless an identity could log in now."""
         found = identity_login.find_user(self._state, login)
+        if needs_permissions and isinstance(found, TokenUser) and not found.has_permissions:
+            return Rejected(Reason.INVALID_LOGIN, "it has no scope, tag or role; see oidc.scope_prefix and oidc.roles")
         return found if isinstance(found, Rejected) else None
 
     def preview_login(self, login: VerifiedLogin) -> dict[int, listing.ListedUser] | Rejected:

@@ -254,7 +254,7 @@ class MemberStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class MemberStatusResponse(_message.Message):
-    __slots__ = ("member", "cluster_id", "cluster_uid", "configuration_version", "removed", "ready", "not_ready_because", "version", "raft_role", "term", "leader", "first_index", "last_index", "commit_index", "applied_index", "log_bytes", "log_live_bytes", "disk_free_bytes", "publishes_refused_because", "config_sha256", "settings_pending", "settings_refused_because", "last_log_term", "configured", "short_of", "settings_outweighed", "certificates", "session_store_unreachable_because", "scrapes", "last_scrape_age_ms", "grpc_engine", "last_backup")
+    __slots__ = ("member", "cluster_id", "cluster_uid", "configuration_version", "removed", "ready", "not_ready_because", "version", "raft_role", "term", "leader", "first_index", "last_index", "commit_index", "applied_index", "log_bytes", "log_live_bytes", "disk_free_bytes", "publishes_refused_because", "config_sha256", "settings_pending", "settings_refused_because", "last_log_term", "configured", "short_of", "settings_outweighed", "certificates", "session_store_unreachable_because", "scrapes", "last_scrape_age_ms", "grpc_engine", "last_backup", "issuer_problems")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_UID_FIELD_NUMBER: _ClassVar[int]
@@ -287,6 +287,7 @@ class MemberStatusResponse(_message.Message):
     LAST_SCRAPE_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     GRPC_ENGINE_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    ISSUER_PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     member: Member
     cluster_id: str
     cluster_uid: int
@@ -319,7 +320,8 @@ class MemberStatusResponse(_message.Message):
     last_scrape_age_ms: int
     grpc_engine: str
     last_backup: RecordedBackup
-    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., cluster_id: _Optional[str] = ..., cluster_uid: _Optional[int] = ..., configuration_version: _Optional[int] = ..., removed: _Optional[bool] = ..., ready: _Optional[bool] = ..., not_ready_because: _Optional[str] = ..., version: _Optional[str] = ..., raft_role: _Optional[_Union[RaftRole, str]] = ..., term: _Optional[int] = ..., leader: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., log_bytes: _Optional[int] = ..., log_live_bytes: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., publishes_refused_because: _Optional[str] = ..., config_sha256: _Optional[str] = ..., settings_pending: _Optional[_Iterable[str]] = ..., settings_refused_because: _Optional[str] = ..., last_log_term: _Optional[int] = ..., configured: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., short_of: _Optional[_Iterable[str]] = ..., settings_outweighed: _Optional[_Iterable[str]] = ..., certificates: _Optional[_Iterable[_Union[MemberCertificate, _Mapping]]] = ..., session_store_unreachable_because: _Optional[str] = ..., scrapes: _Optional[int] = ..., last_scrape_age_ms: _Optional[int] = ..., grpc_engine: _Optional[str] = ..., last_backup: _Optional[_Union[RecordedBackup, _Mapping]] = ...) -> None: ...
+    issuer_problems: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., cluster_id: _Optional[str] = ..., cluster_uid: _Optional[int] = ..., configuration_version: _Optional[int] = ..., removed: _Optional[bool] = ..., ready: _Optional[bool] = ..., not_ready_because: _Optional[str] = ..., version: _Optional[str] = ..., raft_role: _Optional[_Union[RaftRole, str]] = ..., term: _Optional[int] = ..., leader: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., log_bytes: _Optional[int] = ..., log_live_bytes: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., publishes_refused_because: _Optional[str] = ..., config_sha256: _Optional[str] = ..., settings_pending: _Optional[_Iterable[str]] = ..., settings_refused_because: _Optional[str] = ..., last_log_term: _Optional[int] = ..., configured: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., short_of: _Optional[_Iterable[str]] = ..., settings_outweighed: _Optional[_Iterable[str]] = ..., certificates: _Optional[_Iterable[_Union[MemberCertificate, _Mapping]]] = ..., session_store_unreachable_because: _Optional[str] = ..., scrapes: _Optional[int] = ..., last_scrape_age_ms: _Optional[int] = ..., grpc_engine: _Optional[str] = ..., last_backup: _Optional[_Union[RecordedBackup, _Mapping]] = ..., issuer_problems: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RecordedBackup(_message.Message):
     __slots__ = ("id", "age_ms")

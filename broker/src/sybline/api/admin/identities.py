@@ -8,7 +8,7 @@ from sybline.identities import KUBERNETES
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.member import MemberServices
-from sybline.service.validation import check_identities, check_user_name
+from sybline.service.validation import check_identities, check_user_name, invalid
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedUser
 from sybline.state_machine.actions import Action
@@ -28,6 +28,10 @@ class IdentityMethods:
         """Replace the identities that log in as a user (J-1)."""
         check_user_name(request.username)
         command = SetIdentities(call.caller, request.username, read_identities(self._api_context, request.identities))
+        if request.username == call.caller.user:  # A stolen session must not suffice to take over the account.
+            own = (await self._gate.read_vhost(call)).user(request.username)
+            if own is None or not {*command.identities} <= {*own.identities}:
+                raise invalid("username", "a user cannot add an identity to itself; let another administrator do it")
         await self._accounts.change_user(call, command, *SET_PASSWORD_NEEDS)
         return b""
 
@@ -41,10 +45,11 @@ class IdentityMethods:
             return pb.ExplainTokenResponse(reason=str(error)).SerializeToString()
         left_ms = max(0, token.expires_at_ms - self._api_context.clock.wall_ms())
         response = pb.ExplainTokenResponse(identity=show_identity(token.identity), expires_in_ms=left_ms)
-        found = self._api_context.machine().preview_login(self._gate.identities.describe(token))
-        if isinstance(found, Rejected):
-            response.reason = found.subject
-        else:
+        machine, login = self._api_context.machine(), self._gate.identities.describe(token)
+        found = machine.preview_login(login)
+        rejected = machine.check_login(login, needs_permissions=True)
+        response.accepted, response.reason = (True, "") if rejected is None else (False, rejected.subject)
+        if not isinstance(found, Rejected):
             self._add_permissions(response, found, token.claimed)
         return response.SerializeToString()
 
@@ -52,7 +57,7 @@ class IdentityMethods:
         self, response: pb.ExplainTokenResponse, found: Mapping[int, ListedUser], claimed: ClaimedPermissions | None
     ) -> None:
         user, names = found[DEFAULT_VHOST], self._api_context.vhost_names()
-        response.accepted, response.username = True, user.name
+        response.username = user.name
         response.tags.extend(each for each in user.tags if each not in user.inactive_tags)
         for number in sorted(found, key=names.__getitem__):
             if (there := found[number]).roles or there.permissions.expressions:

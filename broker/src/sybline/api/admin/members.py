@@ -111,6 +111,7 @@ class Members:
             short_of=health_info.short_of,
             settings_outweighed=health_info.settings_outweighed,
             session_store_unreachable_because=health_info.session_store_unreachable_because,
+            issuer_problems=health_info.issuer_problems,
             grpc_engine=health_info.grpc_engine,
             last_backup=self._show_last_backup(),
             scrapes=health_info.scrapes,

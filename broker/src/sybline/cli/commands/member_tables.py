@@ -88,6 +88,7 @@ def format_status(status: admin.MemberStatusResponse) -> str:
             if (because := status.session_store_unreachable_because)
             else "accepted",
         ),
+        *(("token logins", f"cannot refresh the keys: {each}") for each in status.issuer_problems),
         ("settings", _show_settings(status)),
         ("version", status.version),
         ("gRPC engine", status.grpc_engine or "grpcio"),  # Earlier releases have no other.

@@ -47,6 +47,7 @@ def _make_administrator(state: State, name: str, password: PasswordHash, epoch: 
     assert root is not None
     if user is not None:
         accounts.set_password(user, password, epoch)
+        accounts.set_identities(user, ())
     elif len(accounts) < limits.USERS_MAX:
         user = accounts.add_user(name, password, epoch, state.version)
         login.end_all(state, name)  # Redis may still have sessions of a deleted user with this name.

@@ -110,6 +110,10 @@ class TokenUser(User):
         self.tags = claimed.tags
         self.has_active_tags = self.is_provisioned = True
 
+    @property
+    def has_permissions(self) -> bool:
+        return bool(self._claimed.scopes or self.tags or self.has_roles)
+
     def resolve_roles(self, existing: Mapping[str, Role]) -> None:
         """Look up its roles, at first and after any role has changed."""
         if self._claimed.roles:
