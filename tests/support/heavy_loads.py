@@ -350,6 +350,10 @@ def small_commands_in_a_large_cluster(log, size):
             c.ApplyUser(root, "bob", owner, "", (), "{}", grant, PASSWORD, "1", 0),
             c.ReleaseUser(root, "bob", owner.name, True),
             c.AnnouncePriority(process, "q", 1, 1),
+            c.OpenIdentitySession(
+                c.VerifiedLogin(c.ClientIdentity("x509", "root"), 2**60), 1_000, b"t", b"c" * 16, 1_000
+            ),
+            c.SetIdentities(root, "root", (c.ClientIdentity("x509", "root"),)),
             c.SetUserTags(root, "root", ("monitoring",)),
             c.SetPermissions(root, "root", c.Expressions("^a", "^b", "^c")),
             c.SetTopicPermissions(root, "root", "logs", c.TopicExpressions("^a", "^b", "/")),

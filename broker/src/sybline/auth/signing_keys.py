@@ -41,9 +41,11 @@ def parse_keys(jwks: Mapping[str, Any]) -> tuple[SigningKey, ...]:
 
 
 def _parse_key(jwk: dict[str, Any]) -> Iterator[SigningKey]:
+    if "alg" in jwk and jwk["alg"] not in ALGORITHMS:
+        return
     try:
         key = jwt.PyJWK(jwk).key
-    except (jwt.PyJWTError, ValueError, TypeError, KeyError, NotImplementedError):
+    except (jwt.PyJWTError, ValueError, TypeError, KeyError):
         return
     fitting: tuple[str, ...] = ()
     if isinstance(key, rsa.RSAPublicKey) and key.key_size >= _RSA_BITS_MIN:

@@ -127,9 +127,10 @@ def check_unbound(state: State, username: str, identities: tuple[ClientIdentity,
 
 def bind(state: State, user: User, identities: tuple[ClientIdentity, ...]) -> None:
     """Replace the identities of a user, and end the sessions of those that come or go (J-5)."""
-    if changed := {*user.identities} ^ {*identities}:
+    both = dict.fromkeys((*user.identities, *identities))
+    if changed := [each for each in both if (each in identities) != (each in user.identities)]:
         state.accounts.set_identities(user, identities)
-        login.end(state, [each for each in state.sessions if each.login is not None and each.login.identity in changed])
+        login.end(state, [session for each in changed for session in state.sessions.of_identity(each)])
 
 
 def end_if_disabled(state: State, user: User) -> None:

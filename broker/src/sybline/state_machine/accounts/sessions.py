@@ -14,7 +14,7 @@ from typing import ClassVar, Final, TypeVar
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine.commands import ConnectionInfo, VerifiedLogin
+from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, VerifiedLogin
 from sybline.state_machine.names import account_of
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
@@ -22,7 +22,7 @@ from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 
 USE_GRAIN_MS: Final = 1_000  # The use of a busy session is recorded at this interval.
-_Key = TypeVar("_Key", str, bytes)
+_Key = TypeVar("_Key", str, bytes, ClientIdentity)
 _NEVER_MS: Final = 2**64
 _STALE_DUES: Final = 1024
 _SESSIONS_PER_PAGE: Final = 256
@@ -92,6 +92,7 @@ class Sessions:
 
     __slots__ = (
         "_by_consumer",
+        "_by_identity",
         "_by_token",
         "_by_user",
         "_children",
@@ -107,6 +108,7 @@ class Sessions:
         self._by_consumer: dict[bytes, Session] = {}  # Every command looks its caller up, which is slower in a Table.
         # Returns the session of a consumer, live or within its resume window. A method would cost every message.
         self.get: Callable[[bytes], Session | None] = self._by_consumer.get
+        self._by_identity: dict[ClientIdentity, dict[bytes, Session]] = {}
         self._by_token: dict[bytes, Session] = {}
         self._by_user: dict[str, dict[bytes, Session]] = {}  # By account.
         self._connected: dict[bytes, dict[bytes, Session]] = {}  # The sessions of connections, by member process.
@@ -133,6 +135,10 @@ class Sessions:
     def of_user(self, user: str) -> tuple[Session, ...]:
         """Return the sessions of a user, in the order in which they were opened."""
         return tuple(self._by_user.get(account_of(user), {}).values())
+
+    def of_identity(self, identity: ClientIdentity) -> Collection[Session]:
+        """Return the sessions that an identity has opened, in that order."""
+        return self._by_identity.get(identity, {}).values()
 
     def count_of(self, user: str) -> int:
         """Return how many sessions a user has."""
@@ -162,6 +168,8 @@ class Sessions:
         if session.connection is not None:
             self._connected.setdefault(session.consumer[-PROCESS_BYTES:], {})[session.consumer] = session
             self.connection_counts[session.vhost] += 1
+        if session.login is not None:
+            self._by_identity.setdefault(session.login.identity, {})[session.consumer] = session
         if session.parent:
             self._children.setdefault(session.parent, {})[session.consumer] = session
 
@@ -182,6 +190,7 @@ class Sessions:
         """Give a session a newer JWT or certificate. Call `accept` next."""
         self._rows.changes(session.consumer)
         session.login, session.deadline_ms = login, deadline_ms
+        self._by_identity.setdefault(login.identity, {})[session.consumer] = session
         session.tokens = {each: min(until_ms, deadline_ms) for each, until_ms in session.tokens.items()}
 
     def use(self, consumer: bytes, now_ms: int) -> None:
@@ -219,6 +228,8 @@ class Sessions:
             self.connection_counts[session.vhost] -= 1
             if not self.connection_counts[session.vhost]:
                 del self.connection_counts[session.vhost]
+        if session.login is not None:
+            _unindex(self._by_identity, session.login.identity, session)
         if session.parent:
             _unindex(self._children, session.parent, session)
 
@@ -286,6 +297,7 @@ class Sessions:
         assert sum(len(session.tokens) for session in self) == len(self._by_token)
         connected = {consumer for of_process in self._connected.values() for consumer in of_process}
         assert connected == {session.consumer for session in self if session.connection is not None}
+        assert sum(map(len, self._by_identity.values())) == sum(each.login is not None for each in self)
         dues = set(self._dues)
         for consumer, session in self._by_consumer.items():
             assert consumer, "no session has an empty consumer id (N-7)"
