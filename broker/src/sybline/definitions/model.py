@@ -408,6 +408,12 @@ def read_queue_request(queue: Definition) -> QueueRequest:
     )
 
 
+def list_identities(user: Definition) -> list[accounts_pb2.Identity]:
+    """Return the identities of a user's entry, sorted."""
+    pairs = {(issuer, each) for issuer, subjects in user.get("identities", {}).items() for each in subjects}
+    return [accounts_pb2.Identity(issuer=issuer, subject=subject) for issuer, subject in sorted(pairs)]
+
+
 def _define_user(user: accounts_pb2.User, empty_roles: set[str]) -> Definition:
     password_hash = {"password_hash": user.password_hash} if user.password_hash else {}
     tags = {"tags": [*user.tags]} if user.tags else {}

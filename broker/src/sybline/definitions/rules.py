@@ -11,11 +11,11 @@ from sybline.definitions.model import (
     Definition,
     Definitions,
     InvalidDefinitions,
+    list_identities,
     name_object,
     read_queue_request,
     write_definition,
 )
-from sybline.definitions.users import list_identities
 from sybline.service.errors import CallError, build_text
 from sybline.service.validation import (
     check_binding_key,

@@ -2,7 +2,15 @@
 
 from collections.abc import Iterator
 
-from sybline.definitions.model import Change, Definition, Definitions, InvalidDefinitions, show_differences, show_names
+from sybline.definitions.model import (
+    Change,
+    Definition,
+    Definitions,
+    InvalidDefinitions,
+    list_identities,
+    show_differences,
+    show_names,
+)
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.state_machine.actions import ADMINISTRATOR
 from sybline.v1 import accounts_pb2 as pb
@@ -60,12 +68,6 @@ def _change_tags(name: str, has: Definition, user: Definition) -> Iterator[Chang
         request = pb.SetUserTagsRequest(username=name, tags=new)
         details = f"{show_names(old)} -> {show_names(new)}"
         yield Change(f"tags of user {name}", "Accounts.SetUserTags", request, details)
-
-
-def list_identities(user: Definition) -> list[pb.Identity]:
-    """Return the identities of a user's entry, sorted."""
-    pairs = {(issuer, each) for issuer, subjects in user.get("identities", {}).items() for each in subjects}
-    return [pb.Identity(issuer=issuer, subject=subject) for issuer, subject in sorted(pairs)]
 
 
 def _change_identities(name: str, has: Definition, user: Definition) -> Iterator[Change]:

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from sybline.definitions.claims import BindingKey
 from sybline.definitions.model import Definitions, define
-from sybline.state_machine.versions import IDENTITY_LOGINS
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, default_vhost, resolve_vhost
@@ -26,6 +25,7 @@ from sybline_operator.topology.resources import (
 
 _STATE_VERSION: Final = 3  # The first with owners.
 _VHOSTS_VERSION: Final = 4  # The first with virtual hosts and claims.
+_IDENTITIES_VERSION: Final = 5
 _TAGS_VERSION: Final = 5  # The first in which tags other than `monitoring` have an effect.
 HELD_IN: Final = "heldIn"  # In an owner's data: the cluster UID in which a user was held back.
 
@@ -159,7 +159,7 @@ class Topology:
         if not self.cluster["spec"].get("serviceAccounts", {}).get("enabled"):
             text = "spec.serviceAccountName needs spec.serviceAccounts.enabled in the SyblineCluster"
             raise NotReady(Reason.NOT_ALLOWED, text)
-        if self._settings.state_version < IDENTITY_LOGINS:
+        if self._settings.state_version < _IDENTITIES_VERSION:
             raise NotReady(Reason.MEMBERS_TOO_OLD, _too_old("0.5.0"))
 
     def find_vhost(self, name: str) -> Vhost:
