@@ -3,6 +3,7 @@
 import asyncio
 import os
 import re
+import signal
 import subprocess
 import sys
 import textwrap
@@ -62,6 +63,7 @@ class Reader(ExitStack):
             "SYBLINE_URL": f"sybline://{','.join(cluster.addresses)}",
             "AMQP_URL": cluster.amqp_url(1),
         }
+        self._worker: subprocess.Popen[bytes] | None = None
         self._worker_log = directory / "worker.log"
         (directory / "password").write_text("battery staple")
 
@@ -103,6 +105,9 @@ class Reader(ExitStack):
             is_error_shown = shown.startswith(("sybline: ", "no: "))
             return bool(ran.returncode) == is_error_shown and is_as_shown(ran.stdout + ran.stderr, shown)
 
+        if command.startswith("sybline queues delete") and self._worker:  # The tutorial's last step.
+            self._worker.send_signal(signal.SIGINT)
+            assert await asyncio.to_thread(self._worker.wait, HANG_S) == 0
         if command == "kill -9 PID":
             self._cluster[await self._cluster.wait_leader()].kill()
         elif re.match(r"sybline queues (peek|list|show)", command):  # A reader is slower than the worker's last nack.
@@ -122,6 +127,7 @@ class Reader(ExitStack):
         log = self.enter_context(self._worker_log.open("w"))
         worker = self.enter_context(subprocess.Popen(command, cwd=self._directory, env=self._environment, stdout=log))
         self.callback(worker.kill)
+        self._worker = worker
 
 
 @pytest.mark.timeout(900)

@@ -138,7 +138,10 @@ async def test_may_ann_read_orders_is_answered_with_the_reason(api: Api, client:
         answer = await call("CheckAccess", username="ann", action=action, entity=entity)
         return answer.allowed, answer.text
 
-    assert await asked("GetMessages", "orders") == (False, "the roles of user 'ann' do not allow GetMessages")
+    assert await asked("GetMessages", "orders") == (
+        False,
+        "the roles of user 'ann' do not allow GetMessages on 'orders'",
+    )
     await call("AssignRole", username="ann", role="CONSUMER")
     assert (await asked("GetMessages", "orders"))[0]
     with refused("INVALID_ARGUMENT", "there is no action 'Read'"):

@@ -129,7 +129,7 @@ async def test_a_user_for_one_program_gets_just_what_it_needs(api: Api, typed: T
     assert (await typed("users may shop SubmitMessage orders"))[0] == 0
     assert await typed("users may shop GetMessages orders") == (
         1,
-        "no: the roles of user 'shop' do not allow GetMessages",
+        "no: the roles of user 'shop' do not allow GetMessages on 'orders'",
     )
     assert (await typed("users allow shop --consumer orders"))[0] == 0
     assert (await typed("users may shop GetMessages orders"))[0] == 0

@@ -108,6 +108,7 @@ class AccountAdministration:
         else:
             what = "roles" if found.permissions == NO_PERMISSIONS else "permissions"
             text = build_text("the {} of user {} do not allow {}", Word(what), user, Word(action))
+            text += build_text(" on {}", request.entity) if request.entity else ""
         return pb.CheckAccessResponse(allowed=denial is None, text=text).SerializeToString()
 
     # --- users ---
