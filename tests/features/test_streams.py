@@ -76,9 +76,10 @@ async def test_a_named_reader_gets_a_nacked_message_again(broker: Broker) -> Non
 
 async def test_a_replaced_reader_is_fenced(broker: Broker) -> None:
     await fill(broker, 1)
-    async with broker.consume("s", start="first", reader="r") as old, broker.consume("s", reader="r") as new:
+    async with broker.consume("s", start="first", reader="r") as old:
         stale = await anext(old)
-        assert (await anext(new)).offset == 0
+        async with broker.consume("s", reader="r") as new:
+            assert (await anext(new)).offset == 0
         with pytest.raises(BrokerError):
             await stale.ack()
         with pytest.raises(BrokerError, match="replaced by another instance"):
@@ -103,6 +104,18 @@ async def test_a_filter_is_exact_and_does_not_hold_back_the_offset(
     await broker.publish("s", b"x")
     async with broker.consume("s", reader="r") as reader:
         assert (await anext(reader)).offset == 5
+
+
+async def test_next_is_fixed_when_the_block_begins(broker: Broker) -> None:
+    await fill(broker, 1)
+    async with broker.consume("s", start="next") as reader:
+        await broker.publish("s", b"new")
+        assert (await anext(reader)).offset == 1
+
+
+async def test_a_byte_limit_must_leave_room_for_the_retention(broker: Broker) -> None:
+    with pytest.raises(BrokerError, match="twice retention_bytes"):
+        await fill(broker, 0, retention_bytes=1000, max_bytes=1000)
 
 
 async def test_a_full_stream_rejects_publishes_and_deletes_nothing(broker: Broker) -> None:

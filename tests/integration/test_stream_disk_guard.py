@@ -25,6 +25,6 @@ async def test_a_stream_rejects_publishes_before_the_disk_alarm(tmp_path: Path) 
             await broker.create_queue("s", queue_type="stream")
             await broker.create_queue("q")
             await wait_until(is_held, what="the stream is held")
-            with pytest.raises(sybline.PublishError):
+            with pytest.raises(sybline.PublishError, match="disk space is low"):
                 await broker.publish("s", b"rejected", timeout=0)
             await broker.publish("q", b"stored")

@@ -76,7 +76,7 @@ backup --to store
 FILES = {
     "password": "a long password",
     "file.json": '{"queues": {"applied": {"messages": 5}}}',
-    "rabbit.json": '{"queues": [{"name": "a"}, {"name": "b", "type": "stream"}]}',
+    "rabbit.json": '{"queues": [{"name": "a"}, {"name": "b", "type": "mqtt"}]}',
 }
 REST = """
 definitions login members info/isLeader info/routing info/routing/key info/queues info/queues/q info/queues/none

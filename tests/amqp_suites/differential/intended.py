@@ -4,7 +4,6 @@ REFUSED = r"channel\.close reply_code=406 "
 
 # By probe: a pattern that each line must match which only Sybline's transcript has, and the reason.
 INTENDED: dict[str, tuple[str, str]] = {
-    "stream_queue": (REFUSED, "Sybline has no streams"),
     "reject_publish_dlx": (REFUSED, "a rejected publish is not dead-lettered"),
     "names_with_a_slash": (f"{REFUSED}.* class_id=40 ", "in permissions, a slash separates the exchange from the key"),
     "body_of_five_mebibytes": (REFUSED, "the limit is 4 MiB; RabbitMQ's is 16 MiB"),

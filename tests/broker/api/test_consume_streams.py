@@ -307,7 +307,7 @@ async def test_a_member_that_stops_takes_no_new_stream(api: Api, client: Client)
         code, text = await consume.fails_with()
         assert (code, text) == (
             grpc.StatusCode.UNAVAILABLE,
-            "this member stops: open the stream on another one",
+            "this member stops: open the streaming RPC on another one",
         )
 
 

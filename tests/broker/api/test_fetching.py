@@ -453,7 +453,7 @@ async def test_too_many_waiting_fetches_are_rejected_and_others_go_on(
     monkeypatch.setattr(limits, "LONG_CALLS_MAX", 1)
     first = fetch_later(client, queue)
     await waiting(api, 1)
-    with refused("RESOURCE_EXHAUSTED", "limit reached: 1 open streams and waiting calls on this member"):
+    with refused("RESOURCE_EXHAUSTED", "limit reached: 1 open streaming RPCs and waiting calls on this member"):
         await client.fetch(queue, wait_ms=20_000)
     assert await client.fetch(queue) == []
     await client.publish(queue, b"a")

@@ -118,7 +118,8 @@ async def test_a_user_has_a_bounded_number_of_streams(
             code, text = await further.fails_with()
             assert code is grpc.StatusCode.RESOURCE_EXHAUSTED
             assert (
-                text == f"limit reached: 1 open streams and waiting calls on this member, 1 of them of user '{ADMIN}'"
+                text
+                == f"limit reached: 1 open streaming RPCs and waiting calls on this member, 1 of them of user '{ADMIN}'"
             )
         await publish.call.done_writing()
         await publish.read_all()

@@ -75,10 +75,11 @@ async def test_a_dry_run_reports_what_carries_over_and_what_does_not(
     status, printed = await typed(f"definitions import http://ann@{address}/ --rabbitmq-password-file {file} --dry-run")
     assert status == 0, printed
     assert (
-        "Carries over:\n  vhosts: 2\n  queues: 9\n  exchanges: 5\n  bindings: 6\n  policies: 2\n  users: 2\n" in printed
+        "Carries over:\n  vhosts: 2\n  queues: 10\n  exchanges: 5\n  bindings: 7\n  policies: 2\n  users: 2\n"
+        in printed
     )
     assert "To move: 1,234, in 2 of the queues" in printed
-    assert "messages of queue clicks (9)" in printed
+    assert "queue clicks\n      stream: its messages and stored offsets are not moved" in printed
     assert (printed.count("connections of user"), "MQTT 3-1-1 connections of user shop (1)" in printed) == (1, True)
 
 

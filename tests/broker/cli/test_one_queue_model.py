@@ -107,7 +107,7 @@ async def test_all_entry_points_create_the_same_queue(
 async def test_all_entry_points_give_a_queue_the_same_policy(
     api: Api, site: Site, typed: Typed, tmp_path: Path
 ) -> None:
-    conflicting = {"exclusive", "auto_delete", "empty_dead_letter_routing_key"}
+    conflicting = {"exclusive", "auto_delete", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes"}
     assert {each.name for each in POLICY_FIELDS} == {*POLICY, *conflicting}
     assert (await typed(SET_DEFAULTS))[0] == 0
     assert (await typed(f"queues create command {POLICY_FLAGS}"))[0] == 0

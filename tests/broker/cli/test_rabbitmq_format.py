@@ -119,7 +119,7 @@ async def test_a_user_without_permissions_is_imported_without_any(site: Site, ty
 async def test_the_route_fails_where_the_command_reports(site: Site) -> None:
     binding = {"source": "amq.direct", "destination": "none", "destination_type": "queue"}
     for section, entry, status, cause in (
-        ("queues", {"name": "q", "arguments": {"x-queue-type": "stream"}}, 400, "streams"),
+        ("queues", {"name": "q", "arguments": {"x-queue-type": "mqtt"}}, 400, "x-queue-type"),
         ("queues", {"name": "q", "sybline": {"max_messages": "a"}}, 400, "max_messages"),
         ("queues", {"name": "q", "vhost": "none"}, 404, "virtual host"),
         ("exchanges", {"name": "e", "type": "x-random"}, 400, "x-random"),

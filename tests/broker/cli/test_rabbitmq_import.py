@@ -19,7 +19,7 @@ async def test_an_export_is_imported_once_and_its_users_work(api: Api, typed: Ty
     assert status == 0, printed
     assert "create queue orders\n" in printed
     assert "Not imported:" in printed
-    assert "  queue clicks\n      invalid arg 'x-queue-type': streams are not supported" in printed
+    assert api.log.machine.queue("clicks").stream is not None
     async with sybline.connect(f"sybline://shop:secret@{api.address}") as broker:
         await broker.publish("orders.created", b"one", exchange="events")
         with pytest.raises(sybline.PublishError, match="topic write access"):

@@ -174,6 +174,7 @@ VALUES = {  # as written: as shown again
     "rest.origins": ("https://a.test,https://b.test", "https://a.test,https://b.test"),
     "amqp.enabled": ("on", "true"),
     "amqp.virtual_host": ("shop/eu", "shop/eu"),
+    "amqp.server_version": ("3.13.0", "3.13.0"),
     "amqp.max_connections": ("50", "50"),
     "amqp.consumer_timeout_s": ("7200", "7200"),
     "listen.amqp_port": ("6672", "6672"),

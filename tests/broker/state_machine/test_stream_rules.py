@@ -68,7 +68,7 @@ def test_a_hold_stops_only_the_streams_that_grow() -> None:
     for key in ("s", "bounded"):
         log.publish(key)
     log.apply(c.HoldStreams(True))
-    assert reason_of(log.apply(batch(log.root, ("s", b"x")))) is Reason.QUEUE_FULL
+    assert reason_of(log.apply(batch(log.root, *[("s", b"x")] * 5))) is Reason.QUEUE_FULL
     for key in ("q", "bounded"):
         log.publish(key)
     log.apply(c.HoldStreams(False))

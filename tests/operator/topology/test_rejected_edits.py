@@ -77,6 +77,8 @@ WRONG: list[tuple[str, str, Any]] = [
     ("SyblineQueue", "arguments", {"x-max-length": "many"}),
     ("SyblineQueue", "arguments", {"x-max-priority": 5}),
     ("SyblineQueue", "arguments", {"x-queue-type": "stream"}),
+    ("SyblineQueue", "retention", "1h"),
+    ("SyblineQueue", "retentionBytes", "1Ki"),
     ("SyblineQueue", "retryDelay", "31d"),
     ("SyblineQueue", "maxBytes", "99999999999Ti"),
     ("SyblineQueue", "deadLetterQueue", {"messageTtl": "1ms"}),

@@ -280,6 +280,8 @@ class BlockingConsumer:
             self._loop.run(self._consumer.close)
 
     def __enter__(self) -> "BlockingConsumer":
+        if self._consumer.subscription.cursor.awaits_start:
+            self._loop.run(self._consumer.subscription.open_reader)
         return self
 
     def __exit__(self, *_: object) -> None:

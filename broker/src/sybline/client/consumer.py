@@ -167,6 +167,8 @@ class Consumer:
         await self.subscription.close()
 
     async def __aenter__(self) -> "Consumer":
+        if self.subscription.cursor.awaits_start:
+            await self.subscription.open_reader()
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -40,6 +40,11 @@ class StreamCursor:
         self.missed = 0
         self._next: int | None = None  # The offset behind the last received message, once a call has opened.
 
+    @property
+    def awaits_start(self) -> bool:
+        """Whether it has options of a stream, and no member has fixed its first offset yet."""
+        return self._next is None and bool(self._options.ListFields())
+
     def next_options(self) -> pb.StreamOptions | None:
         """Return the options of the next call."""
         if self._next is not None:
@@ -53,6 +58,6 @@ class StreamCursor:
         if (missed := max(0, response.stream.missed - missed_before)) > 0:
             self.missed += missed
             log.warning("stream %r: retention deleted %d messages before this reader got them", queue, missed)
-        if response.ids:
-            self._next = response.ids[-1] + response.counts[-1]
+        delivered = response.ids[-1] + response.counts[-1] if response.ids else 0
+        self._next = max(self._next, delivered, response.stream.next_offset)
         return missed_before + missed

@@ -94,6 +94,22 @@ class Subscription:
         self._wakeup.clear()
         await self._wakeup.wait()
 
+    async def open_reader(self) -> None:
+        """Return once a reader of a stream has its first offset, so that `next` covers every later publish.
+
+        Raises:
+            BrokerError: It cannot start, or no member has responded in time.
+        """
+        try:
+            async with asyncio.timeout(wait_limit_s(None, self.timeout)):
+                with suppress(StopAsyncIteration):
+                    while self.cursor.awaits_start:
+                        self.begin()
+                        await self.wait()
+        except TimeoutError:
+            await self.close()
+            raise UnavailableError("no member opened the reader in time", "UNAVAILABLE", retryable=True) from None
+
     def expect(self, in_progress: int) -> None:
         """Raise the adaptive prefetch to the number of messages that the program handles concurrently."""
         self._prefetch.expect(in_progress)
@@ -279,6 +295,7 @@ class Subscription:
             if stream.missed is not None or response.HasField("stream"):
                 stream.missed = self.cursor.follow(self.queue, response, stream.missed)
                 stream.redelivers = self.cursor.is_named
+                self._wakeup.set()
             if response.ids and not (self.is_stopped or self._closing.is_set()):
                 self._take(stream, response, bodies, start)
             stream.note_response(response)

@@ -36,6 +36,11 @@ def check_combination(options: QueueOptions, *, dead_letters: bool) -> None:
         raise InvalidOption("max_messages", text)
     if options.max_messages == 0 and dead_letters:  # Its dead-letter queue would get the same limit.
         raise InvalidOption("max_messages", "max_messages must be at least 1 on a queue with its own dead-letter queue")
+    if 0 < (options.max_bytes or 0) < 2 * (options.retention_bytes or 0):
+        text = (
+            "max_bytes must be at least twice retention_bytes, or the stream could be full before it deletes anything"
+        )
+        raise InvalidOption("max_bytes", text)
     base, maximum = options.retry_delay_ms or 0, options.retry_delay_max_ms or 0
     if maximum < base:
         text = f"must be at least retry_delay_ms, which is {write_duration(base)}, not {write_duration(maximum)}"

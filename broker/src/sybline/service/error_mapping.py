@@ -219,6 +219,15 @@ def _full_of(unit: str) -> _Mapper:
     return build
 
 
+def _messages_full(rejected: Rejected) -> CallError:
+    if rejected.values:
+        return _full_of("messages")(rejected)
+    text, name = "queue is full: stream {} may not grow while disk space is low", rejected.subject
+    return call_error(
+        "RESOURCE_EXHAUSTED", text, name, reason="QUEUE_FULL", retry_after_s=_RETRY_AFTER_S, metadata={"queue": name}
+    )
+
+
 def _bytes_full(rejected: Rejected) -> CallError:
     """Return the error for a queue's byte limit. It is not retryable if the messages exceed even the empty queue."""
     most, _, asked = rejected.values
@@ -328,7 +337,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.LAST_BINDING: _text("FAILED_PRECONDITION", "each queue must have at least one routing key: {0}"),
     Reason.NOT_DEAD_LETTER: _text("FAILED_PRECONDITION", "{0} is not a dead-letter queue"),
-    Reason.QUEUE_FULL: _full_of("messages"),
+    Reason.QUEUE_FULL: _messages_full,
     Reason.QUEUE_BYTES_FULL: _bytes_full,
     Reason.BATCH_NEVER_FITS: _text(
         "FAILED_PRECONDITION", "batch of {2} messages exceeds the size of queue {0}, which is {1}"

@@ -32,7 +32,7 @@ class Reason(StrEnum):
     DEAD_LETTER_OWNED = "dead_letter_owned"  # (queue; values: owner)
     LAST_BINDING = "last_binding"  # (queue)
     NOT_DEAD_LETTER = "not_dead_letter"  # (queue) redrive needs one
-    QUEUE_FULL = "queue_full"  # (queue; values: size, total, asked)
+    QUEUE_FULL = "queue_full"  # (queue; values: size, total, asked, or none if a stream is held)
     QUEUE_BYTES_FULL = "queue_bytes_full"  # (queue; values: max bytes, bytes in the queue, asked)
     BATCH_NEVER_FITS = "batch_never_fits"  # (queue; values: size, asked)
     BATCH_TOO_MIXED = "batch_too_mixed"  # (values: runs in all queues, the limit)

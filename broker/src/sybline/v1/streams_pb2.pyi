@@ -149,12 +149,14 @@ class StreamOptions(_message.Message):
     def __init__(self, start: _Optional[str] = ..., reader: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., match_unfiltered: _Optional[bool] = ..., reconnect: _Optional[bool] = ...) -> None: ...
 
 class StreamProgress(_message.Message):
-    __slots__ = ("start_offset", "missed")
+    __slots__ = ("start_offset", "missed", "next_offset")
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     start_offset: int
     missed: int
-    def __init__(self, start_offset: _Optional[int] = ..., missed: _Optional[int] = ...) -> None: ...
+    next_offset: int
+    def __init__(self, start_offset: _Optional[int] = ..., missed: _Optional[int] = ..., next_offset: _Optional[int] = ...) -> None: ...
 
 class MessageRanges(_message.Message):
     __slots__ = ("ids", "counts")

@@ -26,7 +26,7 @@ def binding(source: str, key: str = "", destination: str = "q", kind: str = "que
 def test_queues_get_the_type_the_flags_and_the_arguments_of_a_real_export() -> None:
     wanted, _ = imported(WHOLE_BROKER.read_bytes())
     exported = {each["name"]: each for each in json.loads(ONE_VHOST.read_bytes())["queues"]}
-    assert wanted.queues.keys() == exported.keys() - {"clicks"}
+    assert wanted.queues.keys() == exported.keys()
     assert wanted.queues["scratch"].pop("auto_delete")
     for name, queue in wanted.queues.items():
         declared = {"durable": exported[name]["durable"], "arguments": exported[name]["arguments"]}
@@ -86,12 +86,10 @@ def test_members_of_release_0_4_get_what_its_command_gave_them() -> None:
 def test_everything_else_in_a_real_export_is_listed_without_its_secrets() -> None:
     _, reasons = imported(WHOLE_BROKER.read_bytes())
     expected = {
-        "queue clicks": "streams",
         "queue scratch": "collects messages",
         "queue transient": "durable here",
         "exchange amq.rabbitmq.log": "belongs to RabbitMQ",
         "exchange events": "alternate exchange unrouted is not in the export",
-        "binding of queue clicks to events with the key #": "queue is not imported",
         "policy federated": "no federation",
         "user guest": "localhost",
         "user shop": "no limits per user",

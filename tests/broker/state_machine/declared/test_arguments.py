@@ -48,7 +48,7 @@ REFUSED = [
     ("x-consumer-timeout", 0, "integer from 1"),
     ("x-single-active-consumer", 1, "boolean"),
     ("x-overflow", "reject-publish-dlx", "use drop-head or reject-publish"),
-    ("x-queue-type", "stream", "streams are not supported"),
+    ("x-queue-type", "mqtt", "classic, quorum or stream"),
     ("x-queue-type", "other", "classic or quorum"),
     (DLX, b"\xff", "string"),
     (DLX, "sybline", f"needs {DLK}"),
@@ -69,8 +69,8 @@ def test_an_error_names_the_argument_and_the_remedy() -> None:
 
 def test_a_consumer_has_a_priority_but_no_offset() -> None:
     assert (arguments.consumer_priority({}), arguments.consumer_priority({"x-priority": -5})) == (0, -5)
-    with pytest.raises(ValueError, match=r"invalid arg 'x-stream-offset': .*streams"):
-        arguments.consumer_priority({"x-stream-offset": 5})
+    with pytest.raises(ValueError, match=r"invalid arg 'x-stream-offset': .*not a stream"):
+        arguments.check_queue_consumer({"x-stream-offset": 5})
 
 
 def test_only_a_positive_number_is_a_delay() -> None:

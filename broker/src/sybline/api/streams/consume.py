@@ -272,9 +272,9 @@ class ConsumeStream:
         if consumer.settled_tag != self._answered:
             self._answered, self._held_until_s = consumer.settled_tag, 0.0
             response.answered, response.answered_too_late = self._answered, consumer.too_late
-        if isinstance(consumer, StreamReader) and consumer.missed != self._missed:
+        if isinstance(consumer, StreamReader) and (consumer.missed != self._missed or consumer.has_filter):
             self._missed = response.stream.missed = consumer.missed
-            response.stream.start_offset = consumer.start_offset
+            response.stream.start_offset, response.stream.next_offset = consumer.start_offset, consumer.read_offset
         return response
 
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:

@@ -51,6 +51,8 @@ class StreamReader(Consumer):
         super().__init__(multiplexer, machine, clock, identity, on_change)
         self._turns, self.number, self._cursor, self._options = start
         self.start_offset = start.offset
+        self.read_offset = start.offset  # Behind the messages that the adapter has got, or that were filtered out.
+        self.has_filter = bool(start.options.filters)
         self.missed = 0  # The messages that retention deleted before it had read them.
         self.is_behind = False
 
@@ -137,6 +139,7 @@ class StreamReader(Consumer):
         """Return what to deliver of the offsets [start, end). Retention may have deleted some since their turn."""
         if read.messages < end - start:
             self._count_missed(end - start - read.messages)
+        self.read_offset = end
         kept = apply_filter(read, self._options)
         self._turns.delivered[self.number] += kept.messages
         return kept

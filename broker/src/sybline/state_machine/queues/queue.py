@@ -238,6 +238,11 @@ class Queue(QueueMessages):
             return False
         return config.max_bytes == 0 or self.bytes - self.excluded_bytes + size_bytes <= config.max_bytes
 
+    @property
+    def is_held(self) -> bool:
+        """Return whether it is a stream whose limits are lowered while disk space is low."""
+        return self.history is not None and self.history.held_at is not None
+
     def count_rejected(self, reason: str, messages: int, now_ms: int) -> None:
         """Count messages of a publish that found no room."""
         count(self.counters.refused, reason, messages)

@@ -45,5 +45,4 @@ def trim_due(state: State) -> None:
 
 def may_grow(stream: Queue) -> bool:
     """Return whether neither a hold nor its retention by bytes keeps a stream at its size."""
-    assert stream.history is not None
-    return stream.history.held_at is None and not 0 < stream.options.retention_bytes <= stream.retained_bytes
+    return not stream.is_held and not 0 < stream.options.retention_bytes <= stream.retained_bytes

@@ -178,7 +178,7 @@ def list_to_hold(state: State, *, is_held: bool) -> list[Queue]:
     """Return the streams that `HoldStreams` would change."""
     if is_held:
         return list(filter(may_grow, state.streams.values()))
-    return [each for each in state.streams.values() if each.history is not None and each.history.held_at]
+    return [each for each in state.streams.values() if each.is_held]
 
 
 def decide_hold_streams(state: State, meta: Meta, command: HoldStreams) -> Decision:

@@ -85,6 +85,8 @@ def _fill_by_size(state: State, parts: Iterable[Part], loads: dict[Queue, Load])
 
 def _full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
     """Return why the queue cannot take one more message besides the load."""
+    if queue.is_held:
+        return Rejected(Reason.QUEUE_FULL, queue.name)
     config, (used, used_bytes) = queue.config, queue.usage
     if used + load.messages >= config.size:
         return Rejected(Reason.QUEUE_FULL, queue.name, (config.size, used + load.messages, 1))

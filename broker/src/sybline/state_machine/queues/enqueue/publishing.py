@@ -289,6 +289,8 @@ def _loads(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
 def _no_room(state: State, queue: Queue, load: Load) -> Rejected | None:
     if overflow.accepts(state, queue, load):
         return None
+    if queue.is_held:
+        return Rejected(Reason.QUEUE_FULL, queue.name)
     config, (used, used_bytes) = queue.config, queue.usage
     if used + load.messages <= config.size:
         return Rejected(Reason.QUEUE_BYTES_FULL, queue.name, (config.max_bytes, used_bytes, load.body_bytes))
