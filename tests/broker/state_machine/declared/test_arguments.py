@@ -49,7 +49,6 @@ REFUSED = [
     ("x-single-active-consumer", 1, "boolean"),
     ("x-overflow", "reject-publish-dlx", "use drop-head or reject-publish"),
     ("x-queue-type", "mqtt", "classic, quorum or stream"),
-    ("x-queue-type", "other", "classic or quorum"),
     (DLX, b"\xff", "string"),
     (DLX, "sybline", f"needs {DLK}"),
     (DLK, "key", f"needs {DLX}"),
