@@ -37,6 +37,8 @@ class LegacyOptions:
     first_config: QueueConfig | None = None  # These two are set once they have been changed.
     first_policy: QueuePolicy | None = None
 
+    is_stream = False  # Unlike `type`, this reads no declaration, which may be opaque before version 4.
+
     @cached_property
     def type(self) -> QueueType:
         return TYPES[_read_type(self.declaration)]

@@ -28,10 +28,6 @@ class QueueType(NamedTuple):
     skips_are_rejections: bool = True  # `skip` stands for `reject-publish`, so a full queue is a problem.
     has_cluster_limits: bool = False  # The cluster's settings give the limits that a declaration leaves out.
 
-    @property
-    def is_stream(self) -> bool:
-        return self.kind == arguments.STREAM
-
 
 TYPES: Final[Mapping[str, QueueType]] = {
     "classic": QueueType("classic"),
@@ -112,6 +108,10 @@ class Declared:
     @property
     def type(self) -> QueueType:
         return TYPES[self.definition.type]
+
+    @property
+    def is_stream(self) -> bool:
+        return self.definition.type == arguments.STREAM
 
     @cached_property
     def own(self) -> StoredOptions:

@@ -68,7 +68,7 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
     if subscriptions.is_locked_for(queue, command.caller):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     has = options.upgrade(state, queue.declared)
-    if command.definition is not None and command.declared.type.is_stream != has.type.is_stream:
+    if command.definition is not None and command.declared.is_stream != has.is_stream:
         return Rejected(Reason.QUEUE_EXISTS, queue.name, ("type", has.type.kind, command.declared.type.kind))
     own = config if has.first.config == config else has.own.config
     rejected = _compare(queue, own, config, command.routing_key) or _compare_policy(queue, command.policy)
@@ -164,11 +164,11 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     if command.definition is not None and command.definition.dead_letters != config.dead_letter:
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)  # It was deleted and created again.
     declared = _reconfigure(options.upgrade(state, queue.declared), StoredOptions(config, policy), command)
-    if declared.type.is_stream != queue.declared.type.is_stream:
+    if declared.is_stream != queue.declared.is_stream:
         return Rejected(Reason.OPTION_FIXED, queue.name, ("type",))
-    if declared.type.is_stream and retry_limit > 0:
+    if declared.is_stream and retry_limit > 0:
         return Rejected(Reason.NOT_FOR_STREAMS, queue.name, ("max_attempts",))
-    if declared.type.is_stream and limits.STREAM_MESSAGES_MAX < config.size < limits.QUEUE_NUMBER_MAX:
+    if declared.is_stream and limits.STREAM_MESSAGES_MAX < config.size < limits.QUEUE_NUMBER_MAX:
         return Rejected(Reason.NOT_FOR_STREAMS, queue.name, (f"max_messages above {limits.STREAM_MESSAGES_MAX}",))
     if declared == queue.declared:
         return Done(changed=False)

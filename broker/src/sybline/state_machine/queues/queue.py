@@ -173,7 +173,7 @@ class Queue(QueueMessages):
         self.declared = declared
         self.policies = NO_MATCH
         self.config = config  # Like `options`, it has the effective options, which are derived from those two.
-        if declared.type.is_stream:
+        if declared.is_stream:
             self.history = StreamHistory()
             self.config = self.history.restrict(config)
         self.dead_letter_of = dead_letter_of  # The name of the queue it was created for, or "" for an ordinary queue.

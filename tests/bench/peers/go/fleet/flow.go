@@ -80,6 +80,7 @@ func (t *traffic) connect() []func([]byte) error {
 		begin()
 		go func() { check(newClient().consume(address(number), queue(number), done, t.receive)) }()
 	}
+	connected.Wait() // a reader of a stream gets only what is published after it has subscribed
 	publishes := make([]func([]byte) error, *publishers)
 	for number := range publishes {
 		begin()
