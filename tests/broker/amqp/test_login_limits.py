@@ -44,8 +44,8 @@ def nested(depth: int) -> bytes:
 
 
 REFUSED = {
-    "frame of 4 GiB": (struct.pack(">BHI", METHOD, 0, 2**32 - 1), 501, "exceeds the limit of 8192"),
-    "frame above the limit": (start_ok(encode_table({"a": "x" * 8192})), 501, "exceeds the limit of 8192"),
+    "frame of 4 GiB": (struct.pack(">BHI", METHOD, 0, 2**32 - 1), 501, "exceeds the limit of 24576"),
+    "frame above the limit": (start_ok(encode_table({"a": "x" * 24576})), 501, "exceeds the limit of 24576"),
     "endless heartbeats": (HEARTBEAT * (limits.AMQP_LOGIN_BYTES_MAX // len(HEARTBEAT)), 501, "handshake exceeds"),
     "one table too deep": (start_ok(nested(limits.AMQP_TABLE_DEPTH_MAX + 1)), 502, "nested deeper"),
     "as deep as fits": (start_ok(nested(1_300)), 502, "nested deeper"),
