@@ -11,6 +11,7 @@ import multiprocessing
 import os
 import re
 import shutil
+import signal
 import socket
 import tempfile
 import threading
@@ -167,6 +168,7 @@ async def measure(directory: Path, backlog_mb: int) -> None:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the members and their data are removed
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--gigabytes", type=int, default=1, help="the size of the backlog")
     with tempfile.TemporaryDirectory(prefix="sybline-catch-up-") as place:

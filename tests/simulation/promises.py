@@ -93,7 +93,8 @@ class Promises:
                 self._settle(self._queues[command.queue], command, reply)
             case CloseSession(), Done():
                 for message in self._messages():
-                    if message.holder == command.caller.consumer:
+                    # An expired lease is no longer the session's. A late ack with the same token counts (L-6).
+                    if message.holder == command.caller.consumer and message.lease_ends_ms > self._now_ms:
                         message.holder, message.lease_ends_ms = b"", 0
 
     def _messages(self) -> list[_Message]:
