@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.absences import SETTINGS, Absences, current_generation
+from tests.support.absences import SETTINGS, Absences, installs
 from tests.support.admin_cli import members
 from tests.support.cluster import STEADY, Cluster
 from tests.support.releases import FOURTH, installed
@@ -39,10 +39,8 @@ async def test_snapshots_pass_between_releases_and_the_earlier_one_opens_an_incr
             await cluster.restart(member, source)
             await absences.wait_caught_up(member)
 
-        first_file = next(cluster[1].data_dir.glob("group-0/gen-*/log-0000000001"))
-        (tmp_path / "first").hardlink_to(first_file)
         await catch_up(1, source=2)
-        assert (current_generation(cluster[1]) / first_file.name).samefile(tmp_path / "first"), "it reuses its backlog"
+        assert all(each["base_index"] for each in installs(cluster[1])), "it reuses its backlog"
 
         await catch_up(3, source=1)  # 0.4.0 gets the files that member 1 has joined
         await catch_up(2, source=3)
