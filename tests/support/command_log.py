@@ -340,7 +340,7 @@ class CommandLog:
         return ConsumerBatch(tuple(commands))
 
     def _stream_of(self, login: Caller) -> Caller:
-        return Caller(login.user, b"%d%-7s" % (self._rng.randint(0, 2), login.user.encode()) + PROCESS)
+        return Caller(login.user, b"%d%-7s" % (self._rng.randint(0, 2), login.user.encode()[-7:]) + PROCESS)
 
     def _subscription(self, login: Caller, stream: Caller, queue: str) -> AnyCommand:
         if self._rng.random() < 0.3:

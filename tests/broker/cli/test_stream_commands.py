@@ -82,7 +82,11 @@ async def test_an_overtaken_reader_is_told_and_counted(api: Api, broker: sybline
 
 async def test_a_replay_adds_a_range_once_and_stops_at_a_full_queue(broker: sybline.Broker, typed: Typed) -> None:
     await broker.create_queue("q", max_messages=2)
-    assert await typed("queues replay s q --from 25s --until 15s") == (0, "1 messages replayed into q")
+    assert await typed("queues replay s q --from 25s --until 15s") == (
+        0,
+        "1 messages replayed into q, including any that it still had",
+    )
+    assert "no message in that range" in (await typed("queues replay s q --from 99"))[1]
     status, printed = await typed("queues replay s q --from first --timeout 3")
     assert status == 1
     assert "continue with --from 2 --until 3" in printed
@@ -93,7 +97,11 @@ async def test_a_replay_adds_a_range_once_and_stops_at_a_full_queue(broker: sybl
 
 async def test_a_stream_is_shown_browsed_and_exported(broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
     assert "0 to 2" in (await typed("queues show s"))[1]
-    assert [line.split()[0] for line in (await typed("queues peek s --from 25s"))[1].splitlines()] == ["ID", "1", "2"]
+    assert [line.split()[0] for line in (await typed("queues peek s --from 25s"))[1].splitlines()] == [
+        "OFFSET",
+        "1",
+        "2",
+    ]
     assert "does not support a purge" in (await typed("queues purge s --yes"))[1]
     exported, _ = json.JSONDecoder().raw_decode((await typed("definitions export --output json"))[1])
     (file := tmp_path / "d.json").write_text(json.dumps({"queues": {"s": {}}}))

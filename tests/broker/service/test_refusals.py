@@ -194,7 +194,7 @@ def test_a_name_cannot_inject_text_into_an_error(reason: Reason, name: str) -> N
     told = tuple(name if isinstance(value, str) else value for value in values)
     if reason is Reason.QUEUE_EXISTS:
         told = ("routingKey", name, name)
-    if reason in (Reason.EXCHANGE_EXISTS, Reason.INVALID_PATTERN, Reason.INVALID_BINDING):
+    if reason in (Reason.EXCHANGE_EXISTS, Reason.INVALID_PATTERN, Reason.INVALID_BINDING, Reason.NOT_FOR_STREAMS):
         told = (values[0], *told[1:])  # the first value is a word of ours
     subject = name if reason not in (Reason.LIMIT, Reason.INTERNAL) else "queues"
     if reason is Reason.FORBIDDEN:

@@ -31,7 +31,7 @@ def test_queues_get_the_type_the_flags_and_the_arguments_of_a_real_export() -> N
     for name, queue in wanted.queues.items():
         declared = {"durable": exported[name]["durable"], "arguments": exported[name]["arguments"]}
         typed = {"type": "quorum", "defaults": {"max_attempts": 21}} if name == "orders" else {"type": "classic"}
-        assert queue == declared | typed
+        assert queue == declared | ({"type": "stream"} if name == "clicks" else typed)
     assert wanted.exchanges["audit"]["auto_delete"]
     assert wanted.users["shop"]["permissions"]["read"] == "^orders"
 

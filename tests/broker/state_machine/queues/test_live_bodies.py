@@ -20,6 +20,8 @@ PER_ENTRY = limits.BATCH_MESSAGES_MAX
 
 def held_by(queue: Queue) -> Iterator[tuple[int, int]]:
     """Yield the body position and size of each message of a queue. A copy (D-10) counts as the queue's average."""
+    for run in () if queue.history is None else queue.history.read(0):
+        yield from ((run.position + run.shift + at, average_size(run.size_bytes)) for at in range(run.count))
     for span in queue.ranges():
         for key in range(span.key, span.end):
             is_copy = queue.moves.position(key) >= COPY

@@ -29,7 +29,7 @@ def consumer_lines(queue: pb.Queue) -> list[str]:
             each.member or "-",
             f"{each.protocol.upper()} {_KINDS.get(each.kind, '')}".strip() or "-",
             f"{each.prefetch:,}" if each.kind else "-",
-            f"{each.unacked:,}",
+            "-" if queue.HasField("stream") else f"{each.unacked:,}",  # Only its member knows that of a reader.
             format_duration(each.oldest_unacked_ms) if each.unacked else "-",
             each.session,
         )

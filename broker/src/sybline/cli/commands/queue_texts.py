@@ -164,7 +164,7 @@ def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
     letter, destination = message.dead_letter, message.destination
     has_own_key = destination.exchange or destination.routing_key not in (queue, letter.queue)
     return {
-        "ID": str(message.id),
+        "OFFSET" if message.state == pb.MESSAGE_STATE_RETAINED else "ID": str(message.id),
         "STATE": pb.MessageState.Name(message.state).removeprefix("MESSAGE_STATE_").lower(),
         "AGE": format_duration(message.age_ms),
         "FAILED": str(letter.failures or message.failures),

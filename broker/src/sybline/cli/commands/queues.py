@@ -290,6 +290,7 @@ QUEUES.command(
     argument("target", metavar="QUEUE"),
     argument("--from", dest="start", required=True, **place("the start of the range")),
     argument("--until", **place("its end, which is not included, and is next by default")),
+    examples="Here --timeout applies to each batch of 1,000 messages. An empty range is an error.\n",
 )(replay)
 
 

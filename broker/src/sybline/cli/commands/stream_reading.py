@@ -82,21 +82,29 @@ async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
     try:
         while True:
             client.extend(arguments.timeout)
-            done = await client.call_newer("Queues.ReplayStream", request)
-            if total.end_offset and (
-                missed := min(done.next_offset - done.replayed, total.end_offset) - total.next_offset
-            ):
-                print_lines([f"retention has deleted {missed:,} messages before their replay"], kind="warning: ")
-            done.replayed += total.replayed
-            total, left = done, done.end_offset - done.next_offset
-            if not left:
-                return CommandResult(total, f"{total.replayed:,} messages replayed into {request.target}")
-            request.start, request.end = str(total.next_offset), str(total.end_offset)
+            await finish(_replay_batch(client, request, total))  # After Ctrl-C, the printed offset must be exact.
+            if not (left := total.end_offset - total.next_offset):
+                break
             if time.monotonic() - shown_s >= _PROGRESS_S:
                 shown_s = time.monotonic()
                 print_lines([f"{total.replayed:,} of {total.replayed + left:,} messages replayed"])
     finally:
         if total.next_offset < total.end_offset:
-            print_lines(
-                [f"{total.replayed:,} messages replayed; continue with --from {request.start} --until {request.end}"]
-            )
+            advice = f"continue with --from {request.start} --until {request.end}"
+            print_lines([f"{total.replayed:,} messages replayed; {advice}"])
+    if not total.replayed:
+        raise CommandFailed("the stream retains no message in that range; `sybline queues show` prints what it has")
+    text = f"{total.replayed:,} messages replayed into {request.target}, including any that it still had"
+    return CommandResult(total, text)
+
+
+async def _replay_batch(
+    client: MemberClient, request: queues_pb2.ReplayStreamRequest, total: queues_pb2.ReplayStreamResponse
+) -> None:
+    """Make one call, add it to the total, and advance the request."""
+    done = await client.call_newer("Queues.ReplayStream", request)
+    if request.start.isdigit() and (first := done.next_offset - done.replayed) > int(request.start):
+        print_lines([f"retention has deleted the messages before offset {first}"], kind="warning: ")
+    total.replayed += done.replayed
+    total.next_offset, total.end_offset = done.next_offset, done.end_offset
+    request.start, request.end = str(done.next_offset), str(done.end_offset)

@@ -21,6 +21,7 @@ function drawRow({ username, address, member, kind, protocol, prefetch, unacked,
 function explain({ consumers, counts }) {
   if (!consumers.length && Number(counts.leased)) return "This member is too old to list consumers.";
   if (!consumers.length) return "No consumer is connected.";
+  if ("retained" in counts) return "The unacked messages of a stream's readers are not counted.";
   if (consumers.length > ROWS_MAX) return `The ${ROWS_MAX} with the oldest unacked messages.`;
   if (consumers.some((each) => !each.username)) return "To see other users, you need the permission ListAccounts.";
   return "";
