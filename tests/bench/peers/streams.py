@@ -4,7 +4,7 @@ import asyncio
 
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.fleet import FLOW_S, _run
-from tests.bench.peers.scenarios import Scenario, Setup, Values
+from tests.bench.peers.scenarios import Scenario, Setup, Values, tell
 from tests.bench.peers.table import Row
 
 TABLE = "Speed"
@@ -29,6 +29,7 @@ async def _measure(broker: Broker, setup: Setup) -> Values:
         counted, marks = await _run(broker, setup, seconds, *flags, setup.tls_flag)
         first, last = marks["flow"], marks["end"]
         used_us = 1e6 * (sum(last.members_cpu_s) - sum(first.members_cpu_s))
+        tell(f"{broker.title}, {' '.join(flags)}: {counted}, {used_us:.0f} µs of CPU")
         return counted | {"us": used_us, "entries": (last.log_index or 0) - (first.log_index or 0)}
 
     await _run(broker, setup, 0, "-scenario=fill", "-stream=next", "-consumers=0", setup.tls_flag)
