@@ -169,6 +169,7 @@ def test_broad_excepts_stand_only_at_the_named_edges() -> None:
             for name in ("connection", "requests", "session", "stream")
         ),
         "broker/src/sybline/client/handlers.py",
+        "broker/src/sybline/tracing.py",  # It records the error of any handler, and raises it again.
         "broker/src/sybline/state_machine/machine.py",
         "broker/src/sybline/api/streams/consume.py",
     }

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 _BLOCK: Final = re.compile(r'^```(\w*)(?: title="(.*?)")?\n(.*?)^```$', re.DOTALL | re.MULTILINE)
-# Ids, the ages that `sybline` and `kubectl` print, and the pod in a cluster's column LEADER.
-_VARYING: Final = re.compile(r"\d{7,}|\b[\d.]+ (?:ms|s|min)\b|\b(?:\d+[ms])+\b|(?<=  )orders-\d(?=  )")
+# Ids, ages, and a cluster's columns from LEADER on, which the scheduler decides.
+_VARYING: Final = re.compile(r"\d{7,}|\b[\d.]+ (?:ms|s|min)\b|\b(?:\d+[ms])+\b|(?<=  )orders-\d  .*")
 
 
 class Block(NamedTuple):

@@ -128,10 +128,9 @@ class _Spans:
         with self._tracer.start_as_current_span(name, kind=kind, attributes=attributes, links=links) as span:
             try:
                 yield
-            except BaseException as error:
-                if isinstance(error, Exception):  # A cancellation is no error.
-                    reason = error.reason if isinstance(error, BrokerError) else ""
-                    span.set_attribute("error.type", reason or type(error).__qualname__)
+            except Exception as error:
+                reason = error.reason if isinstance(error, BrokerError) else ""
+                span.set_attribute("error.type", reason or type(error).__qualname__)
                 raise
 
 
