@@ -123,7 +123,6 @@ nav:
       - reference/python.md
       - reference/commands.md
       - reference/queue-options.md
-      - reference/actions.md
       - reference/settings.md
       - reference/metrics.md
       - reference/limits.md
