@@ -21,6 +21,8 @@ def _type_in(life: Life, commands: str) -> None:
     with TemporaryDirectory() as directory:
         for name in re.findall(r"examples/\S+", commands):
             text = re.sub(r"image: \S+", f"image: {life.image}", (ROOT / name).read_text())
+            text = text.replace(":15671", "-http:15671")  # a NodePort Service leaves out the management API
+            text = re.sub(r"( +- --\w+)-ca=/etc/(\w+).*", r"\g<0>\n\1-amqp=amqps://\2:5671", text)
             copy = Path(directory, Path(name).name)
             copy.write_text(text.replace("  amqp:", "  replicas: 1\n  service: {type: NodePort}\n  amqp:"))
             commands = commands.replace(name, str(copy))
