@@ -20,7 +20,7 @@ ROWS = {
     "replay_ms": Row("… while another client reads the backlog", "ms", TABLE),
 }
 BACKLOG = ("-scenario=backlog", "-stream=first", "-prefetch=1000")
-TRICKLE = ("-consumers=0", "-publishers=1", "-rate=100")
+TRICKLE = ("-consumers=0", "-publishers=1")  # Each publish waits for the confirm of the one before.
 
 
 async def _measure(broker: Broker, setup: Setup) -> Values:
