@@ -61,6 +61,7 @@ WRONG: list[tuple[str, str, Any]] = [
     ("SyblineVhost", "tags", [LONG + each for each in "abc"]),
     *(("SyblineUser", each, [LONG]) for each in ("publish", "consume", "manage", "configure")),
     ("SyblineUser", "roles", ["typo"]),
+    ("SyblineUser", "serviceAccountName", "worker"),  # The cluster has not enabled ServiceAccounts.
     ("SyblineUser", "secretName", "theirs"),
     ("SyblineUser", "secretName", "over-quota"),
     ("SyblineUser", "passwordFrom", {"name": "typo"}),

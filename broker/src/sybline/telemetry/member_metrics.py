@@ -10,6 +10,7 @@ from sybline.replication.resource_watch import OPEN_FILES, ResourceUse
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.read import QueueStats
 from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.streams.reads import StreamView
 from sybline.telemetry.exposition import Family, label_text, write_family
 
 
@@ -24,6 +25,9 @@ class MachineReads(Protocol):
 
     def vhost(self, number: int) -> VhostReads:
         """The queries of a virtual host."""
+
+    def stream(self, number: int) -> StreamView | None:
+        """The queries of a queue, if it is a stream."""
 
     def session_count(self) -> int:
         """Live sessions."""

@@ -5,9 +5,9 @@ from itertools import chain, islice, repeat, zip_longest
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.read import QueueStats
 from sybline.telemetry.exposition import Family, label_text, write_family
+from sybline.telemetry.member_metrics import MachineReads
 from sybline.telemetry.queue_metrics import queue_labels
 
 _READER_SERIES_MAX: Final = 5_000  # Streams take turns, so one with many readers leaves the others their series.
@@ -34,7 +34,7 @@ class ReadCounts(NamedTuple):
     missed: Mapping[int, int]
 
 
-def write_streams(machine: StateMachine, queues: Iterable[QueueStats], counts: ReadCounts) -> str:
+def write_streams(machine: MachineReads, queues: Iterable[QueueStats], counts: ReadCounts) -> str:
     """Return the metrics in the text format."""
     vhosts, rows, lags = machine.vhost_names(), [], []
     streams = (each for each in queues if each.stream is not None and each.vhost in vhosts)
