@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import shutil
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
@@ -12,7 +13,7 @@ import pytest
 from tests.bench.peers import __main__, installing, page, paired, plans
 from tests.bench.peers.brokers import Node, Program
 from tests.bench.peers.figures import FIGURES
-from tests.bench.peers.fleet import Mark, flow_figures
+from tests.bench.peers.fleet import Mark, flow_figures, flow_rows
 from tests.bench.peers.table import Column, Kind, Row, write
 from tests.bench.report import Report
 
@@ -169,6 +170,42 @@ def test_names_narrow_a_plan_and_a_named_scenario_runs_on_every_named_broker() -
 def test_results_of_several_commands_add_up_and_new_values_replace_old_ones(tmp_path: Path) -> None:
     page.merge(tmp_path / "results", {(OURS, RATE): [1.0], (OURS, TIME): [2.0]})
     assert page.merge(tmp_path / "results", {(OURS, TIME): [3.0]}) == {(OURS, RATE): [1.0], (OURS, TIME): [3.0]}
+
+
+ROWS = [row for scenario in plans.SCENARIOS for row in scenario.rows if row.table not in page.ONLY_PRINTED]
+
+
+@pytest.fixture
+def pages(tmp_path: Path) -> list[Path]:
+    (tmp_path / "docs" / "internals").mkdir(parents=True)
+    names = {"docs/performance.md", *page.PAGES.values()}
+    return [Path(shutil.copy(installing.ROOT / name, tmp_path / name)) for name in names]
+
+
+def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Path, pages: list[Path]) -> None:
+    def lines() -> list[str]:
+        return [line for path in pages for line in path.read_text().splitlines()]
+
+    def prose(lines: list[str]) -> list[str]:
+        return [line for line in lines if not line.startswith(("|", page.MEASURED_ON))]
+
+    before = lines()
+    page.update_docs(tmp_path, "a test.", ROWS, {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS})
+    after = lines()
+    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS) + len(page.SUMMARY_TITLES)
+    assert after.count("Measured on a test.") == 1 + len({row.table for row in ROWS})
+    assert prose(after) == prose(before)
+    page.update_docs(tmp_path, "another machine.", ROWS, {(OURS, ROWS[0]): [5.0]})
+    assert lines() == after, "without a peer, a comparison stays"
+
+
+@pytest.mark.usefixtures("pages")
+def test_the_readme_gets_the_worst_row_and_sizing_the_cores_at_which_rabbitmq_draws_level(tmp_path: Path) -> None:
+    rabbitmq, rows = Column("RabbitMQ 4", "peer"), flow_rows("20 queues")
+    results = {(column, row): [6_000.0] for column in (OURS, OVER_AMQP, rabbitmq) for row in ROWS}
+    page.update_docs(tmp_path, "a test.", ROWS, results | {(rabbitmq, rows["members_us"]): [4_500.0]})
+    assert "**The worst row:** 20 queues: CPU of all members" in (tmp_path / "README.md").read_text()
+    assert "about **9.0 cores per node" in (tmp_path / "docs" / "sizing.md").read_text()
 
 
 def test_the_headline_has_only_tls() -> None:
