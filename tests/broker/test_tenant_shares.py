@@ -117,7 +117,7 @@ COUNTS: dict[str, tuple[str, Callable[[Tenant, str], Awaitable[None]], int]] = {
     "claims": ("CLAIMS_MAX", Tenant.add_claim, 0),
     "idempotency keys": ("IDEMPOTENCY_KEYS_MAX", Tenant.add_idempotency_key, 0),
     "consumers": ("AMQP_CONSUMERS_MAX", Tenant.add_consumer, 0),
-    "streams": ("LONG_CALLS_MAX", Tenant.add_stream, 0),
+    "streaming RPCs": ("LONG_CALLS_MAX", Tenant.add_stream, 0),
     "channels": ("AMQP_SHARED_CHANNELS", Tenant.add_channel, 1),
 }
 
