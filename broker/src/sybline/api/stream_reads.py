@@ -59,7 +59,7 @@ class _Cursor(NamedTuple):
 class _Poll:
     """A long poll, as a `TurnTaker`."""
 
-    is_behind = False
+    is_catching_up = False
 
     def __init__(self, number: int) -> None:
         self.number = number

@@ -1,6 +1,7 @@
 """A consumer of a stream. Adapters treat it like any other, but its leases are only a cursor in this member."""
 
 from collections.abc import AsyncIterator, Callable, Sequence
+from math import inf
 from typing import Final, NamedTuple
 
 from sybline import limits
@@ -54,7 +55,8 @@ class StreamReader(Consumer):
         self.read_offset = start.offset  # Behind the messages that the adapter has got, or that were filtered out.
         self.has_filter = bool(start.options.filters)
         self.missed = 0  # The messages that retention deleted before it had read them.
-        self.is_behind = False
+        self.is_catching_up = False
+        self._least_lag = inf  # Since it left the tail.
 
     # --- turns ---
     def offer(self) -> None:
@@ -74,8 +76,7 @@ class StreamReader(Consumer):
         taken = sum([each.count for each in deliveries])
         self.credit -= taken
         self.unacked += taken
-        now_ms = self._turns.now_ms() + self._machine().calendar.timer_offset_ms
-        self.is_behind = bool(deliveries) and deliveries[-1].entered_ms < now_ms - _TAIL_MS
+        self._track_lag(stream, deliveries)
         if deliveries:
             self._leases.append(deliveries)
         else:
@@ -84,6 +85,15 @@ class StreamReader(Consumer):
         if deliveries or self.missed > missed:
             self._on_change()
         return taken
+
+    def _track_lag(self, stream: StreamView, deliveries: Sequence[Retained]) -> None:
+        """Only reducing the lag is throttled. Otherwise, publishers could outrun a reader for ever."""
+        now_ms = self._turns.now_ms() + self._machine().calendar.timer_offset_ms
+        if deliveries and deliveries[-1].entered_ms < now_ms - _TAIL_MS:
+            lag = stream.next_offset - self._cursor
+            self.is_catching_up, self._least_lag = lag < self._least_lag, min(lag, self._least_lag)
+        else:
+            self.is_catching_up, self._least_lag = False, inf
 
     def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[Retained]:
         if self._cursor < stream.first_offset:

@@ -9,8 +9,8 @@ from sybline.delivery.streams.bodies import StreamBodies
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.machine import StateMachine
 
-_MESSAGE_S: Final = 8e-6  # About how long it takes to encode and send a message, and to take its ack.
-_RESTS: Final = 3  # While others commit, the readers of backlogs rest this many times as long as they have worked.
+_MESSAGE_S: Final = 20e-6  # About how long it takes to read and send a message with headers, and to take its ack.
+_SHARE: Final = 0.25  # Of the time, for the readers that catch up while others commit.
 _WINDOW_S: Final = 0.1
 _IDLE_ENTRIES: Final = 2  # Ticks and renewals add at most so many entries to a window of an idle cluster.
 
@@ -19,7 +19,7 @@ class TurnTaker(Protocol):
     """A reader."""
 
     number: int  # Of its stream.
-    is_behind: bool  # Its last messages were old ones.
+    is_catching_up: bool  # Its last turn had old messages, and reduced its lag.
 
     def take_turn(self, *, is_short: bool) -> int:
         """Take the next messages, and return how many."""
@@ -85,7 +85,7 @@ class ReaderTurns:
     def _run(self) -> None:
         due, self._due = self._due, {}
         for reader in due:
-            if reader.is_behind and self._has_contention():
+            if reader.is_catching_up and self._has_contention():
                 self._resting[reader] = None
             else:
                 reader.take_turn(is_short=False)
@@ -107,4 +107,4 @@ class ReaderTurns:
             del self._resting[reader]
             work_s = reader.take_turn(is_short=True) * _MESSAGE_S + self.bodies.decoding_s - self._charged_s
             self._charged_s = self.bodies.decoding_s
-            self._timer = asyncio.get_running_loop().call_later(min(_RESTS * work_s, _WINDOW_S), self._end_rest)
+            self._timer = asyncio.get_running_loop().call_later(min(work_s / _SHARE, _WINDOW_S), self._end_rest)

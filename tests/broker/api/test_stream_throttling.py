@@ -1,0 +1,34 @@
+"""While other clients are active, a reader of old messages is throttled, but never below the growth of its stream."""
+
+import asyncio
+
+import pytest
+
+from sybline.delivery.streams import turns as module
+from tests.support.api_server import Api
+from tests.support.python_client import connect
+from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.slow
+BACKLOG, GROWTH = 8_000, 3_000
+
+
+async def test_publishers_do_not_outrun_a_throttled_reader(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    turns = api.server.services.streams.turns
+    monkeypatch.setattr(turns, "_has_contention", lambda: True)
+    monkeypatch.setattr(module, "_SHARE", 1e-9)  # A rest lasts until the test ends it.
+    monkeypatch.setattr(module, "_WINDOW_S", 600)
+
+    async def offset_at_rest() -> int:
+        await wait_for(lambda: turns._resting, what="a throttled reader")
+        return next(iter(turns._resting))._cursor
+
+    async with connect(api) as broker:
+        await broker.create_queue("s", queue_type="stream")
+        await asyncio.gather(*(broker.publish("s", b"old") for _ in range(BACKLOG)))
+        api.log.advance(5)
+        async with broker.consume("s", start="first", prefetch=BACKLOG):
+            before = await offset_at_rest()
+            await asyncio.gather(*(broker.publish("s", b"new") for _ in range(GROWTH)))
+            turns._end_rest()
+            assert before + GROWTH <= await offset_at_rest() < BACKLOG
