@@ -22,6 +22,7 @@ PAGES = {  # of the tables that are not in docs/performance.md
     CAPACITY: "docs/sizing.md",
     CONNECTIONS: "docs/sizing.md",
     COST: "docs/internals/benchmarks.md",
+    streams.TABLE: "docs/streams.md",
 }
 SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
     "20 queues": "250 connections, one message at a time, 20 queues",
@@ -32,7 +33,7 @@ SUMMARY_TITLES = {  # The rows of the README, by their titles in the manual.
     "pipelined, 1 KiB": "Pipelined publishing",
     "consume and ack a backlog": "Consuming a backlog",
 }
-ONLY_PRINTED = {PYTHON, streams.TABLE}
+ONLY_PRINTED = {PYTHON}
 _LEFT_OUT = ("release", "unsafe")
 
 
@@ -47,7 +48,7 @@ def merge(path: Path, results: Results) -> Results:
 def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
     """Replace the figures for sizing, each table in which Sybline was measured beside a peer, and their summary.
 
-    A release, a peer that does not fsync, the Python clients and streams are left out.
+    A release, a peer that does not fsync and the Python clients are left out.
 
     Raises:
         ValueError: a page has no place for a table or for the machine.

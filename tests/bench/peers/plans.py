@@ -35,7 +35,7 @@ PLANS: dict[str, Plan] = {
         Part(("sybline", *OVER_AMQP), ("failover",), series=1),
         Part(("sybline",), ("consumers",), series=1),
     ),
-    "streams": (Part(COMPARED, ("streams",), series=1),),
+    "streams": (Part(COMPARED, ("streams",)),),
     "all": (
         Part(SYNCING, [each.name for each in (*FLOWS, CELERY)]),
         Part(BROKERS, [each.name for each in (*IN_GO, *IN_PYTHON)]),

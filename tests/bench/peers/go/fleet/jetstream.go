@@ -75,8 +75,15 @@ func findConsumer(streams jetstream.JetStream, queue string) (jetstream.Consumer
 	if *streamStart == "" {
 		return streams.Consumer(context.Background(), queue, durable)
 	}
-	policies := map[string]jetstream.DeliverPolicy{"first": jetstream.DeliverAllPolicy, "next": jetstream.DeliverNewPolicy}
-	return streams.OrderedConsumer(context.Background(), queue, jetstream.OrderedConsumerConfig{DeliverPolicy: policies[*streamStart]})
+	stream, err := streams.Stream(context.Background(), queue)
+	if err != nil {
+		return nil, err
+	}
+	// With DeliverNewPolicy, some of a hundred new consumers miss the first messages.
+	starts := map[string]uint64{"first": 1, "next": stream.CachedInfo().State.LastSeq + 1}
+	return stream.OrderedConsumer(context.Background(), jetstream.OrderedConsumerConfig{
+		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: starts[*streamStart],
+	})
 }
 
 func (jetStreamClient) consume(address, queue string, subscribed func(), handle func([]byte) bool) error {
