@@ -68,12 +68,15 @@ class JetStream:
         await wait_until(self._serves, what=f"{self.title} serves", deadline_s=START_S, poll_s=0.2)
 
     async def _serves(self) -> bool:
-        """Return whether a stream of three replicas can be made."""
+        """Return whether a stream of three replicas can be made, and reached through each server."""
         self._processes.check()
         if not all(map(listens, self._ports.values())):
             return False
         try:
             await self.create_queue("probe")
+            for name in self._ports:
+                async with self._context(self._url(name)) as context:
+                    await context.publish("probe", b"")
             await self.delete_queue("probe")
         except (NatsError, OSError):
             return False
