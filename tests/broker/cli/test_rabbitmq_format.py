@@ -27,6 +27,7 @@ vhosts:
       lazy: {type: classic, durable: false, arguments: {x-queue-type: classic, x-queue-mode: lazy, own: [1]}}
       tuned: {type: quorum, arguments: {x-queue-type: quorum, x-max-length: 5}, max_messages: 6}
       once: {type: classic, arguments: {x-queue-type: classic}, auto_delete: true}
+      events: {type: stream, arguments: {x-queue-type: stream}, retention_ms: 1500, retention_bytes: 1000}
       limited: {type: quorum, arguments: {x-queue-type: quorum}, defaults: {max_attempts: 21}, routing_keys: [a]}
     exchanges:
       later: {kind: topic, durable: false, delayed: true, arguments: {own: 1}, bindings: [{exchange: brief}]}

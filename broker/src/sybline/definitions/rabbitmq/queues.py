@@ -76,6 +76,8 @@ class ConvertedQueue:
         if stand_ins not in (None, self._queue.arguments):
             self.notes.append("its arguments were edited after the export, so its key `sybline` is not used")
             return
+        if self.kind == STREAM:  # Its retention is valid only together with its type.
+            own["type"] = STREAM
         try:
             self.entry = (self.entry if stand_ins is None else {}) | read_queue_entry("sybline", own)
         except InvalidDefinitions as error:
