@@ -112,3 +112,9 @@ async def test_a_stream_is_shown_browsed_and_exported(broker: sybline.Broker, ty
     assert (await typed(f"definitions apply {file}"))[0] == 0
     after = await broker.queue_info("s")
     assert (after.queue_type, after.options) == ("stream", before.options)
+
+
+async def test_a_redrive_from_a_stream_is_rejected(broker: sybline.Broker, typed: Typed) -> None:
+    await broker.create_queue("q", dead_letter_routing_key="s")
+    status, printed = await typed("queues redrive s --to q")
+    assert (status, "replay" in printed) == (1, True), printed

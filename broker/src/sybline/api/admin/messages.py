@@ -24,7 +24,7 @@ from sybline.state_machine.commands import PositionRange, Purge, Redrive
 from sybline.state_machine.labels import Label
 from sybline.state_machine.names import QueueKey, name_of
 from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, Peeked
-from sybline.state_machine.replies import Delivery, Moved, Rejected
+from sybline.state_machine.replies import Delivery, Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import streams_pb2
 
@@ -160,6 +160,8 @@ class MessageAdministration:
         if isinstance(before, Rejected):
             raise rejection_error(before)
         source = self._machine().queue(command.caller.key(command.queue))
+        if source is not None and source.stream is not None:
+            raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, command.queue, ("a redrive; replay it instead",)))
         there = before.count + (0 if source is None else source.ready)
         wanted, moved, after = min(count or there, there), before.count, 0
         ends_s, by_id = call.remaining_s() / 2, self._machine().redrives_by_id(command.caller.key(command.queue))
