@@ -27,7 +27,7 @@ def read_queue_arguments(queue: str, arguments: Mapping[str, Any]) -> dict[str, 
     """
     options: dict[str, Any] = {}
     for argument, given in arguments.items():
-        if given is None or argument in _WITHOUT_MEANING:
+        if given is None or (argument in _WITHOUT_MEANING and given != "stream"):
             continue
         if argument not in _OPTIONS:
             advice = "create the queue beforehand with `sybline queues create` and the options that it needs"

@@ -24,6 +24,7 @@ from sybline.celery.sharing import SharedBroker
 from sybline.client.blocking import BlockingBroker, BlockingMessage
 from sybline.client.consumer import PREFETCH_MAX
 from sybline.client.errors import BrokerError
+from sybline.client.queue_info import QueueInfo
 
 _GET_S: Final = 1.0  # Interval at which `basic_get` checks whether another consumer took the message.
 _tags = itertools.count(1)
@@ -122,7 +123,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
         """Delete a queue. With `if_unused` it stays, because the consumers of other processes are not known."""
         with self._shared.calling() as broker:
-            if not (if_unused or (if_empty and broker.queue_info(self._name(queue)).ready)):
+            if not (if_unused or (if_empty and _has_messages(broker.queue_info(self._name(queue))))):
                 broker.delete_queue(self._name(queue))
                 self._declared.forget(queue)
 
@@ -159,6 +160,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         declared = self._declared[queue]
         with self._using(queue) as broker:
             info = broker.queue_info(declared.name)
+            _reject_stream(queue, info, (60, 20), "Channel.basic_consume")
             if declared.holds_results and (info.options.expires_ms or 0) > results.ABANDONED_MS:
                 broker.update_queue(declared.name, expires_ms=results.ABANDONED_MS)
 
@@ -217,6 +219,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         """Lease one ready message. All unacked messages of a queue share one stream, which ends with the last ack."""
         with self._shared.calling() as broker:
             info = broker.queue_info(name)
+            _reject_stream(name, info, (60, 70), "Channel.basic_get")
             if info.options.auto_delete or (info.options.expires_ms and not info.ready):  # a fetch postpones expiry
                 return fetch(broker, name)
             if not info.ready:
@@ -291,3 +294,14 @@ def _create_topic_exchange(broker: BlockingBroker, exchange: str, pattern: str) 
             raise
         text = f"{pattern!r}: until all members run release 0.3.0, topic exchanges bind only whole routing keys and '#'"
         raise ChannelError(text, (50, 20), "Channel.queue_bind", "540") from error
+
+
+def _has_messages(info: QueueInfo) -> bool:
+    return bool(info.ready or info.offsets)
+
+
+def _reject_stream(queue: str, info: QueueInfo, method: tuple[int, int], method_name: str) -> None:
+    """Every worker would run every task of a stream, but none that was sent before it connected, or requeued."""
+    if info.offsets is not None:
+        text = f"queue {queue!r} is a stream, which this transport cannot read; use the Python client or amqp://"
+        raise ChannelError(text, method, method_name, "540")
