@@ -40,7 +40,9 @@ def read_options(given: streams_pb2.StreamOptions) -> ReadOptions:
     check_known_fields(given, "stream")
     start = read_start(given.start or "next", "start")
     try:
-        return ReadOptions(start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect)
+        return ReadOptions(
+            start, given.reader, frozenset(given.filters), given.match_unfiltered, given.reconnect, given.incarnation
+        )
     except ValueError as error:
         raise invalid("stream", "{}", Word(error)) from error
 

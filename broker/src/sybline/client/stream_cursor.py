@@ -55,6 +55,7 @@ class StreamCursor:
         """Record a response of a call on a stream, and return the call's total of missed messages."""
         if missed_before is None or self._next is None:
             self._next, missed_before = response.stream.start_offset, 0
+            self._options.incarnation = response.stream.incarnation
         if (missed := max(0, response.stream.missed - missed_before)) > 0:
             self.missed += missed
             log.warning("stream %r: retention deleted %d messages before this reader got them", queue, missed)

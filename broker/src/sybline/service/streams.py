@@ -61,7 +61,7 @@ class StreamOperations:
         Raises:
             CallError, SyblineError: it cannot start.
         """
-        stream = self.find(caller, name, Action.GET_MESSAGES)
+        stream = self.find(caller, name, Action.GET_MESSAGES, options.number)
         number, offset = stream.number, stream.seek(options.start, self._log.now_ms())
         if not options.name:
             if options.start.kind == "offset":  # It is told how many messages it has missed.

@@ -135,28 +135,32 @@ class ConsumeRequest(_message.Message):
     def __init__(self, queue: _Optional[str] = ..., credit: _Optional[int] = ..., done: _Optional[_Union[MessageRanges, _Mapping]] = ..., returned: _Optional[_Union[MessageRanges, _Mapping]] = ..., rejected: _Optional[_Union[MessageRanges, _Mapping]] = ..., return_delays_ms: _Optional[_Iterable[int]] = ..., credit_bytes: _Optional[int] = ..., keepalive: _Optional[bool] = ..., awaits_answer: _Optional[bool] = ..., subscription: _Optional[str] = ..., priority: _Optional[int] = ..., stream: _Optional[_Union[StreamOptions, _Mapping]] = ...) -> None: ...
 
 class StreamOptions(_message.Message):
-    __slots__ = ("start", "reader", "filters", "match_unfiltered", "reconnect")
+    __slots__ = ("start", "reader", "filters", "match_unfiltered", "reconnect", "incarnation")
     START_FIELD_NUMBER: _ClassVar[int]
     READER_FIELD_NUMBER: _ClassVar[int]
     FILTERS_FIELD_NUMBER: _ClassVar[int]
     MATCH_UNFILTERED_FIELD_NUMBER: _ClassVar[int]
     RECONNECT_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
     start: str
     reader: str
     filters: _containers.RepeatedScalarFieldContainer[str]
     match_unfiltered: bool
     reconnect: bool
-    def __init__(self, start: _Optional[str] = ..., reader: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., match_unfiltered: _Optional[bool] = ..., reconnect: _Optional[bool] = ...) -> None: ...
+    incarnation: int
+    def __init__(self, start: _Optional[str] = ..., reader: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., match_unfiltered: _Optional[bool] = ..., reconnect: _Optional[bool] = ..., incarnation: _Optional[int] = ...) -> None: ...
 
 class StreamProgress(_message.Message):
-    __slots__ = ("start_offset", "missed", "next_offset")
+    __slots__ = ("start_offset", "missed", "next_offset", "incarnation")
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
     start_offset: int
     missed: int
     next_offset: int
-    def __init__(self, start_offset: _Optional[int] = ..., missed: _Optional[int] = ..., next_offset: _Optional[int] = ...) -> None: ...
+    incarnation: int
+    def __init__(self, start_offset: _Optional[int] = ..., missed: _Optional[int] = ..., next_offset: _Optional[int] = ..., incarnation: _Optional[int] = ...) -> None: ...
 
 class MessageRanges(_message.Message):
     __slots__ = ("ids", "counts")

@@ -275,6 +275,7 @@ class ConsumeStream:
         if isinstance(consumer, StreamReader) and (consumer.missed != self._missed or consumer.has_filter):
             self._missed = response.stream.missed = consumer.missed
             response.stream.start_offset, response.stream.next_offset = consumer.start_offset, consumer.read_offset
+            response.stream.incarnation = consumer.number
         return response
 
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:

@@ -35,6 +35,7 @@ class ReadOptions:
     filters: frozenset[str] = frozenset()
     matches_unfiltered: bool = False
     is_reconnect: bool = False
+    number: int = 0  # Of the stream that `start` refers to, or 0 for whichever has the name.
 
     def __post_init__(self) -> None:
         most = limits.QUEUE_NAME_BYTES_MAX
