@@ -98,6 +98,9 @@ def test_the_api_server_accepts_the_manifest_strictly(api: KubernetesApi, names:
 
 @pytest.mark.parametrize("example", sorted(str(path.relative_to(EXAMPLES)) for path in EXAMPLES.rglob("*.yaml")))
 def test_the_api_server_accepts_every_example_strictly(api: KubernetesApi, names: Names, example: str) -> None:
+    for body in yaml.safe_load_all((EXAMPLES / example).read_text()):
+        if body["kind"] == "Pod" and (account := body["spec"].get("serviceAccountName")):  # A dry run creates none.
+            run(["kubectl", "-n", names.namespace, "create", "serviceaccount", account])
     run(["kubectl", "-n", names.namespace, "apply", *DRY, "-f", str(EXAMPLES / example)])
 
 
