@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from email.message import Message
 from urllib.parse import parse_qs, urlsplit
 
+from tests.support.stub_server import StubServer
+
 CUT, FLIP = "cut", "flip"  # The connection ends in the middle of the body; one bit of the body changes on the way.
 RESET = "reset"  # The connection ends without a response.
 ROLE_KEY_ID, ROLE_TOKEN = "ASIA-OF-THE-ROLE", "the-token-of-the-role"
@@ -32,7 +34,7 @@ class Request:
     body: bytes
 
 
-class FaultyS3(http.server.ThreadingHTTPServer):
+class FaultyS3(StubServer):
     """The bucket `backups`. It also is its own proxy, STS, and agent for pod identities at /credentials."""
 
     def __init__(self, host: str = "127.0.0.1", tls: ssl.SSLContext | None = None) -> None:

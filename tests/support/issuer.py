@@ -6,7 +6,7 @@ import ssl
 import threading
 from collections.abc import Callable, Mapping
 from functools import partial
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.support.certificates import Authority, write_material
+from tests.support.stub_server import StubServer
 from tests.support.waiting import wall_clock_s
 
 AUDIENCE = "sybline"
@@ -28,7 +29,7 @@ class Issuer:
         files = write_material(directory, authority.issue(identity=""), authority)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(files.certificate, files.key)
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), partial(_Handler, self))
+        self._server = StubServer(("127.0.0.1", 0), partial(_Handler, self))
         self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
         self.directory, self.ca_file = directory, files.ca
         self.url = f"https://127.0.0.1:{self._server.server_port}"

@@ -6,7 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 import pytest
@@ -15,6 +15,7 @@ from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rabbitmq.management import ManagementApi
 from tests.support.admin_cli import Typed
 from tests.support.rabbitmq_exports import WHOLE_BROKER
+from tests.support.stub_server import StubServer
 
 PASSWORD = "p@ss/word"
 QUEUES = [("/", "orders", 1200), ("staging", "jobs", 34), ("/", "clicks", 9), ("/", "mail", 0)]
@@ -60,7 +61,7 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def address() -> Iterator[str]:
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    with StubServer(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
         yield f"127.0.0.1:{server.server_port}"

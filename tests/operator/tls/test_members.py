@@ -6,7 +6,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
 from typing import Any
 
 import pytest
@@ -22,6 +22,7 @@ from sybline_operator.tls.material import CertificateId, Material, read_material
 from sybline_operator.tls.members import _SHOWN, Probe, probing_context
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
+from tests.support.stub_server import StubServer
 from tests.support.waiting import HANG_S
 
 HOST = "orders.shop.svc"
@@ -95,9 +96,7 @@ def member(serves: Material, metrics: str, *, status: int = 200, tls: bool = Tru
     address = free_address()
     with ExitStack() as stack:
         for port in (CLIENT_PORT, HTTP_PORT):
-            server = stack.enter_context(ThreadingHTTPServer((address, port), Handler))
-            server.daemon_threads = True
-            server.handle_error = lambda *_: None
+            server = stack.enter_context(StubServer((address, port), Handler))
             if tls:
                 server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
             thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
