@@ -126,7 +126,10 @@ async def compare_bulk(arguments: argparse.Namespace, setup: Setup, report: Repo
     ratios = defaultdict(list)
     async with aclosing(_clusters(arguments, setup, (OLD, DEFAULT))) as clusters:
         async for protocol, brokers in clusters:
-            for scenario in (each for each in IN_GO if each.name in BULK_ROWS):
+            scenarios = [each for each in IN_GO if each.name in BULK_ROWS]
+            # A first login can be late, and the other cluster would have the core to itself meanwhile.
+            await asyncio.gather(*(scenarios[0].measure(each, setup) for each in brokers.values()))
+            for scenario in scenarios:
                 async with asyncio.TaskGroup() as tasks:
                     runs = {side: tasks.create_task(scenario.measure(each, setup)) for side, each in brokers.items()}
                 for row, rate in runs[DEFAULT].result().items():

@@ -82,14 +82,21 @@ class _Batch:
         vhost = client.vhost()
         budget, has_header_routes = EntryBudget(vhost, client.login, is_marked=has_options), vhost.has_header_routes
         numbers: dict[tuple[str, str, bytes], int] = {}
+        target, stored = None, b""
         while waiting and self.bytes < bytes_max and len(rows) < rows_max:
             message = waiting[0]
-            (key, exchange), stored = message.target.destination, message.headers
-            may_matter = stored and (has_header_routes or has_copies(stored))
-            destination = exchange, key, vhost.routing_headers(key, exchange, stored) if may_matter else b""
-            if (not budget.spend(destination, 1) and rows) or message.target.moved_from:
+            if message.target is not target or message.headers is not stored:  # Neighbours often share both.
+                target, stored = message.target, message.headers
+                if target.moved_from:
+                    break
+                key, exchange = target.destination
+                may_matter = stored and (has_header_routes or has_copies(stored))
+                destination = exchange, key, vhost.routing_headers(key, exchange, stored) if may_matter else b""
+                number = None
+            if not budget.spend(destination, 1) and rows:
                 break
-            number = numbers.setdefault(destination, len(numbers))
+            if number is None:
+                number = numbers.setdefault(destination, len(numbers))
             self.key_numbers.append(number)
             self.messages.append(waiting.popleft())
             rows.append(EnqueueRun(number, 1, len(message.body)))
