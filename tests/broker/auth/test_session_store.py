@@ -422,7 +422,8 @@ async def test_the_documented_permissions_allow_a_write_to_a_slot_that_is_migrat
         slot = await command(source, "cluster", "keyslot", f"r:session:{TOKEN.hex()}")
         await command(source, "cluster", "addslotsrange", 0, 16_382)
         await command(target, "cluster", "addslots", 16_383)
-        bus_port = (await command(target, "config", "get", "cluster-port"))[b"cluster-port"]
+        setting = await command(target, "config", "get", "cluster-port")  # With RESP2, it is a list.
+        bus_port = setting[b"cluster-port"] if isinstance(setting, dict) else setting[1]
         await command(source, "cluster", "meet", *target.address, bus_port)
         async with asyncio.timeout(RECOVERS_S):
             for node in (source, target):
