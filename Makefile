@@ -168,10 +168,10 @@ fuzz-grpc: sync .venv-tools/.synced  ## fuzz whole connections of the nghttp2 en
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/fuzz/packages --require-hashes -r requirements/fuzz.txt
 	PYTHONPATH=build/fuzz/packages $(BIN)/python -m tests.grpc_fuzz -max_total_time=$(or $(SECONDS),180)
 
-# One worker more than there are cores, because these tests wait for processes.
+# One worker more than there are cores, because these tests wait for processes. The data of all would take over 25 GB.
 integration: sync  ## tests with real processes on loopback
 	$(BIN)/pytest -n $$(($(WORKERS) + 1)) --dist loadfile --no-loadscope-reorder -m integration --durations=10 \
-	  $(TESTS) tests/integration tests/support
+	  -o tmp_path_retention_policy=failed $(TESTS) tests/integration tests/support
 
 explore: sync  ## property tests with new random examples, ten times as many
 	$(BIN)/pytest -n $(WORKERS) -m "hypothesis and not integration" --hypothesis-profile=explore --durations=5 $(TESTS)
