@@ -263,6 +263,20 @@ async def test_after_the_death_of_the_master_sentinel_names_another_one(
             assert (await replica.info("replication"))["role"] == "master"
 
 
+async def until_topology_converges(tls: Tls, nodes: list[RedisServer]) -> None:
+    """Wait until all nodes of a Redis Cluster agree on each node's master and slots, which they learn by gossip."""
+
+    async def topology(node: RedisServer) -> frozenset[tuple[str, ...]]:
+        lines = (await tls.redis_cli("-p", str(node.port), "cluster", "nodes")).splitlines()
+        return frozenset((fields[0], fields[3], *fields[8:]) for fields in map(str.split, lines))
+
+    async with asyncio.timeout(RECOVERS_S):
+        while True:
+            if len({await topology(node) for node in nodes}) == 1:
+                return
+            await asyncio.sleep(0.1)
+
+
 @pytest.mark.usefixtures("redis_has_time")
 async def test_a_redis_cluster_of_six_serves_on_while_slots_move_and_after_the_death_of_a_master(
     tmp_path: Path, tls: Tls
@@ -300,6 +314,8 @@ async def test_a_redis_cluster_of_six_serves_on_while_slots_move_and_after_the_d
                 await store.look()
                 assert "maxmemory" in store.trouble
                 await tls.redis_cli("-p", str(node.port), "config", "set", "maxmemory", "0")
+            # A promoted replica claims only the slots that it knows of. Any other would keep the cluster down for good.
+            await until_topology_converges(tls, nodes)
             # A replica takes over only if it has had its master's data.
             assert await tls.redis_cli("-p", str(nodes[1].port), "wait", "1", "100000") == "1"
             for node in nodes:  # not before: a node that pauses for so long loses its slots
