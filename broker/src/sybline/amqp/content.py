@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.amqp.context import Client
-from sybline.amqp.intake import AmqpIntake
+from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
 from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
@@ -57,6 +57,7 @@ class Published(Struct, gc=False):
     headers: bytes  # See `service.header_sets`.
     delivery_options: DeliveryOptions
     body: bytes
+    held_bytes: int  # The memory that it takes.
 
 
 class ContentReader:
@@ -113,7 +114,8 @@ class ContentReader:
 
     def take(self, origin: Origin, tag: int, body: bytes) -> Published:
         """Return the message whose body `add` has returned."""
-        message = Published(origin, tag, self.target, self._headers, self._delivery_options, body)
+        held_bytes = len(body) + len(self._headers) + ITEM_OVERHEAD_BYTES
+        message = Published(origin, tag, self.target, self._headers, self._delivery_options, body, held_bytes)
         if self._held_bytes:
             self.reset()
         return message

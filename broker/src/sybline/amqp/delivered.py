@@ -55,8 +55,8 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
         if owner.no_ack:
             owner.note("ack", first, count)
         else:
-            for tag in numbers:
-                tags.unacked[tag] = owner, first + tag - numbers.start
+            for position, tag in enumerate(numbers, first):
+                tags.unacked[tag] = owner, position
     return b"".join(chunks)
 
 

@@ -6,8 +6,9 @@ producer row in the state. A message whose outcome is unknown is never nacked: t
 
 import asyncio
 from collections import Counter, deque
+from collections.abc import Sequence
 from functools import partial
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Final
 
 from msgspec import structs
@@ -15,13 +16,13 @@ from msgspec import structs
 from sybline import limits
 from sybline.amqp.content import Published
 from sybline.amqp.context import Client
-from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, AmqpIntake
+from sybline.amqp.intake import AmqpIntake
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.frames import append_message
 from sybline.amqp_codec.method_codec import encode_method
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.consumer import RETRY_S
-from sybline.delivery.in_flight import LARGE_BYTES
+from sybline.delivery.in_flight import LARGE_BYTES, Holder, Reservation
 from sybline.delivery.publish_batch import EntryBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
@@ -39,20 +40,16 @@ _NACKED: Final = (*WITHOUT_ROOM, Reason.VHOST_FULL, Reason.ROUTES_CHANGED)
 _UNROUTABLE: Final = (Reason.UNROUTABLE, Reason.KEY_NOT_FOUND)
 
 
-def held_bytes(message: Published) -> int:
-    """Return the memory that a waiting message takes."""
-    return len(message.body) + len(message.headers) + ITEM_OVERHEAD_BYTES
-
-
 class _Batch:
     """The messages of one command."""
 
-    __slots__ = ("bytes", "command", "key_numbers", "messages")
+    __slots__ = ("bytes", "command", "key_numbers", "memory", "messages")
 
     def __init__(self, client: Client, waiting: deque[Published]) -> None:
         """Take as many messages as one batch can hold."""
         self.messages: list[Published]
         self.key_numbers: list[int]  # Of each message.
+        self.memory: Reservation | None = None  # A large batch holds it during its first attempt.
         if waiting[0].target.moved_from:
             self._take_moved(client, waiting)
         elif len(waiting) == 1:
@@ -63,7 +60,7 @@ class _Batch:
     def _take_only(self, client: Client, message: Published) -> None:
         """Take the message of a client that waits for each confirm. It needs no estimate of its cost."""
         key, exchange = message.target.destination
-        self.messages, self.key_numbers, self.bytes = [message], [0], held_bytes(message)
+        self.messages, self.key_numbers, self.bytes = [message], [0], message.held_bytes
         rows, body = (EnqueueRun(0, 1, len(message.body)),), memoryview(message.body)
         headers, delivery_options = (
             (message.headers,),
@@ -75,15 +72,15 @@ class _Batch:
 
     def _take_many(self, client: Client, waiting: deque[Published]) -> None:
         self.messages, self.key_numbers, self.bytes = [], [], 0
-        rows: list[EnqueueRun] = []
+        starts: list[int] = []
         takes_turns = client.context.gate.publisher.turns.has_neighbours(client.login.vhost)
         bytes_max, rows_max = (WINDOW_BYTES, WINDOW_MESSAGES) if takes_turns else (_BATCH_BYTES, _BATCH_MESSAGES_MAX)
         has_options = any(each.delivery_options is not NO_DELIVERY_OPTIONS for each in islice(waiting, rows_max))
         vhost = client.vhost()
         budget, has_header_routes = EntryBudget(vhost, client.login, is_marked=has_options), vhost.has_header_routes
         numbers: dict[tuple[str, str, bytes], int] = {}
-        target, stored = None, b""
-        while waiting and self.bytes < bytes_max and len(rows) < rows_max:
+        target, stored, options, size = None, b"", None, 0
+        for taken in range(min(len(waiting), rows_max)):
             message = waiting[0]
             if message.target is not target or message.headers is not stored:  # Neighbours often share both.
                 target, stored = message.target, message.headers
@@ -93,16 +90,19 @@ class _Batch:
                 may_matter = stored and (has_header_routes or has_copies(stored))
                 destination = exchange, key, vhost.routing_headers(key, exchange, stored) if may_matter else b""
                 number = None
-            if not budget.spend(destination, 1) and rows:
+            if not budget.spend(destination, 1) and taken:
                 break
-            if number is None:
+            if number is None or len(message.body) != size or message.delivery_options is not options:
                 number = numbers.setdefault(destination, len(numbers))
+                size, options = len(message.body), message.delivery_options
+                starts.append(taken)
             self.key_numbers.append(number)
             self.messages.append(waiting.popleft())
-            rows.append(EnqueueRun(number, 1, len(message.body)))
-            self.bytes += held_bytes(message)
+            self.bytes += message.held_bytes
+            if self.bytes >= bytes_max:
+                break
         exchanges, keys, _ = zip(*numbers, strict=True)
-        self._build(client, keys, exchanges, rows, has_options=has_options)
+        self._build(client, keys, exchanges, starts, has_options=has_options)
 
     def _take_moved(self, client: Client, waiting: deque[Published]) -> None:
         """Take moved messages for one queue. Only neighbours share a key number, so the queue fills in order."""
@@ -117,13 +117,10 @@ class _Batch:
             if origin not in origins[-1:]:
                 origins.append(origin)
             self.key_numbers.append(len(origins) - 1)
-            self.bytes += held_bytes(waiting[0])
+            self.bytes += waiting[0].held_bytes
             self.messages.append(waiting.popleft())
-        rows = [
-            EnqueueRun(number, 1, len(each.body)) for number, each in zip(self.key_numbers, self.messages, strict=True)
-        ]
         keys, exchanges, _ = zip(*origins, strict=True)
-        self._build(client, keys, exchanges, rows, has_options=True)
+        self._build(client, keys, exchanges, range(len(self.messages)), has_options=True)
         self.command = EnqueueMoved(**structs.asdict(self.command), queue=destination[0])
 
     def _build(
@@ -131,13 +128,16 @@ class _Batch:
         client: Client,
         keys: tuple[str, ...],
         exchanges: tuple[str, ...],
-        rows: list[EnqueueRun],
+        starts: Sequence[int],
         *,
         has_options: bool,
     ) -> None:
-        bodies = memoryview(b"".join([each.body for each in self.messages]))
-        headers = [each.headers for each in self.messages]
-        delivery_options = [each.delivery_options for each in self.messages] if has_options else ()
+        """`starts` has the first message of each row. The messages of a row differ only in their bodies' content."""
+        messages, bounds = self.messages, pairwise([*starts, len(self.messages)])
+        rows = [EnqueueRun(self.key_numbers[at], end - at, len(messages[at].body)) for at, end in bounds]
+        bodies = memoryview(b"".join([each.body for each in messages]))
+        headers = [messages[at].headers for at in starts]
+        delivery_options = [messages[at].delivery_options for at in starts] if has_options else ()
         self.command = build_batch(
             client.login, keys, rows, bodies, exchanges=exchanges, headers=headers, delivery_options=delivery_options
         )
@@ -161,7 +161,7 @@ class AmqpPublisher:
         """Queue a message. Call `flush` after the last one."""
         self._waiting.append(message)
         self._added += 1
-        self._intake.waiting_bytes += held_bytes(message)
+        self._intake.waiting_bytes += message.held_bytes
 
     async def wait_until_stored(self) -> None:
         """Return once the messages added so far are stored or rejected. If that fails, the connection closes."""
@@ -177,13 +177,20 @@ class AmqpPublisher:
             return
         self._is_busy = True
         batch = _Batch(self._client, self._waiting)
+        if is_large := batch.bytes > LARGE_BYTES:
+            batch.memory = self._publisher.memory.try_reserve(self._holder, batch.bytes)
         try:
-            if batch.bytes <= LARGE_BYTES:
+            if batch.memory or not is_large:
                 self._publisher.publish(batch.command, partial(self._on_first_outcome, batch))
                 return
         except PublishBlocked:
-            pass  # It waits below.
+            if batch.memory:  # It waits below, without the memory.
+                batch.memory.release()
         self._client.spawn(self._store_with_retries(batch))
+
+    @property
+    def _holder(self) -> Holder:
+        return self._context.api_context.holder(self._client.login)
 
     def close(self) -> None:
         """Drop the messages that are not proposed yet. None of them was confirmed."""
@@ -191,6 +198,8 @@ class AmqpPublisher:
         self._is_closed = True
 
     def _on_first_outcome(self, batch: _Batch, outcome: Outcome) -> None:
+        if batch.memory:
+            batch.memory.release()
         if self._is_closed:
             return
         if isinstance(outcome, NotApplied):
@@ -213,9 +222,9 @@ class AmqpPublisher:
             await asyncio.sleep(RETRY_S)
 
     async def _store(self, batch: _Batch) -> Outcome:
-        deadline_s, holder = limits.CALL_DEADLINE_S_DEFAULT, self._context.api_context.holder(self._client.login)
+        deadline_s = limits.CALL_DEADLINE_S_DEFAULT
         try:
-            with await self._publisher.memory.reserve(holder, batch.bytes, within_s=deadline_s):
+            with await self._publisher.memory.reserve(self._holder, batch.bytes, within_s=deadline_s):
                 return await self._publisher.store(batch.command, deadline_s)
         except SyblineError as error:
             return error

@@ -8,7 +8,7 @@ from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import Published
 from sybline.amqp.intake import AmqpIntake
-from sybline.amqp.publisher import AmqpPublisher, held_bytes
+from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.tags import Unsettled
 
 
@@ -24,7 +24,7 @@ class Transaction:
 
     def add_message(self, message: Published) -> None:
         self._messages.append(message)
-        self._intake.add_incomplete(held_bytes(message))
+        self._intake.add_incomplete(message.held_bytes)
 
     def add_verdict(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
         if taken:
@@ -32,7 +32,7 @@ class Transaction:
 
     def _take_messages(self) -> list[Published]:
         messages, self._messages = self._messages, []
-        self._intake.incomplete_bytes -= sum(map(held_bytes, messages))
+        self._intake.incomplete_bytes -= sum(each.held_bytes for each in messages)
         return messages
 
     async def commit_messages(self) -> None:
