@@ -24,6 +24,7 @@ from sybline.storage.cold.cold_file import (
     parse_cold_name,
     parse_sidecar_name,
     scan_rewritten,
+    verify_records,
 )
 from sybline.storage.cold.cold_store import SegmentRanges
 from sybline.storage.errors import CorruptData
@@ -163,6 +164,16 @@ def verify_alone(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdN
     place = path / str(name)
     with contextlib.closing(files.open(place)) as file:
         scan_rewritten(file, place, name, load_cold_header(file, place, owner, name))
+
+
+def verify_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
+    """Verify a cold file of a snapshot, with every record that its sidecar describes.
+
+    Raises:
+        CorruptData: the file is damaged, or does not match its name.
+    """
+    cold = open_cold(files, path, owner, name, partial(_rebuild, files, path, owner, True))
+    verify_records(files, cold, cold.first_record, cold.length)
 
 
 def _rebuild(files: ReadableFiles, path: Path, owner: FileOwner, complete: bool, sequence: int) -> ColdFile:

@@ -3,18 +3,24 @@
 The receiver writes the files into a new generation, beside the one in use, and verifies all of them. Then `CURRENT` is
 switched to the new generation. After a crash before that, the old generation is unchanged, and the next start removes
 the new one.
+
+A thread syncs and verifies the complete files while later ones arrive, so that little remains after the last byte.
 """
 
+import contextlib
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
 from sybline.storage.checkpoints.checkpoint import SavedState
-from sybline.storage.cold.cold_file import ColdFile
+from sybline.storage.cold.cold_file import ColdFile, ColdName, parse_sidecar_name
+from sybline.storage.cold.cold_store import Work
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
-from sybline.storage.files import File, Files
-from sybline.storage.generation import is_kept_name
+from sybline.storage.files import NO_SPACE, File, Files
+from sybline.storage.generation import is_kept_name, verify_cold
 from sybline.storage.identity import FileOwner
 from sybline.storage.incremental import complete_generation
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
@@ -80,6 +86,10 @@ class Installation:
         self._file: File | None = None
         self._at = 0  # offset in the current file
         self._left = 0
+        self._begun: deque[Path] = deque()  # the files that `next_work` has not taken; the last one is being written
+        self._is_working = False
+        self._verified_cold: set[ColdName] = set()
+        self._disk_error: OSError | None = None  # of a full disk; a second sync would not report it again
         self._verified: Verified | None = None
         self._is_open = True
         files.make_directory(path)
@@ -101,6 +111,7 @@ class Installation:
         """
         if offset != self.received or offset + len(data) > self.total_bytes or not self._is_open:
             raise LogRangeError(f"{len(data)} bytes at {offset}, received are {self.received}")
+        self._check_disk()
         self.received += len(data)
         rest = data
         if self._header is None:
@@ -144,6 +155,7 @@ class Installation:
         if self._parts:
             path, self._left = self._parts.pop()
             self._file, self._at = self._files.create(path), 0
+            self._begun.append(path)
 
     def _write_file_part(self, data: bytes) -> bytes:
         """Write to the current file, and return the bytes that belong to the next one."""
@@ -157,6 +169,36 @@ class Installation:
         self._left -= len(part)
         return data[len(part) :]
 
+    def next_work(self) -> Work | None:
+        """Return the job for the next complete file, unless one is running. It must end before `run_verify` begins."""
+        if self._is_working or len(self._begun) <= 1:
+            return None
+        self._is_working = True
+        return Work(partial(self._sync_and_verify, self._begun.popleft()), self._end_work)
+
+    def _sync_and_verify(self, path: Path) -> None:
+        if not self._is_open or self.received == self.total_bytes:  # `run_verify` does the rest
+            return
+        try:
+            with contextlib.closing(self._files.open(path, writable=True)) as file:
+                file.sync()
+            # A sidecar follows its cold file. The files of an incremental snapshot get other names later.
+            if self.base == NO_ENTRY and (name := parse_sidecar_name(path.name)) is not None:
+                with contextlib.suppress(CorruptData):  # `run_verify` then reads the file again, and reports it
+                    verify_cold(self._files, self.path, self._owner, name)
+                    self._verified_cold.add(name)
+        except OSError as error:
+            if error.errno not in NO_SPACE:
+                raise
+            self._disk_error = error
+
+    def _end_work(self) -> None:
+        self._is_working = False
+
+    def _check_disk(self) -> None:
+        if self._disk_error is not None:
+            raise self._disk_error
+
     def run_verify(self) -> None:
         """Make the files durable and verify all of them, as a start does. May run in a thread, before `finish`.
 
@@ -166,6 +208,7 @@ class Installation:
         """
         if self._header is None or self.received != self.total_bytes or self._left or self._parts:
             raise BadSnapshot(f"{self.received} of {self.total_bytes} bytes were received")
+        self._check_disk()
         if self._file is not None:
             self._file.close()
             self._file = None
@@ -174,7 +217,9 @@ class Installation:
                 complete_generation(self._files, self.path, self._owner, self._header, self._reused)
             elif self.base != NO_ENTRY:
                 raise BadSnapshot(f"this member cannot build on entry {self.base.log_index}")
-            self._verified = verify_received(self._files, self.path, self._owner, index=self.index, term=self.term)
+            self._verified = verify_received(
+                self._files, self.path, self._owner, index=self.index, term=self.term, verified=self._verified_cold
+            )
         except CorruptData as error:
             raise BadSnapshot(str(error)) from error
 

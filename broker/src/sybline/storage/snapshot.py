@@ -11,7 +11,7 @@ import contextlib
 import errno
 import struct
 from bisect import bisect_right
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 from itertools import accumulate
 from pathlib import Path
@@ -21,7 +21,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, SavedState
 from sybline.storage.checkpoints.checkpoint_store import load_saved
-from sybline.storage.cold.cold_file import ColdFile, verify_records
+from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
 from sybline.storage.errors import BadSnapshot, LogRangeError
 from sybline.storage.files import File, Files, ReadableFiles
 from sybline.storage.generation import Recovered, recover_generation
@@ -236,8 +236,12 @@ def recover_snapshot(files: ReadableFiles, path: Path, owner: FileOwner, *, inde
     return recovered
 
 
-def verify_received(files: Files, path: Path, owner: FileOwner, *, index: int, term: int) -> Verified:
+def verify_received(
+    files: Files, path: Path, owner: FileOwner, *, index: int, term: int, verified: Container[ColdName] = ()
+) -> Verified:
     """Make the files of a snapshot durable, verify every record, and open them as a generation.
+
+    `verified` names the files that have passed `verify_cold`.
 
     Raises:
         CorruptData, BadSnapshot: they are damaged, or are not a snapshot as of this entry.
@@ -249,7 +253,7 @@ def verify_received(files: Files, path: Path, owner: FileOwner, *, index: int, t
     files.sync_directory(path.parent)
     recovered = recover_snapshot(files, path, owner, index=index, term=term)
     for cold in recovered.cold:
-        if cold.has_sidecar:  # the others were just read to find their records
+        if cold.has_sidecar and cold.name not in verified:  # those without one were just read to find their records
             verify_records(files, cold, cold.first_record, cold.length)
     with contextlib.ExitStack() as undo:
         state = load_saved(files, path, owner, index)

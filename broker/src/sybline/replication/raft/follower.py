@@ -249,6 +249,8 @@ class Follower:
                 return 0
             if installation.base != NO_ENTRY and self._core.journal.is_full:  # the switch would free no segment
                 raise OSError(errno.ENOSPC, "there is no room for the log after an incremental snapshot")
+            if (work := installation.next_work()) is not None:
+                self._core.start_file_work(work.run, work.done)
         return installation.received
 
     def _take_over(self, installation: Installation) -> bool:

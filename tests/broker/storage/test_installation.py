@@ -1,0 +1,94 @@
+"""The files of a full snapshot are synced and verified while later ones arrive, and no fault gets lost that way."""
+
+import errno
+from unittest import mock
+
+import pytest
+
+from sybline.storage.journal import BadSnapshot, Installation
+from tests.simulation.disk import SimulatedFile
+from tests.support.journal_pair import JournalPair
+
+CHUNK_BYTES = 500
+
+
+@pytest.fixture
+def pair() -> JournalPair:
+    pair = JournalPair(seed=1)
+    for _ in range(4):
+        pair.commit(25, term=1, missed=True)
+    pair.follower.set_vote(1, None)
+    return pair
+
+
+def receive(pair: JournalPair, *, share: float = 1.0, runs_jobs: bool = True) -> Installation:
+    snapshot = pair.leader.open_snapshot()
+    installation = pair.follower.begin_install(
+        snapshot.index, snapshot.term, snapshot.total_bytes, snapshot.snapshot_id
+    )
+    while installation.received < share * snapshot.total_bytes:
+        installation.write(installation.received, snapshot.read(installation.received, CHUNK_BYTES))
+        while runs_jobs and (work := installation.next_work()):
+            work.run()
+            work.done()
+    snapshot.close()
+    return installation
+
+
+def test_most_bytes_are_not_read_again_after_the_last_chunk(pair: JournalPair) -> None:
+    installation = receive(pair)
+    with mock.patch.object(SimulatedFile, "read_at", autospec=True, side_effect=SimulatedFile.read_at) as read_at:
+        installation.run_verify()
+    assert sum(call.args[2] for call in read_at.call_args_list) < installation.total_bytes / 2
+    installation.finish(lambda _state: None)
+    pair.restart(power=True)
+    assert (pair.follower.last, pair.wrong_bodies()) == (100, [])
+
+
+def test_a_damaged_body_in_an_early_file_rejects_the_snapshot(pair: JournalPair) -> None:
+    span = pair.leader.span(3)
+    data = bytearray(pair.disks[1].peek(span.path))
+    data[span.start + 50] ^= 1
+    pair.disks[1].poke(span.path, bytes(data))
+    with pytest.raises(BadSnapshot, match="damaged"):
+        receive(pair).finish(lambda _state: None)
+    assert pair.follower.last == 0
+
+
+def test_a_sync_that_fails_on_a_full_disk_ends_the_transfer_and_not_the_member(pair: JournalPair) -> None:
+    installation = receive(pair, share=0.5, runs_jobs=False)
+    with mock.patch.object(SimulatedFile, "sync", side_effect=OSError(errno.ENOSPC, "no space")):
+        installation.next_work().run()
+    with pytest.raises(OSError, match="no space"):
+        installation.write(installation.received, b"x")
+
+
+def test_a_sync_that_fails_while_the_last_chunk_arrives_rejects_the_snapshot(pair: JournalPair) -> None:
+    installation = receive(pair, share=0.5, runs_jobs=False)
+    rest = pair.leader.open_snapshot().read(installation.received, installation.total_bytes)
+
+    def fail_late() -> None:
+        installation.write(installation.received, rest)
+        raise OSError(errno.ENOSPC, "no space")
+
+    with mock.patch.object(SimulatedFile, "sync", side_effect=fail_late):
+        installation.next_work().run()
+    with pytest.raises(OSError, match="no space"):
+        installation.run_verify()
+
+
+def test_any_other_disk_error_fails_the_job(pair: JournalPair) -> None:
+    installation = receive(pair, share=0.5, runs_jobs=False)
+    pair.disks[2].faults.sync_error = 1.0
+    with pytest.raises(OSError, match="input/output error"):
+        installation.next_work().run()
+
+
+def test_one_job_runs_at_a_time_and_leaves_an_abandoned_snapshot_alone(pair: JournalPair) -> None:
+    installation = receive(pair, share=0.5, runs_jobs=False)
+    work = installation.next_work()
+    assert installation.next_work() is None
+    installation.abandon()
+    steps = pair.disks[2].steps
+    work.run()
+    assert pair.disks[2].steps == steps
