@@ -1,5 +1,6 @@
 """The sending half of the product's transport, over the simulated network."""
 
+from sybline.state_machine import versions
 from tests.simulation.host import Host
 
 
@@ -17,3 +18,6 @@ class Wire:
 
     def unsent_bytes(self, _peer: int) -> int:
         return 0
+
+    def known_state_version(self, _peer: int) -> int:
+        return versions.KNOWN

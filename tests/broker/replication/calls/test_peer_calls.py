@@ -22,6 +22,7 @@ from sybline.replication.raft.messages import (
     AlarmReport,
     Append,
     BadFrame,
+    FlushRequest,
     Message,
     Obstacle,
     Propose,
@@ -57,6 +58,7 @@ class FakeNode:
         self.error: BaseException | None = None
         self.is_news = True
         self.is_lingering = False
+        self.group_commit = GroupCommit(1.0, iter(range(100)).__next__)  # The event loop is always busy.
 
     def receive(self, peer: int, message: Message) -> bool:
         if self.error is not None:
@@ -86,6 +88,7 @@ class FakeWire:
         self.connected = {PEER, 3}
         self.sent: list[tuple[int, Message]] = []
         self.unsent = 0
+        self.version = 5
 
     def send(self, peer: int, kind: int, body: bytes) -> bool:
         self.sent.append((peer, decode(kind, body)))
@@ -96,6 +99,9 @@ class FakeWire:
 
     def unsent_bytes(self, peer: int) -> int:
         return self.unsent
+
+    def known_state_version(self, peer: int) -> int:
+        return self.version
 
 
 class Bench:
@@ -296,6 +302,31 @@ def test_commands_wait_at_a_busy_follower_for_the_reply_to_its_last_batch(bench:
     bench.answer(1)
     bench.turn()
     assert len(bench.wire.sent) == 3
+
+
+@pytest.mark.parametrize(("version", "notice"), [(4, []), (5, [FlushRequest])], ids=["release 0.4.0", "later"])
+def test_only_an_urgent_batch_asks_for_a_flush_if_the_leader_knows_that(
+    bench: Bench, version: int, notice: list
+) -> None:
+    bench.wire.version = version
+    bench.lead(PEER)
+    bench.route.expect_proposal(is_urgent=True)
+    bench.propose_in_one_turn(2)
+    bench.propose()
+    bench.turn(after_s=1)
+    assert [type(message) for _, message in bench.wire.sent] == [Propose, Propose, *notice, Propose]
+
+
+def test_a_flush_request_ends_the_linger_of_the_commands_before_it(bench: Bench) -> None:
+    commit = bench.node.group_commit
+    commit.on_flush(10, 0.0, in_flight=0)
+    bench.frame(FlushRequest())
+    commit.on_proposal(in_flight=1)
+    assert commit.should_linger(0.1, in_flight=1)
+    wakes = bench.wakes
+    bench.frame(FlushRequest())
+    assert bench.wakes > wakes
+    assert not commit.should_linger(0.2, in_flight=1)
 
 
 def test_commands_that_gather_when_the_leader_changes_leave_once_for_the_next_one(bench: Bench) -> None:

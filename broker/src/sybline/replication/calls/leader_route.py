@@ -19,6 +19,7 @@ from sybline.replication.counters import Counters
 from sybline.replication.interface import NoteHook
 from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import (
+    FlushRequest,
     Message,
     Obstacle,
     Propose,
@@ -28,6 +29,7 @@ from sybline.replication.raft.messages import (
 )
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine.commands import AnyCommand
+from sybline.state_machine.versions import FLUSH_REQUESTS
 
 
 class Wire(Protocol):
@@ -38,6 +40,8 @@ class Wire(Protocol):
     def is_connected(self, peer: int) -> bool: ...
 
     def unsent_bytes(self, peer: int) -> int: ...
+
+    def known_state_version(self, peer: int) -> int: ...
 
 
 def send_message(wire: Wire, peer: int, message: Message) -> bool:
@@ -254,11 +258,13 @@ class LeaderRoute:
             return
         proposed = self._group_commit.waiting  # counts callers, not the batches that `before_forward` makes of them
         self._before_forward()
-        pending = self._pending
+        pending, is_urgent = self._pending, self._group_commit.is_urgent
         self.forget_commands()
         if pending and self.leader is not None:
             for payload in pending:
                 send_message(self._wire, self.leader, Propose(payload))
+            if is_urgent and self._wire.known_state_version(self.leader) >= FLUSH_REQUESTS:
+                send_message(self._wire, self.leader, FlushRequest())
             self._group_commit.on_flush(proposed, now_s, in_flight=max(0, callers - proposed))
 
     def forget_commands(self) -> None:

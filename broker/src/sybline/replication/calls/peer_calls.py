@@ -20,6 +20,7 @@ from sybline.replication.raft.messages import (
     AlarmReport,
     BadFrame,
     ClockReport,
+    FlushRequest,
     LeaderCall,
     LeaderResponse,
     Message,
@@ -146,6 +147,8 @@ class PeerCalls:
                 self._node.on_caller_waiting(peer)
                 self._intake.forwarded(peer, message.payload)
                 return not self._node.is_lingering
+            case FlushRequest():
+                self._node.group_commit.end_linger()
             case ProposeRejected():
                 if message.origin == self._proposals.origin:
                     self._proposals.rejected(message.sequence, overload_of(peer, message.obstacle))

@@ -38,6 +38,7 @@ class GroupCommit:
         "_work_s",
         "_worked_s",
         "is_lingering",
+        "is_urgent",
         "wait_s",
         "waiting",
     )
@@ -48,6 +49,7 @@ class GroupCommit:
         self._work_s = work_s
         self._cpu_s = cpu_s
         self.is_lingering = False  # whether the pending proposals are lingering
+        self.is_urgent = False  # whether one of them must not linger
         self.waiting = 0  # number of pending proposals
         self._ends_s = -math.inf  # when they are flushed at the latest
         self._cpu_ends_s = 0.0  # the same in CPU time
@@ -68,9 +70,14 @@ class GroupCommit:
         if in_flight:
             self._arrived_in_flight += 1
         if is_urgent:
-            self.is_lingering, self._ends_s = False, -math.inf
+            self.end_linger()
         elif not self._expects_more(in_flight):
             self.is_lingering = False  # all expected callers have proposed
+
+    def end_linger(self) -> None:
+        """Make the pending proposals urgent, if there are any."""
+        if self.waiting:
+            self.is_lingering, self.is_urgent, self._ends_s = False, True, -math.inf
 
     def _expects_more(self, in_flight: int) -> bool:
         return in_flight > 0 or self.waiting < self._expected
@@ -87,7 +94,7 @@ class GroupCommit:
 
     def end(self) -> None:
         """Record that no proposal is pending any more."""
-        self.is_lingering = False
+        self.is_lingering = self.is_urgent = False
         self.waiting = 0
 
     def on_flush(self, commands: int, now_s: float, *, in_flight: int) -> None:

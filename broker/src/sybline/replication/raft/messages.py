@@ -119,6 +119,10 @@ class Propose(Struct, frozen=True):
     payload: bytes
 
 
+class FlushRequest(Struct, frozen=True):
+    """The commands that the sender has just forwarded are urgent, so the leader does not linger (ADR-0031)."""
+
+
 class Obstacle(IntEnum):
     """Why a leader definitely does not append a command. Older members treat all but the first as TOO_MANY."""
 
@@ -186,7 +190,14 @@ RaftMessage: TypeAlias = (
     | TimeoutNow
 )
 ClientMessage: TypeAlias = (
-    Propose | ProposeRejected | ReadIndexRequest | ReadIndexReply | AlarmReport | LeaderCall | LeaderResponse
+    Propose
+    | FlushRequest
+    | ProposeRejected
+    | ReadIndexRequest
+    | ReadIndexReply
+    | AlarmReport
+    | LeaderCall
+    | LeaderResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
 
@@ -214,6 +225,7 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (33, struct.Struct("<QQB"), ProposeRejected),
     (36, struct.Struct("<??"), AlarmReport),
     (39, struct.Struct("<q"), ClockReport),
+    (40, struct.Struct(""), FlushRequest),
 )
 _APPEND_KIND: Final = 20
 _CHUNK_KIND: Final = 22
