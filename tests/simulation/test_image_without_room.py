@@ -118,6 +118,16 @@ def test_a_window_of_chunks_is_in_flight_and_a_slow_link_gets_none_twice(stage: 
     assert [chunk.offset for chunk in pass_heartbeats(stage, 1) if chunk.data] == [300, 600]
 
 
+def test_complete_files_are_synced_while_later_ones_arrive(stage: Stage) -> None:
+    disk = stage.disks[BEHIND]
+    pass_heartbeats(stage, 4)
+    received, total = stage.nodes[BEHIND].snapshot_progress
+    assert 0 < received < total
+    syncs = disk.syncs
+    stage.finish_background(BEHIND)
+    assert disk.syncs > syncs
+
+
 def test_a_transfer_resumes_where_the_connection_broke(stage: Stage) -> None:
     pass_heartbeats(stage, 2)
     received, total = stage.nodes[BEHIND].snapshot_progress
@@ -187,8 +197,9 @@ def test_a_disk_that_is_full_when_the_snapshot_is_verified_loses_only_the_snapsh
     no_space = OSError(errno.ENOSPC, "No space left on device")
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND)
-    with mock.patch("sybline.storage.snapshot.adopt_tail", side_effect=no_space):
-        assert stage.finish_background(BEHIND) == 1
+    with mock.patch("sybline.storage.snapshot.adopt_tail", side_effect=no_space) as adopt_tail:
+        stage.finish_background(BEHIND)
+    adopt_tail.assert_called_once()
     assert stage.nodes[BEHIND].lacks_room
     pass_heartbeats(stage, RETRY_HEARTBEATS)
     assert installs(stage)
