@@ -128,7 +128,7 @@ class _Spans:
         with self._tracer.start_as_current_span(name, kind=kind, attributes=attributes, links=links) as span:
             try:
                 yield
-            except Exception as error:
+            except Exception as error:  # The span records any error, which is raised again.
                 reason = error.reason if isinstance(error, BrokerError) else ""
                 span.set_attribute("error.type", reason or type(error).__qualname__)
                 raise

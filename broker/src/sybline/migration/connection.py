@@ -63,7 +63,7 @@ class Depth(NamedTuple):
     consumers: int
 
 
-class _Channel(amqp.Channel):  # type: ignore[misc]
+class _Channel(amqp.Channel):  # type: ignore[misc]  # amqp ships no types
     def _do_revive(self) -> None:
         """Stay closed after an error. py-amqp would reopen it, and old delivery tags would then ack other messages."""
         self.collect()
