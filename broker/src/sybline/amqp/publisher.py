@@ -74,13 +74,13 @@ class _Batch:
         self.messages, self.key_numbers, self.bytes = [], [], 0
         starts: list[int] = []
         takes_turns = client.context.gate.publisher.turns.has_neighbours(client.login.vhost)
-        bytes_max, rows_max = (WINDOW_BYTES, WINDOW_MESSAGES) if takes_turns else (_BATCH_BYTES, _BATCH_MESSAGES_MAX)
-        has_options = any(each.delivery_options is not NO_DELIVERY_OPTIONS for each in islice(waiting, rows_max))
+        bytes_max, count_max = (WINDOW_BYTES, WINDOW_MESSAGES) if takes_turns else (_BATCH_BYTES, _BATCH_MESSAGES_MAX)
+        has_options = any(each.delivery_options is not NO_DELIVERY_OPTIONS for each in islice(waiting, count_max))
         vhost = client.vhost()
         budget, has_header_routes = EntryBudget(vhost, client.login, is_marked=has_options), vhost.has_header_routes
         numbers: dict[tuple[str, str, bytes], int] = {}
         target, stored, options, size = None, b"", None, 0
-        for taken in range(min(len(waiting), rows_max)):
+        for taken in range(min(len(waiting), count_max)):
             message = waiting[0]
             if message.target is not target or message.headers is not stored:  # Neighbours often share both.
                 target, stored = message.target, message.headers

@@ -89,7 +89,7 @@ class Installation:
         self._begun: deque[Path] = deque()  # the files that `next_work` has not taken; the last one is being written
         self._is_working = False
         self._verified_cold: set[ColdName] = set()
-        self._disk_error: OSError | None = None  # of a full disk; a second sync would not report it again
+        self._no_space_error: OSError | None = None  # kept, because a second sync would not report it again
         self._verified: Verified | None = None
         self._is_open = True
         files.make_directory(path)
@@ -111,7 +111,7 @@ class Installation:
         """
         if offset != self.received or offset + len(data) > self.total_bytes or not self._is_open:
             raise LogRangeError(f"{len(data)} bytes at {offset}, received are {self.received}")
-        self._check_disk()
+        self._check_space()
         self.received += len(data)
         rest = data
         if self._header is None:
@@ -190,14 +190,14 @@ class Installation:
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
-            self._disk_error = error
+            self._no_space_error = error
 
     def _end_work(self) -> None:
         self._is_working = False
 
-    def _check_disk(self) -> None:
-        if self._disk_error is not None:
-            raise self._disk_error
+    def _check_space(self) -> None:
+        if self._no_space_error is not None:
+            raise self._no_space_error
 
     def run_verify(self) -> None:
         """Make the files durable and verify all of them, as a start does. May run in a thread, before `finish`.
@@ -208,7 +208,7 @@ class Installation:
         """
         if self._header is None or self.received != self.total_bytes or self._left or self._parts:
             raise BadSnapshot(f"{self.received} of {self.total_bytes} bytes were received")
-        self._check_disk()
+        self._check_space()
         if self._file is not None:
             self._file.close()
             self._file = None
