@@ -4,11 +4,12 @@ import asyncio
 import math
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from sybline import limits
-from sybline.errors import NoLeader, Unreachable
+from sybline.errors import REMOVED, NoLeader, Unreachable
 from sybline.membership.configuration import AddLearner, ChangeReason, ChangeRejected, Promote, Remove, UpdateAddress
 from sybline.replication.peers import transport as transport_module
 from tests.support.members import BRISK, DEADLINE_S, Group, Root, messages, number_of, running
@@ -59,6 +60,26 @@ async def test_a_cluster_grows_from_one_to_five_and_back_and_loses_nothing(tmp_p
         await group.start(places[4])  # the only one left is still the same member
         await publish()
         await refused(group.change(Remove(number_of(group.running[places[4]]))), ChangeReason.LAST_VOTER)
+
+
+async def test_a_turn_of_a_removed_member_fails_the_batched_commands_at_once(tmp_path: Path) -> None:
+    async with running(Group(tmp_path)) as group:
+        await group.formed()
+        root = await Root.create(await group.leader())
+        gone = (await group.followers())[0]
+        await group.change(Remove(number_of(gone)))
+        await wait_for(lambda: gone.status().removed, what="it knows of its removal", deadline_s=DEADLINE_S)
+        replies = []
+
+        def flush(add) -> None:
+            if not replies:
+                replies.append(add(root.message(b"late"), deadline_s=DEADLINE_S))
+
+        gone.add_command_source(SimpleNamespace(flush=flush, proposed=lambda _command: None))
+        await wait_for(lambda: replies, what="a turn has flushed the source", deadline_s=DEADLINE_S)
+        assert replies[0].done(), "it would wait for a reply that the member never receives"
+        with pytest.raises(NoLeader, match=REMOVED):
+            replies[0].result()
 
 
 async def test_the_view_is_the_leaders_on_every_member(tmp_path: Path) -> None:

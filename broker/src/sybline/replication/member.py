@@ -156,7 +156,7 @@ class Member(ReplicatedLog):
     def begin(self, command: AnyCommand, *, deadline_s: float) -> "asyncio.Future[AnyReply]":
         """Like `propose`, but return a future immediately; see `ReplicatedLog`."""
         engine = self._engine
-        if engine is None or engine.is_removed or needed_by(command) > engine.state.machine.version:
+        if engine is None or needed_by(command) > engine.state.machine.version:
             return asyncio.ensure_future(self.propose(command, deadline_s=deadline_s))
         return engine.propose(command, deadline_s=deadline_s)
 

@@ -249,13 +249,13 @@ def test_stopping_with_a_command_on_its_way_is_an_unknown_outcome(bench: Bench) 
 
 def test_a_removed_member_answers_every_waiter_and_may_come_back(bench: Bench) -> None:
     _, unsent = bench.add()
-    bench.proposals.removed()
+    bench.proposals.membership_changed(is_removed=True)
     assert isinstance(unsent.outcome, NoLeader)
+    bench.proposals.membership_changed(is_removed=False)
     bench.open_route()
     _, sent = bench.add()
-    bench.proposals.removed()
+    bench.proposals.membership_changed(is_removed=True)
     assert isinstance(sent.outcome, OutcomeUnknown)
-    bench.add()
 
 
 def test_poll_asks_to_be_called_at_the_next_event(bench: Bench) -> None:

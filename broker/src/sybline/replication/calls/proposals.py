@@ -93,6 +93,7 @@ class Proposals:
         self._route_open = False
         self._next_event_s = float("inf")
         self._stopped = False
+        self._is_removed = False
 
     def __len__(self) -> int:
         return len(self._waiters)
@@ -111,10 +112,13 @@ class Proposals:
 
         Raises:
             NotProposed: the deadline has passed already, or this member is stopping.
+            NoLeader: this member was removed.
             Overloaded: the bound on pending bytes is reached (Z-6).
         """
         if self._stopped or deadline_s <= 0:
             raise NotProposed("this member stops" if self._stopped else "the deadline has passed")
+        if self._is_removed:
+            raise NoLeader(REMOVED)
         now_s = self._clock.monotonic_s()
         sequence = self._next_sequence
         payload = encode_request(self.origin, sequence, self._answered_below(), command, self._log_now_ms())
@@ -190,9 +194,11 @@ class Proposals:
         self._stopped = True
         self._fail_all(NotProposed("this member stops"))
 
-    def removed(self) -> None:
-        """Fail all waiting commands, because this member was removed and receives no more entries."""
-        self._fail_all(NoLeader(REMOVED))
+    def membership_changed(self, *, is_removed: bool) -> None:
+        """Fail all waiting and new commands while this member is removed, because it receives no more entries."""
+        self._is_removed = is_removed
+        if is_removed:
+            self._fail_all(NoLeader(REMOVED))
 
     def _fail_all(self, error: SyblineError) -> None:
         """Fail all waiters: with `error` if the command is definitely in no log, otherwise with an unknown outcome."""
