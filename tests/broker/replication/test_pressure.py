@@ -69,3 +69,14 @@ def test_strangers_have_no_say() -> None:
     pressure.reported(9, DISK)
     assert pressure.shortage(leader=1) is None
     assert pressure.short_of(8) == NOTHING
+
+
+# --- headroom ---
+def test_the_headroom_is_that_of_the_leader_or_of_the_best_quorum() -> None:
+    pressure = three()
+    assert pressure.disk_headroom(1) == float("inf")
+    for member, headroom in ((1, 9.0), (2, 2.0), (3, 5.0), (4, 1.0)):
+        pressure.reported_headroom(member, headroom)
+    assert [pressure.disk_headroom(leader) for leader in (1, 2, 3)] == [5.0, 2.0, 5.0]
+    pressure.follow(frozenset({1}))
+    assert pressure.disk_headroom(1) == 9.0

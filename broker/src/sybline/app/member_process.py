@@ -365,7 +365,7 @@ class MemberProcess:
             certificates=build_certificate_reader(settings, self._tls),
             open_snapshot=self._member.open_snapshot,
             body_bytes_max=settings.limits.body_bytes_max,
-            disk_headroom=lambda: self._member.resources.disk_headroom,
+            disk_headroom=self._member.disk_headroom,
             in_flight=InFlight(memory_budget(settings.limits)),
             # Cap this at the largest `limits.body_bytes_max` that this machine's memory allows.
             refused_request_bytes_max=min(

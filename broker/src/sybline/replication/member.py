@@ -353,6 +353,11 @@ class Member(ReplicatedLog):
         """Return the last measurement of disk, memory and open files."""
         return ResourceUse() if self._engine is None else self._engine.resources.use
 
+    def disk_headroom(self) -> float:
+        """Return how far the cluster is from a disk alarm while this member leads, as a multiple of the watermark."""
+        engine = self._engine
+        return math.inf if engine is None else engine.pressure.disk_headroom(engine.node.member)
+
     @property
     def storage(self) -> StorageUse:
         """Return the disk usage, and the progress of an incoming snapshot."""

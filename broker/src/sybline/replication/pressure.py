@@ -3,6 +3,7 @@
 Members report their resource alarms to each other, and each member decides locally. This module does no I/O.
 """
 
+import math
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from enum import Enum
@@ -56,12 +57,13 @@ class Watermarks:
 class Pressure:
     """The resource alarms of all members, as far as this member knows."""
 
-    __slots__ = ("_members", "_quorum", "_short")
+    __slots__ = ("_headrooms", "_members", "_quorum", "_short")
 
     def __init__(self, members: frozenset[int]) -> None:
         self._members = members
         self._quorum = quorums.needed(len(members))
         self._short: dict[int, AbstractSet[Resource]] = {}  # only members with an active alarm
+        self._headrooms: dict[int, float] = {}
 
     def follow(self, members: frozenset[int]) -> None:
         """Set the members whose alarms count, and forget those of all others."""
@@ -69,6 +71,8 @@ class Pressure:
         self._quorum = quorums.needed(len(members))
         for member in self._short.keys() - members:
             del self._short[member]
+        for member in self._headrooms.keys() - members:
+            del self._headrooms[member]
 
     def reported(self, member: int, short_of: AbstractSet[Resource]) -> None:
         """Record the active alarms that a member reports."""
@@ -76,6 +80,16 @@ class Pressure:
             self._short[member] = short_of
         else:
             self._short.pop(member, None)
+
+    def reported_headroom(self, member: int, headroom: float) -> None:
+        """Record a member's free disk space, as a multiple of its low watermark."""
+        if member in self._members:
+            self._headrooms[member] = headroom
+
+    def disk_headroom(self, leader: int) -> float:
+        """Return the headroom of the disk whose alarm would block publishes first, by the rule of `shortage`."""
+        headrooms = sorted((self._headrooms.get(member, math.inf) for member in self._members), reverse=True)
+        return min([self._headrooms.get(leader, math.inf), *headrooms[: self._quorum]])
 
     def short_of(self, member: int) -> AbstractSet[Resource]:
         """Return the resources for which a member has reported an alarm."""

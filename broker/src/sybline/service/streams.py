@@ -88,7 +88,7 @@ class StreamOperations:
         return reader
 
     async def guard_disk(self) -> None:
-        """While this member leads and its disk nears the alarm, keep streams from growing. Runs until cancelled."""
+        """While this member leads and a disk alarm is near, keep streams from growing. Runs until cancelled."""
         while True:
             await asyncio.sleep(limits.RESOURCES_INTERVAL_S)
             share = self._disk_headroom() / limits.STREAMS_HELD_FACTOR

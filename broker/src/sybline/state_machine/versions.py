@@ -65,6 +65,7 @@ ACTIVITY_REPORTS: Final = 4  # All members report their connections and rates.
 # --- release 0.5.0 ---
 INCREMENTAL_SNAPSHOTS: Final = 5  # A member that announces this version can receive them, whatever the state's is.
 FLUSH_REQUESTS: Final = 5  # Likewise, it understands a follower's `FlushRequest`.
+HEADROOM_REPORTS: Final = 5  # Likewise, it understands a `HeadroomReport`.
 SHARES: Final = 5  # Virtual hosts have `max_share`, and each shared maximum has a reserve (V-8).
 COUNTED_HEADERS: Final = 5  # Headers count toward `max_bytes` of a virtual host (V-4).
 DEAD_LETTER_LANES: Final = 5  # A parked dead letter holds back only those with its route (D-11).

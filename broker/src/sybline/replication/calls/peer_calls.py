@@ -21,6 +21,7 @@ from sybline.replication.raft.messages import (
     BadFrame,
     ClockReport,
     FlushRequest,
+    HeadroomReport,
     LeaderCall,
     LeaderResponse,
     Message,
@@ -165,6 +166,9 @@ class PeerCalls:
                 return False
             case AlarmReport():
                 self._pressure.reported(peer, _short_of(message))
+            case HeadroomReport():
+                self._pressure.reported_headroom(peer, message.disk)
+                return False
             case ClockReport():
                 self._peer_clocks.on_report(peer, message)
                 return False

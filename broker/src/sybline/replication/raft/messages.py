@@ -170,6 +170,12 @@ class AlarmReport(Struct, frozen=True):
     memory: bool
 
 
+class HeadroomReport(Struct, frozen=True):
+    """The sender's free disk space, as a multiple of its low watermark. Release 0.4.0 cannot read it."""
+
+    disk: float
+
+
 class ClockReport(Struct, frozen=True):
     """The sender's wall clock (L-10). Members that do not support state version 3 cannot read it."""
 
@@ -196,6 +202,7 @@ ClientMessage: TypeAlias = (
     | ReadIndexRequest
     | ReadIndexReply
     | AlarmReport
+    | HeadroomReport
     | LeaderCall
     | LeaderResponse
 )
@@ -226,6 +233,7 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (36, struct.Struct("<??"), AlarmReport),
     (39, struct.Struct("<q"), ClockReport),
     (40, struct.Struct(""), FlushRequest),
+    (41, struct.Struct("<d"), HeadroomReport),
 )
 _APPEND_KIND: Final = 20
 _CHUNK_KIND: Final = 22
