@@ -77,12 +77,14 @@ def test_what_cannot_move_stays_and_is_reported(source: Side, target: Side) -> N
     for name, arguments in (("large", {}), ("short", {"max_length": 5}), ("small", {"max_length_bytes": 55})):
         target.fill(name, **arguments)
     target.fill("busy")
+    source.fill("events", bodies, queue_type="stream")
     expected = {
         "large": (20, 1, "limits.body_bytes_max"),
         "short": (5, 15, "full"),
         "small": (5, 15, "full"),
         "missing": (0, 20, "no such queue"),
         "busy": (0, 19, "no consumer at the target"),
+        "events": (0, 20, "delete it at the source once its readers have reached its end"),
     }
     with source.channel() as channel:
         channel.basic_qos(prefetch_count=1)

@@ -17,6 +17,8 @@ BATCH_MESSAGES_MAX: Final = 256  # A crash duplicates at most one batch of each 
 _BATCH_BYTES: Final = 4 * limits.MIB  # It is estimated from the mean size in the last batch.
 _HELD_MAX: Final = 1_000
 _REJECTIONS_SHOWN: Final = 3
+_TEMPORARY: Final = "temporary queues are not moved; let their consumers drain them"
+_STREAM: Final = "streams are not moved; delete it at the source once its readers have reached its end"
 _MISSING: Final = "the target has no such queue; import the definitions again"
 _FULL: Final = "the queue is full at the target"
 
@@ -59,7 +61,7 @@ class QueueMove:
         self.may_progress = has_progressed = False
         if not self.source.listed.is_movable:
             self.source.depth = Depth(self.source.listed.messages or 0, 0)
-            self._obstacle = "temporary queues and streams are not moved; let their consumers drain them"
+            self._obstacle = _STREAM if self.source.listed.type == "stream" else _TEMPORARY
             return False
         try:
             self.source.keep_alive()
