@@ -78,6 +78,12 @@ async def test_an_export_says_what_it_lacks_and_the_report_repeats_that(
     assert items >= {"access lists of queues", "max_bytes and max_share of virtual hosts", "passwords", "roles"}
 
 
+async def test_an_export_gives_rabbitmq_the_retention_of_a_stream(site: Site, typed: Typed) -> None:
+    await typed("queues create events --type stream --retention 1500ms --retention-bytes 5000")
+    [queue] = (await site.get("/definitions"))["queues"]
+    assert queue["arguments"] == {"x-queue-type": "stream", "x-max-age": "2s", "x-max-length-bytes": 5000}
+
+
 async def test_edited_arguments_override_the_options_in_an_export(site: Site, typed: Typed) -> None:
     await typed("queues create q --max-messages 5")
     [queue] = (await site.get("/definitions"))["queues"]

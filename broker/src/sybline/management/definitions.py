@@ -4,6 +4,7 @@ RabbitMQ ignores the two keys that are added: `sybline` has the options of a que
 and `sybline_omissions` says what the file lacks. `definitions/rabbitmq/` imports such files.
 """
 
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
@@ -18,6 +19,7 @@ from sybline.management.overview import COMPATIBLE_VERSION
 from sybline.management.responses import respond_with_sections
 from sybline.queue_options import LIMITS
 from sybline.state_machine.actions import Action
+from sybline.state_machine.declared.arguments import MAX_AGE
 from sybline.state_machine.declared.queue_definition import derive_own
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.read import QueueStats
@@ -132,10 +134,22 @@ def _export_queues(names: Iterable[Scoped[str]], omitted: set[str]) -> Iterator[
             **{each: shown[each] for each in DeclarationBody.__struct_fields__},
         }
         entry["arguments"] = shown["arguments"] | {"x-queue-type": shown["type"]}
+        if queue.declared.is_stream:
+            entry["arguments"] = _with_retention(entry["arguments"], dict(queue.declared.definition.options))
         if own := _export_own_options(queue, entry["arguments"]):
             entry["sybline"] = own
             omitted.add("options of queues, for RabbitMQ")
         yield entry
+
+
+def _with_retention(arguments: Json, options: Json) -> Json:
+    """Return a stream's arguments with the retention of its explicit options. RabbitMQ takes whole seconds."""
+    changes: Json = {}
+    if (age_ms := options.get("retention_ms")) is not None:
+        changes[MAX_AGE] = f"{math.ceil(age_ms / 1000)}s" if age_ms else None
+    if (body_bytes := options.get("retention_bytes")) is not None:
+        changes["x-max-length-bytes"] = body_bytes or None
+    return {name: value for name, value in (arguments | changes).items() if value is not None}
 
 
 def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
@@ -145,6 +159,8 @@ def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
     if not definition.type:  # Its arguments only stand in for options. An import notices if they were edited.
         values = derive_own(definition).by_name()
         own |= {each.name: values[each.name] for each in LIMITS} | {"exported_arguments": arguments}
+    elif queue.declared.is_stream and own:  # Likewise for its retention.
+        own |= {"arguments": definition.table, "exported_arguments": arguments}
     if definition.defaults and not queue.source:
         own["defaults"] = dict(definition.defaults)
     if queue.dead_letters:

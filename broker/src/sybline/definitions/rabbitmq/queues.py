@@ -72,7 +72,7 @@ class ConvertedQueue:
 
     def _add_own_options(self, own: Definition) -> None:
         """Add what Sybline's own export has beside RabbitMQ's fields."""
-        stand_ins = own.pop("exported_arguments", None)  # Only a queue without a type has them.
+        stand_ins = own.pop("exported_arguments", None)  # Those that stand in for options.
         if stand_ins not in (None, self._queue.arguments):
             self.notes.append("its arguments were edited after the export, so its key `sybline` is not used")
             return
