@@ -12,7 +12,9 @@ import pytest
 
 from sybline import limits
 from sybline.delivery.vhost_turns import WINDOW_MESSAGES
+from sybline.state_machine import commands as c
 from sybline.state_machine.batches import count_published, messages_of
+from sybline.state_machine.replies import Done, Reason, Rejected
 from sybline.util.memory_budget import MemoryBudget
 from sybline.v1 import mq_pb2, streams_pb2
 from tests.broker.management.management_site import serving_management
@@ -21,6 +23,7 @@ from tests.support import raw_http2 as h2
 from tests.support.amqp import Amqp, Channel, Method, body_frames, header_frame, serving_amqp
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
+from tests.support.replicas import PASSWORD
 from tests.support.tenants import add_tenant, add_vhost, call, confirming, drain, publish
 from tests.support.waiting import HANG_S, wait_for
 
@@ -75,6 +78,10 @@ class Tenant:
         metadata = (*self.client.metadata, ("syb-vhost", self.name), ("syb-idempotency-key", name))
         await self.client.stub.SubmitMessage(mq_pb2.MessageInfo(routingKey="q", data=b"1"), metadata=metadata)
 
+    async def add_reader(self, name: str) -> None:
+        check(await self.channel.ask("queue.declare", queue="s", durable=True, arguments={"x-queue-type": "stream"}))
+        await call(self.client, self.name, "FetchMessages", queue="s", stream={"reader": name})
+
     async def add_stream(self, name: str) -> None:
         metadata = (*self.client.metadata, ("syb-vhost", self.name))
         request = h2.message(streams_pb2.ConsumeRequest(queue="q", keepalive=True).SerializeToString())
@@ -116,6 +123,7 @@ COUNTS: dict[str, tuple[str, Callable[[Tenant, str], Awaitable[None]], int]] = {
     "policies": ("POLICIES_MAX", Tenant.add_policy, 0),
     "claims": ("CLAIMS_MAX", Tenant.add_claim, 0),
     "idempotency keys": ("IDEMPOTENCY_KEYS_MAX", Tenant.add_idempotency_key, 0),
+    "named readers": ("NAMED_READERS_MAX", Tenant.add_reader, 0),
     "consumers": ("AMQP_CONSUMERS_MAX", Tenant.add_consumer, 0),
     "streaming RPCs": ("LONG_CALLS_MAX", Tenant.add_stream, 0),
     "channels": ("AMQP_SHARED_CHANNELS", Tenant.add_channel, 1),
@@ -144,6 +152,23 @@ async def test_a_leak_stops_only_its_own_tenant(
             )
             with pytest.raises((Refused, grpc.aio.AioRpcError), match=named):
                 await add(leaky, str(allowed))
+
+
+@pytest.mark.parametrize(("max_share", "allowed"), [(50, MOST // 2), (None, MOST)])
+async def test_the_declared_users_of_a_tenant_leave_roles_for_others(
+    amqp: Amqp, monkeypatch: pytest.MonkeyPatch, max_share: int | None, allowed: int
+) -> None:
+    monkeypatch.setattr(limits, "ROLES_MAX", MOST)
+    leaky, quiet = add_vhost(amqp.api, "leaky", max_share=max_share), add_vhost(amqp.api, "quiet")
+
+    def declare(vhost: c.Caller, name: str) -> object:
+        return amqp.api.log.apply(c.ApplyUser(vhost, name, c.Owner("operator", ""), "", (), "{}", (), PASSWORD, "1", 0))
+
+    assert [declare(leaky, f"leaky.{number}") for number in range(allowed)] == [Done()] * allowed
+    named = "roles of the virtual host (max_share)" if max_share else "roles"
+    assert declare(leaky, "leaky.more") == Rejected(Reason.LIMIT, named, (allowed,))
+    assert declare(quiet, "quiet.1") == Done()
+    amqp.api.log.machine.check_invariants()
 
 
 async def test_the_reserve_is_bounded(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:

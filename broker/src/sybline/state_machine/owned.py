@@ -29,6 +29,7 @@ from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected, Reply
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts import shares
 
 _ALREADY = Done(changed=False)
 # ApplyUser does what these actions do together.
@@ -150,8 +151,7 @@ def _check_roles(state: State, command: ApplyUser) -> Rejected | None:
         return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
     own = state.accounts.role(own_name)
     if own is None:
-        is_full = state.accounts.created_roles() >= limits.ROLES_MAX
-        return Rejected(Reason.LIMIT, "roles", (limits.ROLES_MAX,)) if is_full else None
+        return shares.OWNED_ROLES.check(state, command.caller)
     user = state.accounts.user(command.username)
     is_shared = own.user_count > (user is not None and own_name in user.roles_in(command.caller.vhost))
     if is_shared and own.permissions != command.permissions:  # The permissions of other users would change.

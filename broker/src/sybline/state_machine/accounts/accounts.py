@@ -393,7 +393,7 @@ class Accounts:
         assert self.expression_bytes == sum(user.expression_bytes for user in self)
         assert self._bound == {each: user for user in self for each in user.identities}
         assert len(self._users) <= limits.USERS_MAX
-        assert self.created_roles() <= limits.ROLES_MAX
+        assert self.created_roles() <= limits.ROLES_MAX * (100 + limits.RESERVE_PERCENT) // 100
         if self.is_bootstrapped:
             assert any(map(self._is_able_root, self)), "one user keeps the role ROOT (U-2)"
         else:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from sybline import limits
+from sybline.role_names import own_role
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.replies import Reason, Rejected
@@ -59,6 +60,12 @@ class SharedCount(NamedTuple):
         return Rejected(Reason.LIMIT, self.what, (most,))
 
 
+def _count_owned_roles(state: State, vhost: Vhost) -> int:
+    """A controller gives each user that it owns a role of its own (M-3)."""
+    users = filter(None, map(state.accounts.user, state.ownership.users))
+    return sum([own_role(user.name) in user.roles_in(vhost.number) for user in users])
+
+
 QUEUES: Final = SharedCount(
     "queues", lambda: limits.QUEUES_MAX, lambda _, vhost: len(vhost.queues), lambda state: len(state.queues)
 )
@@ -82,6 +89,10 @@ NAMED_READERS: Final = SharedCount(
     lambda: limits.NAMED_READERS_MAX,
     lambda _, vhost: sum([len(each.history.readers) for each in vhost.queues.values() if each.history is not None]),
 )
+OWNED_ROLES: Final = SharedCount(
+    "roles", lambda: limits.ROLES_MAX, _count_owned_roles, lambda state: state.accounts.created_roles()
+)
+# Without OWNED_ROLES, because counting them for each virtual host would visit all users each time.
 ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, CLAIMS, IDEMPOTENCY_KEYS, NAMED_READERS)
 
 
