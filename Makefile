@@ -173,6 +173,9 @@ integration: sync  ## tests with real processes on loopback
 	$(BIN)/pytest -n $$(($(WORKERS) + 1)) --dist loadfile --no-loadscope-reorder -m integration --durations=10 \
 	  -o tmp_path_retention_policy=failed $(TESTS) tests/integration tests/support
 
+test-backup-interference: sync  ## an outage, and another command, at each request of each backup command
+	BACKUP_TRIALS=1/1 $(BIN)/pytest tests/integration/test_backup_interference.py
+
 explore: sync  ## property tests with new random examples, ten times as many
 	$(BIN)/pytest -n $(WORKERS) -m "hypothesis and not integration" --hypothesis-profile=explore --durations=5 $(TESTS)
 

@@ -18,6 +18,7 @@ jobs:
       matrix:
         target:
           - test-amqp ONLY="sequences differential py-amqp go kombu aio-pika programs" N=2000
+          - test-amqp ONLY="queues permissions streams" N=1000
           - test-amqp ONLY=management
           - test-amqp ONLY=migration
           - test-celery
@@ -26,6 +27,9 @@ jobs:
           - mutations
           - explore
           - chaos chaos-members
+          - chaos STREAMS=1
+          - power
+          - test-backup-interference
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683  # v4.2.2
         with:
