@@ -79,7 +79,7 @@ class BlockingPublisher:
         self._loop.run(self._publisher.flush, timeout=timeout)
 
     def close(self) -> None:
-        """Stop accepting messages, flush, and close the stream."""
+        """Stop accepting messages, flush, and end the RPC."""
         if not self._loop.is_inherited:
             self._loop.run(self._publisher.close)
 

@@ -27,7 +27,7 @@ BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024  # The limit of unconfirmed bytes, 
 
 
 class Publisher(PublishStream):
-    """Publishes messages on one stream. Their order is preserved within each queue.
+    """Publishes messages on one streaming RPC. Their order is preserved within each queue.
 
     Attributes:
         skipped: How many of the messages passed to `send` each full queue has skipped, by the name of the queue.
@@ -175,7 +175,7 @@ class Publisher(PublishStream):
             raise error
 
     async def close(self) -> None:
-        """Stop accepting messages, flush, and end the stream. This raises as `flush` does."""
+        """Stop accepting messages, flush, and end the RPC. This raises as `flush` does."""
         self.is_closed = True
         self._open.key = None  # Disable the fast path, so that `put` rejects the next message.
         try:

@@ -46,7 +46,7 @@ class BackupsServicer:
 
     def ReadSnapshot(self, request_iterator, context):
         """Opens a snapshot that contains everything confirmed before the call. The first response describes it, and each
-        request gets one more response, in order. The member keeps the snapshot's files until the stream ends.
+        request gets one more response, in order. The member keeps the snapshot's files until the call ends.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -51,7 +51,7 @@ class MessagingServicer:
 
     def PublishMessage(self, request, context):
         """Publish one message. It is fsynced on a majority of members when the call returns. Needs SubmitBatchedMessages, as
-        a stream does. A retry with the same syb-idempotency-key in the metadata stores nothing more.
+        Streams.Publish does. A retry with the same syb-idempotency-key in the metadata stores nothing more.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -51,17 +51,17 @@ class StreamsServicer:
 
     def Publish(self, request_iterator, context):
         """Publishes messages and returns publisher confirms. A confirmed message is fsynced on a majority of members. A proxy
-        may close an idle stream, which loses nothing: open another one for the next frame.
+        may close an idle call, which loses nothing: open another one for the next frame.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Consume(self, request_iterator, context):
-        """Delivers the messages of one queue, and receives their acks and nacks. Each stream is a separate consumer, so the
-        streams of one user compete for messages. A message stays leased to its stream until it is acked or nacked, for up
-        to an hour. If the stream breaks or is cancelled, its unacked messages are requeued within seconds; this counts as
-        a failed attempt if there was only one. If the client half-closes the stream, they are requeued immediately and no
+        """Delivers the messages of one queue, and receives their acks and nacks. Each call is a separate consumer, so the
+        calls of one user compete for messages. A message stays leased to its call until it is acked or nacked, for up to
+        an hour. If the call breaks or is cancelled, its unacked messages are requeued within seconds; this counts as a
+        failed attempt if there was only one. If the client half-closes the call, they are requeued immediately and no
         attempt is counted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
