@@ -1,6 +1,7 @@
 """Expiry and renewal, and the clients that read a token file."""
 
 import asyncio
+import traceback
 from pathlib import Path
 
 import grpc
@@ -201,3 +202,18 @@ async def test_a_chosen_name_is_not_the_account_of_another_subject(tmp_path: Pat
         tokens = site.provider.token(name="billing"), site.provider.token(sub="billing")
         names = [(await site.management.get("/whoami", f":{each}"))["name"] for each in tokens]
         assert names == ["oidc:billing", "oidc:billing!sub"]
+
+
+async def test_a_token_in_place_of_its_path_is_not_repeated_in_the_error(
+    site: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
+    token, address = site.provider.token(), site.api.address
+    for command in ("whoami", "login"):
+        assert await asyncio.to_thread(main, [command, "--server", address, "--token-file", token]) == 2
+    shown = "".join(capsys.readouterr())
+    celery = kombu.Connection(f"sybline://{address}", transport_options={"token_file": token})
+    for connect in (lambda: sybline.connect(address, token_file=token), celery.connect):
+        with pytest.raises(ValueError, match="not the token itself") as raised:
+            await asyncio.to_thread(connect)
+        shown += "".join(traceback.format_exception(raised.value))
+    assert token.split(".")[1] not in shown

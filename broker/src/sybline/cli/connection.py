@@ -27,7 +27,7 @@ from sybline.cli.profiles import (
     read_profile,
 )
 from sybline.client import environment as variables
-from sybline.client.access import Access, Certificates, load_certificates
+from sybline.client.access import Access, Certificates, check_token_path, load_certificates
 from sybline.client.environment import PASSWORD_VARIABLE, USER_VARIABLE
 from sybline.client.url import Url
 from sybline.identities import is_jwt
@@ -247,6 +247,11 @@ def _without_password(arguments: argparse.Namespace, access: Access) -> Access |
         return replace(access, is_certificate_login=True)
     named = "" if arguments.password_file else variables.read_token_path()
     path = arguments.token_file or (Path(named) if named else None)
+    if path is not None:
+        try:
+            check_token_path(path)
+        except ValueError as error:
+            raise UsageError(str(error)) from error
     token = trim(_load(path, TOKEN_VARIABLE))
     if is_jwt(token):  # A pipe cannot be read again.
         return replace(access, token_file=path) if path and path.is_file() else replace(access, password=token)

@@ -3,6 +3,7 @@
 This module does not import gRPC, so that commands can parse their arguments without it.
 """
 
+import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -53,6 +54,12 @@ class Access:
         return replace(self, is_for_administration=True)
 
 
+def check_token_path(path: Path) -> None:
+    """Raise ValueError for a JWT in place of its path, because the error for a missing file would repeat it."""
+    if is_jwt(str(path)) and not os.access(path, os.F_OK):
+        raise ValueError("there is no such token file; give its path, and not the token itself")
+
+
 def read_token_file(path: Path) -> str:
     """Return the JWT in a file.
 
@@ -61,6 +68,7 @@ def read_token_file(path: Path) -> str:
     """
     from sybline.tls.files import TlsFileError, read_file
 
+    check_token_path(path)
     try:
         token = trim(read_file(path).decode(errors="replace"))
     except TlsFileError as error:
