@@ -217,3 +217,12 @@ async def test_a_token_in_place_of_its_path_is_not_repeated_in_the_error(
             await asyncio.to_thread(connect)
         shown += "".join(traceback.format_exception(raised.value))
     assert token.split(".")[1] not in shown
+
+
+async def test_errors_and_logs_name_a_token_as_the_listings_do(site: Site) -> None:
+    for scope, path in (("", "/whoami"), ("management", "/queues/other"), ("management", "/parameters")):
+        token = site.provider.token(scope=f"sybline.read:%2F/q sybline.tag:{scope}")
+        assert "'oidc:ann'" in (await site.management.ask(path, authorization=f"Bearer {token}")).text
+    client = await site.amqp.connect("", site.provider.token())
+    await client.control.ask("connection.updatesecret", new_secret="wrong", reason="")
+    assert [each["user"] for each in site.amqp.logs if each["event"] == "amqp_connection_closed"] == ["oidc:ann"]

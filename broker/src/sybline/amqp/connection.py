@@ -226,7 +226,8 @@ class AmqpConnection:
             self._idle_s = 0.0
         wire.has_read = wire.has_written = False
         if timeout_s and self._silent_s >= 2 * timeout_s:
-            log.info("amqp_heartbeats_missed", address=wire.address, user=self.client.login.user, timeout_s=timeout_s)
+            user = self.client.login.account
+            log.info("amqp_heartbeats_missed", address=wire.address, user=user, timeout_s=timeout_s)
             wire.abort()
         elif self._has_expired:
             self.fail(token_expired(), NO_METHOD)
@@ -254,7 +255,7 @@ class AmqpConnection:
         # Anyone can cause an error before the login, and must not be able to fill the log with it.
         is_notable = self._has_expired or (self._has_session and error.code != ReplyCode.CONNECTION_FORCED)
         write = log.info if is_notable else log.debug
-        write("amqp_connection_closed", address=self.wire.address, user=self.client.login.user, reason=error.text)
+        write("amqp_connection_closed", address=self.wire.address, user=self.client.login.account, reason=error.text)
         for channel in self.channels.values():
             channel.abandon()
         self._end(self._close_with_failure(self._failure, is_broken=not self.wire.is_open))

@@ -81,6 +81,7 @@ class ManagementRequest:
         self.http = request
         self.call = call
         self.user = call.caller.user
+        self.account = call.caller.account  # The name to show.
         self.api_context, self.gate = context.services.api_context, context.services.gate
         self.log = self.api_context.log
         self.vhosts = VhostOperations(self.api_context, self.gate)
@@ -117,7 +118,7 @@ class ManagementRequest:
             self._check_session()
             if self.sees_cluster():
                 raise not_found("virtual host", vhost) from error
-            raise no_permissions(self.user, vhost) from error
+            raise no_permissions(self.account, vhost) from error
 
     async def list_scopes(self, *, are_monitored: bool = False) -> list["ManagementRequest"]:
         """Catch up, and return this request in the virtual host of its path, or else in each that the user may see.
@@ -138,14 +139,14 @@ class ManagementRequest:
     def check_tag(self, tag: str) -> None:
         """Check the tag that RabbitMQ requires for a route. A user with roles needs none."""
         if self.machine.lacks_tag(self.user, tag):
-            raise ManagementError(401, "user {} needs the tag {}", self.user, tag)
+            raise ManagementError(401, "user {} needs the tag {}", self.account, tag)
 
     async def admit_user(self) -> None:
         """Check that the user may use this API at all."""
         if not self.machine.may_use_management(self.user):
             await self.catch_up()
             if not self.machine.may_use_management(self.user):
-                raise ManagementError(401, "Not management user: user {} needs the tag management", self.user)
+                raise ManagementError(401, "Not management user: user {} needs the tag management", self.account)
 
     def sees_cluster(self) -> bool:
         """Return whether the user may see all virtual hosts and the members."""

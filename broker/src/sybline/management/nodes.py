@@ -105,7 +105,7 @@ def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
 async def check_aliveness(request: ManagementRequest) -> Response:
     """Like `check_service`. As in RabbitMQ, the tag `administrator` does not replace permissions here."""
     if request.machine.has_tag(request.user, ADMINISTRATOR) and not request.names.may_connect(request.user):
-        raise no_permissions(request.user, request.vhost)
+        raise no_permissions(request.account, request.vhost)
     return await check_service(request)
 
 
