@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from sybline import limits
 from sybline.state_machine.commands import AssignRole, CreateRole, DeleteRole, DeleteUser, Permission
+from sybline.util import rate_limited_warnings
 from tests.broker.login.login_site import DENIED, OK, REJECTED, UNAVAILABLE, WORKER, Site, serving_logins
 from tests.support.cluster import ADMIN
 from tests.support.issuer import ALL_SCOPES, Issuer
@@ -37,10 +38,11 @@ async def test_an_invalid_token_gets_one_error_and_the_log_has_its_cause(site: S
         "issuer None": provider.token(iss=None),
         "audience 'sybline2'": provider.token(aud="sybline2"),
         "audience None": provider.token(aud=None),
-        "expired 0 s ago": provider.token(0),
+        "'ann' expired at": provider.token(0),
         "'a' has no valid exp": provider.token(sub="a", exp=None),
         "'b' has no valid exp": provider.token(sub="b", exp="9999999999"),
-        "nbf is in 60 s": provider.token(nbf=provider.now_s() + 60),
+        "is not valid yet": provider.token(nbf=provider.now_s() + 60),
+        "nbf is 17814-": provider.token(nbf=5 * 10**11),
         "neither sub nor client_id": provider.token(sub=None),
         "printable": provider.token(sub="a\nb"),
         "well-formed": provider.token(scope="sybline.tag:\ud800"),
@@ -199,3 +201,13 @@ async def test_a_topic_exchange_needs_a_scope_with_the_key_or_a_role(site: Site)
     scope = "sybline.write:*/* sybline.write:*/amq.*/{sub}.*"
     assert [await publishes(key, scope) for key in ("ann.1", "bob.1", "")] == [True, False, False]
     assert await publishes("bob.1", scope, "senders")
+
+
+@pytest.mark.slow
+async def test_a_client_that_retries_with_one_token_is_logged_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rate_limited_warnings, "INTERVAL_S", 3_600.0)
+    tokens = site.provider.token(0), site.provider.token(nbf=site.provider.now_s() + 60)
+    for token in tokens * 2:
+        await site.expect(REJECTED, token)
+        site.api.log.advance(1)
+    assert len(site.causes().splitlines()) == len(tokens)

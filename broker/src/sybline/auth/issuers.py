@@ -3,6 +3,7 @@
 Before its signature is verified, a token only selects among the configured issuers and their keys.
 """
 
+import time
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -64,8 +65,9 @@ class TokenVerifier:
             self._cached[digest] = verified, verified.issuer.keys.keys
             if len(self._cached) > _CACHED_MAX:
                 self._cached.popitem(last=False)
-        if (ago_ms := self._clock.wall_ms() - verified.expires_at_ms) >= 0:
-            raise LoginRejectedError(f"the token of {show(verified.identity.subject)} expired {ago_ms // 1000} s ago")
+        if verified.expires_at_ms <= self._clock.wall_ms():
+            subject, when = show(verified.identity.subject), _show_time(verified.expires_at_ms)
+            raise LoginRejectedError(f"the token of {subject} expired at {when}")
         return verified
 
     async def _verify_new(self, token: str) -> VerifiedToken:
@@ -104,9 +106,9 @@ class TokenVerifier:
         if issuer.audience not in (audience if isinstance(audience, list) else [audience]):
             raise LoginRejectedError(f"{about} has the audience {show(audience)}, not {show(issuer.audience)}")
         expires_at_ms = _read_time_ms(claims.get("exp"), f"{about} has no valid exp")
-        early_ms = _read_time_ms(claims.get("nbf", 0), f"{about} has an invalid nbf") - self._clock.wall_ms()
-        if early_ms > _SKEW_MS:
-            raise LoginRejectedError(f"{about} is not valid yet: its nbf is in {early_ms // 1000} s")
+        valid_from_ms = _read_time_ms(claims.get("nbf", 0), f"{about} has an invalid nbf")
+        if valid_from_ms > self._clock.wall_ms() + _SKEW_MS:
+            raise LoginRejectedError(f"{about} is not valid yet: its nbf is {_show_time(valid_from_ms)}")
         claimed = None if issuer.rules is None else issuer.rules.read(claims, subject)
         return VerifiedToken(issuer, ClientIdentity(issuer.keys.name, subject), expires_at_ms, claimed)
 
@@ -144,3 +146,8 @@ def _read_time_ms(seconds: object, problem: str) -> int:
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds < _TIME_S_MAX:
         raise LoginRejectedError(problem)
     return int(seconds * 1000)
+
+
+def _show_time(time_ms: int) -> str:
+    """The log suppresses a repeated cause by its text, so that must not depend on the current time."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ms // 1000))  # `datetime` ends with the year 9999.
