@@ -211,3 +211,11 @@ async def test_a_client_that_retries_with_one_token_is_logged_once(site: Site, m
         await site.expect(REJECTED, token)
         site.api.log.advance(1)
     assert len(site.causes().splitlines()) == len(tokens)
+
+
+@pytest.mark.slow
+async def test_the_cause_names_the_claim_with_the_invalid_subject(site: Site) -> None:
+    await site.expect(REJECTED, site.provider.token(sub=7, client_id="shop"))
+    await site.expect(REJECTED, site.provider.token(sub=None, client_id=""))
+    assert "sub must be a string, not 7" in site.causes()
+    assert "client_id must have 1 to" in site.causes()

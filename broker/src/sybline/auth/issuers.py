@@ -99,9 +99,11 @@ class TokenVerifier:
     def _read_claims(self, claims: Mapping[str, Any], issuer: TrustedIssuer) -> VerifiedToken:
         if claims.get("iss") != issuer.keys.issuer:
             raise LoginRejectedError(f"the issuer {show(claims.get('iss'))} is not {show(issuer.keys.issuer)}")
-        if not isinstance(subject := claims.get("sub", claims.get("client_id")), str):
+        if (claim := "sub" if "sub" in claims else "client_id") not in claims:
             raise LoginRejectedError("the token has neither sub nor client_id")
-        check_name(subject, "sub")
+        if not isinstance(subject := claims[claim], str):
+            raise LoginRejectedError(f"{claim} must be a string, not {show(subject)}")
+        check_name(subject, claim)
         about, audience = f"the token of {show(subject)}", claims.get("aud")
         if issuer.audience not in (audience if isinstance(audience, list) else [audience]):
             raise LoginRejectedError(f"{about} has the audience {show(audience)}, not {show(issuer.audience)}")
