@@ -1,12 +1,13 @@
 """A client certificate as a login, at a real member."""
 
 import asyncio
+import json
 from pathlib import Path
 
 import pika
 import pytest
 from pika.credentials import ExternalCredentials
-from pika.exceptions import AMQPConnectionError
+from pika.exceptions import AMQPConnectionError, ConnectionClosedByBroker
 
 import sybline
 from sybline.cli.main import main
@@ -84,3 +85,44 @@ async def test_a_certificate_logs_in_only_if_configured_and_never_that_of_a_memb
         assert await logs_in(shop) == {True}
         for pair in (own, authority.issue(common_name=ADMIN), authority.issue(identity="", common_name="member")):
             assert await logs_in(pair) == {False}
+
+
+async def test_a_certificate_login_ends_with_its_certificate_or_its_user(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    authority, life_s = Authority(), 900  # That is less than the duration of a session.
+    admin = authority.issue(identity="", common_name=ADMIN)
+    shop = authority.issue(identity="", common_name="shop", ends_s=life_s)
+    write_material(tmp_path / "tls", authority.issue(common_name="member"), authority)
+    tls = {
+        "enabled": "true",
+        "directory": str(tmp_path / "tls"),
+        "peer_identity": IDENTITY,
+        "client_auth": "required",
+        "client_login": "common_name",
+    }
+    settings = {f"SYBLINE_TLS__{key.upper()}": value for key, value in tls.items()}
+
+    async def run(pair: Pair, line: str) -> int:
+        files = write_material(tmp_path / "client", pair, authority)
+        line += f" --server {cluster[1].address} --ca {files.ca} --cert {files.certificate} --key {files.key} --by-cert"
+        capsys.readouterr()
+        return await asyncio.to_thread(main, line.split())
+
+    trust = Trust(authority.pem, admin.certificate, admin.key)
+    with Cluster(tmp_path / "cluster", members=1, settings=settings, trust=trust, amqp=True) as cluster:
+        await cluster.start_and_wait()
+        assert await run(admin, "users add shop --without-password --role CONSUMER") == 0
+        assert await run(shop, "whoami --output json") == 0
+        assert 0 < int(json.loads(capsys.readouterr().out)["token_ends_in_ms"]) <= life_s * 1000
+        options = pika.SSLOptions(client_context(tmp_path, authority, pair=shop), "127.0.0.1")
+        parameters = pika.ConnectionParameters(
+            "127.0.0.1", cluster[1].amqp_port, "/", ExternalCredentials(), ssl_options=options
+        )
+        connection = await asyncio.to_thread(pika.BlockingConnection, parameters)
+        assert await run(admin, "users disable shop --yes") == 0
+        with pytest.raises(ConnectionClosedByBroker, match="320"):
+            await asyncio.to_thread(connection.sleep, 60)  # It returns early, when the connection is closed.
+        with pytest.raises(AMQPConnectionError, match="ACCESS_REFUSED"):
+            await asyncio.to_thread(pika.BlockingConnection, parameters)
+        assert await run(shop, "whoami") == 1
