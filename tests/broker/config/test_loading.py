@@ -259,6 +259,8 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({"RAFT_PORT": "7878"}, "listen.http_port, RAFT_PORT: both are 7878"),
         ({"SYBLINE_OIDC__ISSUER": "https://a.test"}, "oidc.audience (SYBLINE_OIDC__AUDIENCE): missing"),
         ({"SYBLINE_OIDC__ROLES": "a=ROOT"}, "oidc.issuer (SYBLINE_OIDC__ISSUER): missing"),
+        ({"SYBLINE_OIDC__ISSUER": "https://[x", "SYBLINE_OIDC__AUDIENCE": "a"}, "allowed: an https URL"),
+        ({"SYBLINE_OIDC__ISSUER": "https://a:99999", "SYBLINE_OIDC__AUDIENCE": "a"}, "allowed: an https URL"),
         ({"SYBLINE_OIDC__ISSUER": "http://a.test", "SYBLINE_OIDC__AUDIENCE": "a"}, "SYBLINE_OIDC__ISSUER: "),
         ({**AMQP, "SERVER_PORT": "5672"}, "SERVER_PORT, listen.amqp_port: both are 5672"),
         ({AMQP_PORT: "6672"}, f"{AMQP_PORT}: has no effect without amqp.enabled"),

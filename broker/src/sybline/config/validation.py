@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from itertools import combinations
+from urllib.parse import urlsplit
 
 from sybline import limits
 from sybline.addresses import split_address
@@ -169,7 +170,7 @@ def _check_logins(settings: Settings, name_of: Names) -> Iterator[Problem]:
         why = "without it, the tokens for any other service would be valid here"
         yield Problem(missing("oidc.audience", why), frozenset({issuer, "oidc.audience"}))
     if oidc.issuer in (KUBERNETES, CERTIFICATES) or (
-        oidc.issuer and not (oidc.jwks_file or oidc.issuer.startswith("https://"))
+        oidc.issuer and not (oidc.jwks_file or _is_https_url(oidc.issuer))
     ):
         yield Problem(
             f"{name_of(issuer)}: {show(oidc.issuer)} is not allowed; "
@@ -186,6 +187,14 @@ def _check_logins(settings: Settings, name_of: Names) -> Iterator[Problem]:
             f"{name_of(login)}: needs tls.enabled, and tls.client_auth optional or required",
             frozenset({login, "tls.enabled", "tls.client_auth"}),
         )
+
+
+def _is_https_url(text: str) -> bool:
+    try:
+        url = urlsplit(text)
+        return text.startswith("https://") and bool(url.hostname) and url.port != 0
+    except ValueError:  # The host or the port is malformed.
+        return False
 
 
 def _check_pair(settings: Settings, name_of: Names, certificate: str, key: str) -> Iterator[Problem]:
