@@ -11,7 +11,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.declared.stream_starts import Start
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.replies import Done, Moved, Reason
+from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 from sybline.state_machine.streams import history
 from sybline.state_machine.streams.reads import StreamView
 from sybline.storage.journal import JournalOptions
@@ -59,6 +59,23 @@ def test_a_policy_overrides_the_retention_by_bytes() -> None:
     published = [log.publish("s", body=b"four")[0] for _ in range(5)]
     log.tick(1_000)
     assert positions(log.machine) == published[2:]
+
+
+@pytest.mark.parametrize(
+    ("own", "vhost_bytes"), [({"max_bytes": 40}, None), ({"max_messages": 10}, None), ({}, 40)], ids=str
+)
+def test_a_retention_by_bytes_makes_room_in_a_stream_that_is_already_full(
+    own: dict[str, int], vhost_bytes: int | None
+) -> None:
+    log = with_stream(**own)
+    log.apply(c.PutVhost(log.root, "", c.VhostSettings(max_bytes=vhost_bytes)))
+    published = [log.publish("s", body=b"four")[0] for _ in range(10)]
+    assert isinstance(log.apply(batch(log.root, ("s", b"four"))), Rejected)
+    policy = c.Policy("p", "^s$", json.dumps({"max-length-bytes": 8}), "streams")
+    assert log.apply(c.PutPolicy(log.root, policy)) == Done()
+    log.tick(1_000)
+    assert positions(log.machine) == published[-2:]
+    log.publish("s", body=b"four")
 
 
 def test_a_hold_stops_only_the_streams_that_grow() -> None:

@@ -27,6 +27,8 @@ _GRACE_BYTES: Final = 256 * limits.MIB  # A clock that was set back must not sus
 _READERS_PER_PAGE: Final = 64
 _offset, _last_ms, _ceiling = (attrgetter(f"summary.{name}") for name in ("offset", "last_ms", "ceiling"))
 
+Capacity = tuple[int, int, int]  # A stream's max_messages and max_bytes, and its virtual host's max_bytes. 0: no limit.
+
 
 class NamedReader(Stored, frozen=True):
     """The stored offset of a name."""
@@ -77,7 +79,7 @@ class StreamHistory:
         max_bytes = min(filter(None, (config.max_bytes, body_bytes)), default=0)
         return structs.replace(config, size=min(config.size, messages), max_bytes=max_bytes)
 
-    def append(self, run: Run, index: int, now_ms: int, options: QueuePolicy) -> None:
+    def append(self, run: Run, index: int, now_ms: int, options: QueuePolicy, capacity: Capacity) -> None:
         """Give the next offsets to messages that enter with the log entry `index`."""
         if is_new_batch := index != self.last_batch[0]:
             self.last_batch = index, self.next_offset
@@ -86,7 +88,7 @@ class StreamHistory:
         else:
             last = self.segments[-1].summary
             now_ms = max(now_ms, last.last_ms)  # The clock may have been set back.
-            if last.runs >= SEGMENT_RUNS or (is_new_batch and _is_full(last, now_ms, options)):
+            if last.runs >= SEGMENT_RUNS or (is_new_batch and _is_full(last, now_ms, options, capacity)):
                 self.segments[-1].close()
                 self._open_segment(run, now_ms, last.ceiling)
         self.segments[-1].append(run, now_ms)
@@ -157,11 +159,16 @@ class StreamHistory:
         assert all(each.offset <= offset for each in self.readers.values())
 
 
-def _is_full(summary: Summary, now_ms: int, options: QueuePolicy) -> bool:
+def _is_full(summary: Summary, now_ms: int, options: QueuePolicy, capacity: Capacity) -> bool:
     span_ms = now_ms - summary.first_ms
+    max_messages, max_bytes, vhost_max_bytes = capacity
     return (
         summary.body_bytes >= _SEGMENT_BYTES
         or span_ms >= _SEGMENT_MS
         or 0 < options.retention_bytes <= summary.body_bytes * _SEGMENTS_PER_RETENTION
         or 0 < options.retention_ms <= span_ms * _SEGMENTS_PER_RETENTION
+        # A full stream opens no new segment. If it had only one, no later retention by bytes could make room.
+        or 0 < max_messages <= summary.messages * _SEGMENTS_PER_RETENTION
+        or 0 < max_bytes <= summary.body_bytes * _SEGMENTS_PER_RETENTION
+        or 0 < vhost_max_bytes <= (summary.body_bytes + summary.header_bytes) * _SEGMENTS_PER_RETENTION
     )

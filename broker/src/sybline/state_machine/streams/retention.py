@@ -24,8 +24,9 @@ def append(
     assert stream.history is not None
     body_bytes = span.count * span.size_bytes if own_sizes is None else sum(own_sizes)
     run = Run(span.key, span.count, span.size_bytes, body_bytes, header_bytes * span.count, dead_letter_info)
+    capacity = stream.config.size, stream.config.max_bytes, state.vhosts[stream.vhost].settings.max_bytes or 0
     stream.changes()
-    stream.history.append(run, state.index, state.timer_ms, stream.options)
+    stream.history.append(run, state.index, state.timer_ms, stream.options, capacity)
     stream.retain(span.count, body_bytes, run.header_bytes)
     stream.last_key = max(stream.last_key, span.key + span.count - 1)
     state.timers.trims.arm(stream)
