@@ -49,7 +49,7 @@ _PERMISSIONS: Final = (
         "--producer",
         dest="publish",
         metavar="KEY",
-        help="routing key that the user may publish to; `a*` matches a prefix; repeatable",
+        help="routing key that the user may publish to, or EXCHANGE/KEY; `a*` matches a prefix; repeatable",
     ),
     repeatable(
         "--consumer",
