@@ -41,6 +41,13 @@ async def test_every_reader_gets_the_messages_from_its_start_on(broker: Broker, 
     assert (info.offsets, info.ready) == (range(3), 0)
 
 
+async def test_a_reader_that_starts_at_a_future_time_gets_the_next_message(broker: Broker) -> None:
+    await fill(broker, 1)
+    async with broker.consume("s", start=datetime(2200, 1, 1, tzinfo=UTC)) as consumer:
+        await broker.publish("s", b"next")
+        assert (await anext(consumer)).body == b"next"
+
+
 async def test_delayed_messages_and_dead_letters_get_their_offsets_when_they_arrive(broker: Broker) -> None:
     await fill(broker, 0)
     await broker.create_queue("q", dead_letter_routing_key="s")
