@@ -8,6 +8,7 @@ import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import cast
+from unittest.mock import Mock
 
 import pytest
 from structlog.testing import capture_logs
@@ -139,6 +140,22 @@ async def test_many_small_frames_in_one_turn_are_joined_and_arrive(ports: dict[i
             assert one.transport.send(2, KIND, struct.pack("<I", number))
         await until(lambda: len(two.inbox.frames) == 20_000, "all arrived")
     assert [struct.unpack("<I", body)[0] for _, _, body in two.inbox.frames] == list(range(20_000))
+
+
+async def test_a_write_that_closes_the_connection_ends_the_flush(ports: dict[int, int]) -> None:
+    """uvloop closes a transport whose write fails, and raises an error at the next write."""
+    async with listening(1, ports) as one, listening(2, ports) as two:
+        await connected(one, two)
+        connection = one.transport._live[2]
+        raw = connection._transport
+        assert raw is not None
+        failing = Mock(wraps=raw, write=Mock(side_effect=lambda _part: raw.abort()))
+        connection._transport = failing
+        for _ in range(3):
+            connection.queue(KIND, bytes(256 * limits.KIB))
+        connection.flush()
+        assert failing.write.call_count == 1
+        await until(lambda: one.inbox.events.count(("connected", 2)) == 2, "connected again")
 
 
 async def test_a_peer_that_comes_back_is_connected_again(ports: dict[int, int]) -> None:

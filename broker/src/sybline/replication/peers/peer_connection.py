@@ -107,11 +107,18 @@ class PeerConnection(asyncio.BufferedProtocol):
         self._queued_bytes += size + _HEADER.size
 
     def flush(self) -> None:
-        """Write the queued frames. Small parts are joined, because TLS would make a record of each one."""
-        parts = self._queued
+        """Write the queued frames.
+
+        Small parts are joined, because TLS would make a record of each one. Large ones are written one by one, because
+        TLS encrypts each write into one buffer, and a buffer of `LARGE_BUFFER_BYTES` costs a page fault for each page.
+        """
+        parts, transport = self._queued, self._transport
         self._queued, self._queued_bytes = [], 0
-        if parts and self._transport is not None and not self._transport.is_closing():
-            self._transport.writelines(join_small(parts))
+        if parts and transport is not None:
+            for part in join_small(parts):
+                if transport.is_closing():  # A write that fails closes it.
+                    break
+                transport.write(part)
 
     def count_silence(self) -> int:
         """Return the number of consecutive calls, including this one, between which nothing has arrived."""
