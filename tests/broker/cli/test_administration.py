@@ -202,3 +202,10 @@ async def test_roles_and_sessions_are_shown_and_changed(api: Api, typed: Typed) 
         assert await typed("sessions end ann --yes") == (0, "1 sessions ended")
     assert "ROOT" in (await typed("whoami"))[1]
     assert (await typed("roles delete auditor"))[0] == 1
+
+
+async def test_enabling_a_user_that_is_not_disabled_says_that_nothing_changed(api: Api, typed: Typed) -> None:
+    await api.add_user("shop")
+    said = "sybline: user shop is not disabled; nothing was changed (NOT_FOUND, ROLE_NOT_ASSIGNED)"
+    assert await typed("users enable shop") == (1, said)
+    assert "USER_NOT_FOUND" in (await typed("users enable nobody"))[1]

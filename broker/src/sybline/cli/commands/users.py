@@ -354,7 +354,13 @@ async def _disable(client: MemberClient, arguments: Namespace) -> CommandResult:
 @USERS.command("enable", "enable a disabled user", _NAME, in_vhost=False)
 async def _enable(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.UnassignRoleRequest(username=arguments.name, role=_DENY_ROLE)
-    response = await client.call_with_retries("Accounts.UnassignRole", request)
+    try:
+        response = await client.call_with_retries("Accounts.UnassignRole", request)
+    except CallFailed as error:
+        if error.reason != "ROLE_NOT_ASSIGNED":
+            raise
+        codes = f"{error.code.name}, {error.reason}"  # Scripts may look for them.
+        raise CommandFailed(f"user {arguments.name} is not disabled; nothing was changed ({codes})") from error
     return CommandResult(response, f"user {arguments.name} is enabled")
 
 
