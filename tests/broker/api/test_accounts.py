@@ -24,6 +24,7 @@ from tests.support.api_server import Api
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.refusals import refused
+from tests.support.tenants import call
 from tests.support.waiting import HANG_S
 
 WRONG = "invalid login details"
@@ -52,7 +53,19 @@ async def test_who_has_no_role_gets_the_same_denial_whatever_exists(api: Api, me
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED") as info:
             await ann.call(method, request_)
-    assert info.value.details() == f"does not have permission to perform action {method}"
+    on = " on 'q'" if method.endswith(("Queue", "RoutingKey")) else ""
+    assert info.value.details() == f"does not have permission to perform action {method}{on}"
+
+
+async def test_a_denial_names_the_queue_whether_or_not_it_exists(api: Api, client: Client) -> None:
+    await client.create_queue("present")
+    await api.add_user("ann")
+    async with api.client("ann") as ann:
+        for name in ("present", "missing"):
+            with refused("PERMISSION_DENIED", f"perform action DeleteQueue on '{name}'"):
+                await ann.call("DeleteQueue", mq.DeleteQueueInfo(queueName=name))
+            with refused("PERMISSION_DENIED", f"perform action AddRoutingKey on '{name}'"):
+                await call(ann, "", "Bind", exchange="amq.topic", routing_key="k", queue=name)
 
 
 async def test_only_root_gives_root(api: Api) -> None:

@@ -22,7 +22,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.read_vhost import VhostReads
-from sybline.state_machine.replies import AnyReply, Rejected
+from sybline.state_machine.replies import AnyReply, Reason, Rejected
 
 
 def require_token(call: Call) -> bytes:
@@ -35,6 +35,16 @@ def require_token(call: Call) -> bytes:
     if token is None:
         raise call_error("FAILED_PRECONDITION", "this method needs a token, not a password", reason="TOKEN_REQUIRED")
     return token[0]
+
+
+def _name_entity(rejected: Rejected, entities: Sequence[str]) -> Rejected:
+    """Name the first entity in a denial that has none. It comes from the request, so it reveals nothing (A-2).
+
+    The state machine leaves it out if no role has the action, because it must reply as earlier releases do.
+    """
+    if rejected.reason is Reason.FORBIDDEN and entities and not rejected.subject:
+        return Rejected(rejected.reason, entities[0], rejected.values)
+    return rejected
 
 
 class Gate:
@@ -150,18 +160,20 @@ class Gate:
         """Like `admit`, for the permissions to create and delete every queue of the caller's virtual host."""
         await self.admit_by(call, lambda machine: machine.authorise_all_queues(call.caller))
 
-    async def admit_by(self, call: Call, authorise: Callable[[StateMachine], Rejected | None]) -> None:
-        """Like `admit`, for any check of the state machine."""
+    async def admit_by(
+        self, call: Call, authorise: Callable[[StateMachine], Rejected | None], entities: Sequence[str] = ()
+    ) -> None:
+        """Like `admit`, for any check of the state machine. The `entities` are only for the error's text."""
         if authorise(self._machine()) is not None:
             await self.catch_up(call)
             if (rejected := authorise(self._machine())) is not None:
-                raise rejection_error(rejected)
+                raise rejection_error(_name_entity(rejected, entities))
 
     def check(self, call: Call, action: Action, entities: Sequence[str] = ()) -> None:
         """Like `admit`, but checks only the local state. Call it after `catch_up`."""
         rejected = self._machine().authorise(call.caller, action, entities)
         if rejected is not None:
-            raise rejection_error(rejected)
+            raise rejection_error(_name_entity(rejected, entities))
 
     async def catch_up(self, call: Call, *, note: bytes = b"") -> bytes:
         """Wait until this member has applied everything committed so far, and return the leader's reply to `note`.

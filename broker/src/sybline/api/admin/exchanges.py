@@ -165,7 +165,7 @@ class ExchangeAdministration:
     async def bind(self, call: Call, request: pb.BindRequest) -> bytes:
         """Bind a queue or an exchange to an exchange."""
         command = AddBinding(call.caller, *_read_binding(request), _read_arguments(request.arguments))
-        await self._gate.admit_by(call, lambda machine: machine.authorise_binding(command))
+        await self._gate.admit_by(call, lambda machine: machine.authorise_binding(command), (command.destination,))
         await self._gate.execute(call, command)
         return b""
 
@@ -173,7 +173,7 @@ class ExchangeAdministration:
         """Remove a binding."""
         arguments = _read_arguments(request.arguments) if request.HasField("arguments") else None
         command = RemoveBinding(call.caller, *_read_binding(request), arguments)
-        await self._gate.admit_by(call, lambda machine: machine.authorise_binding(command))
+        await self._gate.admit_by(call, lambda machine: machine.authorise_binding(command), (command.destination,))
         reply = await self._gate.execute(call, command)
         return encode_removal(pb.UnbindResponse, reply)
 
