@@ -118,3 +118,12 @@ async def test_a_redrive_from_a_stream_is_rejected(broker: sybline.Broker, typed
     await broker.create_queue("q", dead_letter_routing_key="s")
     status, printed = await typed("queues redrive s --to q")
     assert (status, "replay" in printed) == (1, True), printed
+
+
+async def test_a_policy_gives_a_stream_no_limit_that_nobody_has_set(api: Api, typed: Typed) -> None:
+    assert (await typed("queues create s --type stream"))[0] == 0
+    assert (await typed('policies set p s {"max-age":"1h"}'))[0] == 0
+    shown = (await typed("queues show s"))[1]
+    assert "retention 1h" in shown
+    assert "100,000,000" not in shown
+    assert "5 messages" in (await typed("queues update s --max-messages 5"))[1]

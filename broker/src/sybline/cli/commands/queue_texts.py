@@ -58,13 +58,15 @@ def describe_queue(queue: pb.Queue) -> str:
     counts, totals, options = queue.counts, queue.totals, QueueOptions.effective_of(queue)
     blocked = f", of which {counts.blocked:,} wait for an earlier message of their group" if counts.blocked else ""
     waiting = f"{counts.delayed:,} delayed, {counts.waiting:,} for room in the dead-letter queue"
+    # No policy changes the limits of a stream, but its effective ones include the maximum of all streams.
+    limited = QueueOptions.from_queue(queue) if queue.HasField("stream") else options
     rows = [
         ("queue", queue.name),
         ("owner", queue.owner.name),
         ("type", queue.definition.type),
         ("arguments", queue.definition.arguments),
         ("routing keys", ", ".join(queue.routing_keys) or "none"),
-        ("limits", _describe_limits(options)),
+        ("limits", _describe_limits(limited)),
         ("options", _describe_options(options)),
         *_policy_rows(queue, options),
         ("failed messages", _describe_failures(queue, options)),
