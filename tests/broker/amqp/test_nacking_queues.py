@@ -2,12 +2,13 @@
 
 import pytest
 
-from sybline.console.troubles import TroubleKind, count_rejected, find_troubles
+from sybline.console.troubles import REJECTED_WITHIN_S, TroubleKind, count_rejected, find_troubles
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.policy import QueuePolicy
 from sybline.telemetry.queue_metrics import _fill_samples
 from tests.support.amqp import Amqp
-from tests.support.tenants import call, confirming, publish, put_policy
+from tests.support.refusals import refused
+from tests.support.tenants import add_vhost, call, confirming, publish, put_policy
 
 
 @pytest.mark.parametrize(
@@ -41,3 +42,21 @@ async def test_a_skipping_queue_is_rejecting_once_it_has_nacked(amqp: Amqp) -> N
         assert await publish(await confirming(amqp), "q") == "basic.nack"
         queue = (await call(client, "", "GetQueue", name="q")).queue
     assert TroubleKind.REJECTING in {each.kind for each in find_troubles(queue)}
+
+
+@pytest.mark.parametrize("protocol", ["amqp", "original"])
+async def test_a_queue_is_rejecting_after_its_full_vhost_has_rejected_a_publish(amqp: Amqp, protocol: str) -> None:
+    add_vhost(amqp.api, "", max_bytes=10)
+    channel = await confirming(amqp, "q", "other")
+    async with amqp.api.client() as client:
+        if protocol == "amqp":
+            assert await publish(channel, "q", b"x" * 11) == "basic.nack"
+        else:
+            with refused("RESOURCE_EXHAUSTED", "virtual host is full"):
+                await client.publish("q", b"x" * 11)
+        queue, other = [(await call(client, "", "GetQueue", name=name)).queue for name in ("q", "other")]
+        [trouble] = find_troubles(queue)
+        assert (trouble.kind, "virtual host was full" in trouble.text) == (TroubleKind.REJECTING, True)
+        assert (count_rejected(queue), find_troubles(other)) == (0, [])
+        amqp.api.log.advance(REJECTED_WITHIN_S + 1)
+        assert find_troubles((await call(client, "", "GetQueue", name="q")).queue) == []

@@ -101,6 +101,9 @@ def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
         total = _messages(count_rejected(queue))
         text = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min ({total} since it was created)."
         yield Trouble(TroubleKind.REJECTING, text)
+    if 0 < counts.last_vhost_full_ms_ago <= REJECTED_WITHIN_S * 1000:
+        text = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min because its virtual host was full."
+        yield Trouble(TroubleKind.REJECTING, text)
     if ALMOST_FULL <= fill < 1:
         yield Trouble(TroubleKind.ALMOST_FULL, holds)
 

@@ -69,6 +69,7 @@ class QueueStats(Struct, frozen=True):
     number: int = 0  # Identifies this incarnation. A recreated queue gets a new number.
     oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
     last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that
+    last_vhost_full_ms: int | None = None  # likewise, when its full virtual host rejected a publish to it
     options: QueuePolicy = DEFAULT_POLICY
     scheduled: int = 0
     blocked: int = 0  # the part of `ready` that waits for an earlier message of its group
@@ -398,6 +399,7 @@ def _stats(queue: Queue) -> QueueStats:
         number=queue.number,
         oldest_unacked_ms=queue.leased.earliest_since_ms(),
         last_rejected_ms=queue.last_rejected_ms,
+        last_vhost_full_ms=queue.last_vhost_full_ms,
         declared=queue.declared,
         options=queue.options,
         scheduled=queue.scheduled,

@@ -294,6 +294,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "oldest_ms": _age_ms(stats.oldest_ms, now_ms),
             "oldest_unacked_ms": _age_ms(stats.oldest_unacked_ms, now_ms),
             "last_rejected_ms_ago": _age_ms(stats.last_rejected_ms, now_ms),
+            "last_vhost_full_ms_ago": _age_ms(stats.last_vhost_full_ms, now_ms) or None,
         },
         totals={
             "published": counters.published,

@@ -145,6 +145,7 @@ class Queue(QueueMessages):
         "keys",
         "keys_kept_from",
         "last_rejected_ms",
+        "last_vhost_full_ms",
         "name",
         "number",
         "options",
@@ -189,6 +190,7 @@ class Queue(QueueMessages):
         self.surplus: Surplus | None = None
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
+        self.last_vhost_full_ms: int | None = None  # Likewise, for lack of room in its virtual host.
         # The consumers, time and priority of each process's last `AnnounceConsumers`. It is not checkpointed either.
         self.announced: dict[bytes, tuple[int, int, int]] = {}
         self._counters = QueueCounters()

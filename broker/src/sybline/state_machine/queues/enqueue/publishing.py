@@ -5,6 +5,7 @@ The cost grows with the number of runs, not of messages. Bodies stay in the log 
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from sybline import limits
@@ -74,7 +75,9 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
         if rejected is not None:
             return _count_rejection(state, queue, load, rejected)
     rejected = _check_quota(vhost, sum([load.body_bytes for load in loads.values()]))
-    return rejected or (lambda: _store(state, meta, command))
+    if rejected is not None:
+        return partial(_note_full_vhost, state, loads, rejected)
+    return lambda: _store(state, meta, command)
 
 
 def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Decision:
@@ -106,7 +109,7 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         skips = store_parts(state, meta, destinations, parts, first)
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
-            _count_full_queues(state, command, rejections)
+            _count_full_queues(state, command, destinations, rejections)
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if has_key and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
@@ -198,7 +201,9 @@ def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
     return None
 
 
-def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[int, KeyRejected]) -> None:
+def _count_full_queues(
+    state: State, command: EnqueueFrame, destinations: Destinations, rejections: Mapping[int, KeyRejected]
+) -> None:
     """Count the messages rejected by full queues, which shows an operator that a queue is too small."""
     messages = Counter[int]()
     for run in command.runs:
@@ -209,6 +214,15 @@ def _count_full_queues(state: State, command: EnqueueFrame, rejections: Mapping[
         if rejected.reason in WITHOUT_ROOM:
             queue = state.vhost_of(command.caller).queues[rejected.subject]
             queue.count_rejected(rejected.reason.value, messages[number] - key.stored, state.now_ms)
+        elif rejected.reason is Reason.VHOST_FULL:
+            _note_full_vhost(state, state.vhost_of(command.caller).route(*destinations.of(number)) or (), rejected)
+
+
+def _note_full_vhost(state: State, queues: Iterable[Queue], rejected: Rejected) -> Rejected:
+    """Note only the time of the rejection, because earlier releases do not count it and all members must agree."""
+    for queue in queues:
+        queue.last_vhost_full_ms = state.now_ms
+    return rejected
 
 
 def check_key(
