@@ -41,7 +41,7 @@ async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> N
         "sybline: Messages in the queue: 1, of which 0 are leased. "
         "Delete messages of queue orders? Without a terminal to ask, say so with --yes",
     )
-    assert await typed("queues purge orders --yes") == (0, "1 messages deleted")
+    assert await typed("queues purge orders --yes") == (0, "1 message deleted")
     assert await typed("queues delete orders --yes") == (0, "queue orders is deleted")
     assert (await typed("queues show orders"))[0] == 1
 
@@ -115,7 +115,7 @@ async def test_dead_letters_go_back_by_the_name_of_their_queue_and_no_more_than_
     assert "delivery_limit in orders" in (await typed("queues peek orders-dlq"))[1]
     for moved, choice in enumerate(("", "--reason delivery_limit"), 1):
         lost.clear()
-        assert await typed(f"queues redrive orders --count 1 {choice}") == (0, "1 messages moved out of orders-dlq")
+        assert await typed(f"queues redrive orders --count 1 {choice}") == (0, "1 message moved out of orders-dlq")
         assert lost
         assert api.log.machine.ready_messages("orders") == moved
     assert await typed("queues redrive orders --count 9") == (0, "2 messages moved out of orders-dlq")
@@ -199,7 +199,7 @@ async def test_roles_and_sessions_are_shown_and_changed(api: Api, typed: Typed) 
     assert await typed("roles show audit") == (1, "sybline: there is no role audit; `sybline roles list` shows all")
     async with api.client("ann"):
         assert "ann" in (await typed("sessions list ann"))[1]
-        assert await typed("sessions end ann --yes") == (0, "1 sessions ended")
+        assert await typed("sessions end ann --yes") == (0, "1 session ended")
     assert "ROOT" in (await typed("whoami"))[1]
     assert (await typed("roles delete auditor"))[0] == 1
 

@@ -171,7 +171,7 @@ async def test_a_consume_timeout_reports_its_cause(
     assert await run("consume", "orders", "--count", "1", timeout_s="6") == 1
     api.log.disk_answers.set()
     assert api.metrics.started["/MQ.MQEndpoints/GetMessages"] > 1
-    assert "sybline: 0 of 1 messages came within 6 s; " in (told := capfd.readouterr().err)
+    assert "sybline: 0 of 1 message came within 6 s; " in (told := capfd.readouterr().err)
     assert "DEADLINE_EXCEEDED" in told
 
 

@@ -24,3 +24,13 @@ async def test_a_full_queue_with_a_hanging_consumer_is_shown_as_such(api: Api, t
         assert re.search(r"^sybline +127\.0\.0\.1:\d+ +m1 +polling +20 +2 +2 min +\w+$", shown, re.M)
         [consumer] = json.loads((await typed("queues show orders --output json"))[1])["consumers"]
         assert (consumer["kind"], consumer["prefetch"], consumer["unacked"]) == ("polling", 20, 2)
+
+
+async def test_one_message_and_one_consumer_are_singular(api: Api, typed: Typed) -> None:
+    async with api.client() as client:
+        await client.create_queue("orders", size=1)
+        await client.publish("orders", b"x")
+        await client.fetch("orders")
+        shown = (await typed("queues show orders"))[1]
+    assert "1 by 1 consumer" in shown
+    assert not re.search(r"\b1 (messages|consumers)", shown)

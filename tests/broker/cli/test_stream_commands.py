@@ -84,7 +84,7 @@ async def test_a_replay_adds_a_range_once_and_stops_at_a_full_queue(broker: sybl
     await broker.create_queue("q", max_messages=2)
     assert await typed("queues replay s q --from 25s --until 15s") == (
         0,
-        "1 messages replayed into q, including any that it still had",
+        "1 message replayed into q, including any that it still had",
     )
     assert "no message in that range" in (await typed("queues replay s q --from 99"))[1]
     status, printed = await typed("queues replay s q --from first --timeout 3")

@@ -74,7 +74,7 @@ async def test_a_terminal_shows_news_until_the_user_ends_it(
     top = await run_top(api, inner)
     try:
         async with asyncio.timeout(ENDS_S):
-            await read_until(outer, b"1 queues, 1 messages")
+            await read_until(outer, b"1 queue, 1 message")
             api.log.error = NoLeader("nobody leads")
             await read_until(outer, b"no update for")
             api.log.error = None
@@ -82,7 +82,7 @@ async def test_a_terminal_shows_news_until_the_user_ends_it(
             assert await asyncio.to_thread(main, ["sessions", "end", ADMIN, "--yes", *where]) == 0
             async with api.client() as client:
                 await client.publish("orders", b"two")
-            await read_until(outer, b"1 queues, 2 messages")
+            await read_until(outer, b"1 queue, 2 messages")
             if ending == "q":
                 os.write(outer, b"q")
             else:

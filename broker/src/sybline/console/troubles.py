@@ -8,6 +8,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from sybline.queue_options import count_messages, fill_ratios
+from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import vhosts_pb2
 
@@ -92,13 +93,13 @@ def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
     if ratios.get("bytes") == fill:
         holds = f"It holds {size:,} of {limits.bytes:,} bytes."
     else:
-        holds = f"It holds {messages:,} of {limits.messages:,} messages."
+        holds = f"It holds {messages:,} of {format_count(limits.messages, 'message')}."
     if queue.stream.held:
         yield Trouble(TroubleKind.FULL, "Disk space is low, so this stream may not grow. Lower its retention.")
     elif fill >= 1:
         yield Trouble(TroubleKind.FULL, holds)
     if 0 < queue.counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000 or (trend and trend.has_rejected):
-        total = _messages(count_rejected(queue))
+        total = format_count(count_rejected(queue), "message")
         text = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min ({total} since it was created)."
         yield Trouble(TroubleKind.REJECTING, text)
     if 0 < counts.last_vhost_full_ms_ago <= REJECTED_WITHIN_S * 1000:
@@ -117,12 +118,9 @@ def _consumer_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
         return
     # Only a built-in dead-letter queue has no routing key. Any queue can get dead letters through an exchange.
     if not queue.routing_keys or (queue.counts.dead_letters >= ready and not queue.counts.consumers):
-        yield Trouble(TroubleKind.DEAD_LETTERS, f"{_messages(ready)} to inspect, and then to redrive or delete.")
+        text = f"{format_count(ready, 'message')} to inspect, and then to redrive or delete."
+        yield Trouble(TroubleKind.DEAD_LETTERS, text)
     elif not queue.counts.consumers:
-        yield Trouble(TroubleKind.NO_CONSUMER, f"No consumer fetches its {_messages(ready)}.")
+        yield Trouble(TroubleKind.NO_CONSUMER, f"No consumer fetches its {format_count(ready, 'message')}.")
     elif trend and ready > max(_BACKLOG_MIN, trend.ready_before * _GROWTH_MIN) and trend.rate_in > trend.rate_out:
         yield Trouble(TroubleKind.GROWING, f"{ready:,} ready; {trend.rate_in:,.0f}/s in, {trend.rate_out:,.0f}/s out.")
-
-
-def _messages(number: int) -> str:
-    return "1 message" if number == 1 else f"{number:,} messages"

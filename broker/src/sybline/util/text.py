@@ -1,4 +1,4 @@
-"""Text helpers: trimming of user input, escaping for terminals, and hints about invisible characters.
+"""Text helpers: trimming of user input, escaping for terminals, plurals, and hints about invisible characters.
 
 Surrounding whitespace is never part of a value. A Windows editor leaves a CR on each line, and `echo` a newline at the
 end of a Secret; such invisible characters must not change a path or a password. The rule applies to settings, secret
@@ -46,6 +46,11 @@ def escape_controls(text: str, *, is_multiline: bool = False) -> str:
     """
     escaped = CONTROLS.sub(lambda found: ascii(found[0])[1:-1], text)
     return escaped if is_multiline else escaped.replace("\n", "\\n").replace("\t", "\\t")
+
+
+def format_count(number: int, noun: str) -> str:
+    """Return a number with a noun whose plural is regular, such as `1 message` or `1,000 messages`."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def explain_encoding(content: bytes) -> str:

@@ -6,6 +6,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from sybline.util.text import format_count
+
 END_TO_END: Final = ("fleet", "latency")  # the actions that measure from publish to receive
 TIME_BYTES: Final = 8  # size of the timestamp at the start of their messages
 _STEP: Final = math.log(1.01)  # buckets are 1 % wide, so a long run takes no more memory than a short one
@@ -99,7 +101,7 @@ class Figures:
         if output == "csv":
             return "\n".join(",".join(map(str, row)) for row in (figures, figures.values()))
         lines = [
-            f"{self.action}: {self.messages:,} messages in {self.seconds:.1f} s",
+            f"{self.action}: {format_count(self.messages, 'message')} in {self.seconds:.1f} s",
             f"rate: {figures['messages_per_s']:,.0f}/s, {figures['bytes_per_s'] / _MIB:,.1f} MiB/s",
         ]
         if self.latencies.count:

@@ -21,7 +21,7 @@ from sybline.cli.output import as_dict
 from sybline.cli.signals import finish
 from sybline.cli.stdio import Reader
 from sybline.client.access import Access
-from sybline.util.text import escape_controls
+from sybline.util.text import escape_controls, format_count
 from sybline.v1 import messaging_pb2, mq_pb2
 
 _LEASED_MAX: Final = 100
@@ -154,7 +154,7 @@ async def _consume(consumer: "_Consumer", arguments: argparse.Namespace) -> None
 
 def too_few(printed: int, arguments: argparse.Namespace) -> str:
     """Return the error text for fewer messages than --count."""
-    return f"{printed} of {arguments.count} messages came within {arguments.timeout:g} s"
+    return f"{printed} of {format_count(arguments.count, 'message')} came within {arguments.timeout:g} s"
 
 
 class _Consumer:
@@ -226,7 +226,7 @@ class _Consumer:
         if self._client.has_own_session:
             await _requeue(self._client)
         else:
-            text = f"{self._leased} messages that were not read stay leased to the session of the token"
+            text = f"{format_count(self._leased, 'unread message')} will stay leased to the session of the token"
             raise CommandFailed(f"{text}; the next `sybline consume` with it gets them first")
 
     async def _deliver(self, body: bytes) -> None:
@@ -252,7 +252,7 @@ class _Consumer:
             try:
                 await self._client.call_with_retries("BatchAck", request)
             except CallFailed as error:
-                text = f"{len(self._read_ids)} messages were printed and may be redelivered, because their ack failed"
+                text = f"{format_count(len(self._read_ids), 'printed message')} may be redelivered; the ack failed"
                 raise CommandFailed(f"{text}: {error}") from error
             self._leased -= len(self._read_ids)
             self._read_ids.clear()

@@ -14,6 +14,7 @@ from sybline.cli.output import (
     without_empty_columns,
 )
 from sybline.queue_options import FIELDS, LIMITS, POLICY_FIELDS, Limit, QueueField, QueueOptions
+from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 
 NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
@@ -72,7 +73,7 @@ def describe_queue(queue: pb.Queue) -> str:
         ("failed messages", _describe_failures(queue, options)),
         ("access", describe_access(queue.access)),
         ("ready", f"{counts.ready:,}{blocked}"),
-        ("leased", f"{counts.leased:,} by {counts.consumers} consumers"),
+        ("leased", f"{counts.leased:,} by {format_count(counts.consumers, 'consumer')}"),
         ("scheduled", _count(counts.scheduled)),
         ("dead letters held", _count(counts.dead_letters)),
         ("waiting", waiting if counts.delayed or counts.waiting else ""),
@@ -90,7 +91,7 @@ def describe_queue(queue: pb.Queue) -> str:
 
 def _stream_rows(queue: pb.Queue) -> Iterator[tuple[str, str]]:
     stream, counts = queue.stream, queue.counts
-    yield "retained", f"{counts.retained:,} messages, {format_bytes(counts.bytes)}"
+    yield "retained", f"{format_count(counts.retained, 'message')}, {format_bytes(counts.bytes)}"
     if counts.retained:
         yield "offsets", f"{stream.first_offset} to {stream.next_offset - 1}"
         yield "since", datetime.fromtimestamp(stream.first_ms // 1000, UTC).isoformat()
@@ -101,9 +102,8 @@ def _stream_rows(queue: pb.Queue) -> Iterator[tuple[str, str]]:
 def _describe_limits(options: QueueOptions) -> str:
     values = ((each, getattr(options, each.name)) for each in LIMITS)
     limited = ((each.unit, value) for each, value in values if (value or not each.zero) and value != each.maximum)
-    return (
-        ", ".join(format_bytes(value) if unit == "bytes" else f"{value:,} {unit}" for unit, value in limited) or "none"
-    )
+    texts = (format_bytes(value) if unit == "bytes" else format_count(value, unit[:-1]) for unit, value in limited)
+    return ", ".join(texts) or "none"
 
 
 def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str, str]]:

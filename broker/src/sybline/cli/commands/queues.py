@@ -29,7 +29,7 @@ from sybline.cli.output import CommandResult
 from sybline.client.declarations import OPTION_METHODS, build_definition, plan_declaration, update_limits, update_queue
 from sybline.client.listing import list_all
 from sybline.queue_options import FIELDS, LIMITS, InvalidOption, QueueOptions, count_messages
-from sybline.util.text import escape_controls
+from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
 
@@ -240,7 +240,7 @@ async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _purge(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
     response = await client.call("Queues.PurgeQueue", request)
-    return CommandResult(response, f"{response.purged:,} messages deleted")
+    return CommandResult(response, f"{format_count(response.purged, 'message')} deleted")
 
 
 @QUEUES.command(
@@ -280,7 +280,7 @@ async def _redrive(client: MemberClient, arguments: Namespace) -> CommandResult:
         request.count = max(0, request.count - moved)
         if not moved or not request.count or arguments.id:
             break
-    return CommandResult(done, f"{done.moved:,} messages moved out of {request.name}")
+    return CommandResult(done, f"{format_count(done.moved, 'message')} moved out of {request.name}")
 
 
 QUEUES.command(

@@ -11,6 +11,7 @@ from sybline.cli.output import CommandResult, format_duration, format_table
 from sybline.client.listing import list_all
 from sybline.client.vhosts import USUAL_DEFAULT_VHOST
 from sybline.state_machine.actions import OPERATIONS
+from sybline.util.text import format_count
 from sybline.v1 import accounts_pb2 as pb
 
 ROLES: Final = CommandGroup(
@@ -163,7 +164,7 @@ def _describe_connection(session: pb.Session) -> str:
 async def _end_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.EndSessionsRequest(username=arguments.name, id=arguments.id)
     response = await client.call_with_retries("Accounts.EndSessions", request)
-    return CommandResult(response, f"{response.ended} sessions ended")
+    return CommandResult(response, f"{format_count(response.ended, 'session')} ended")
 
 
 async def _who_am_i(client: MemberClient, _: Namespace) -> CommandResult:

@@ -15,6 +15,7 @@ from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient, conn
 from sybline.cli.output import CommandResult, as_dict
 from sybline.cli.signals import finish
 from sybline.client.access import Access
+from sybline.util.text import format_count
 from sybline.v1 import messaging_pb2, queues_pb2
 
 _END_S: Final = 10.0  # For the final ack, beyond the command's deadline.
@@ -49,7 +50,7 @@ async def _print_messages(
         request.max_messages, before = min(wanted - printed, limits.FETCHED_MESSAGES_MAX), request.cursor
         response = await client.call_with_retries(_FETCH, request)
         if response.missed:
-            print_lines([f"retention has deleted {response.missed:,} messages before they were read"], kind="warning: ")
+            print_lines([f"retention has deleted {format_count(response.missed, 'unread message')}"], kind="warning: ")
         for message in response.messages:
             line = message.body if arguments.output == "body" else _json_line(message)
             try:
@@ -87,14 +88,14 @@ async def replay(client: MemberClient, arguments: Namespace) -> CommandResult:
                 break
             if time.monotonic() - shown_s >= _PROGRESS_S:
                 shown_s = time.monotonic()
-                print_lines([f"{total.replayed:,} of {total.replayed + left:,} messages replayed"])
+                print_lines([f"{total.replayed:,} of {format_count(total.replayed + left, 'message')} replayed"])
     finally:
         if total.next_offset < total.end_offset:
             advice = f"continue with --from {request.start} --until {request.end}"
-            print_lines([f"{total.replayed:,} messages replayed; {advice}"])
+            print_lines([f"{format_count(total.replayed, 'message')} replayed; {advice}"])
     if not total.replayed:
         raise CommandFailed("the stream retains no message in that range; `sybline queues show` prints what it has")
-    text = f"{total.replayed:,} messages replayed into {request.target}, including any that it still had"
+    text = f"{format_count(total.replayed, 'message')} replayed into {request.target}, including any that it still had"
     return CommandResult(total, text)
 
 

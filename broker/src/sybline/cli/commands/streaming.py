@@ -10,6 +10,7 @@ from sybline.cli.commands.publishing import CommandBroker, connected_broker
 from sybline.cli.member_client import CallFailed, CommandFailed
 from sybline.client.access import Access
 from sybline.client.message import Message
+from sybline.util.text import format_count
 from sybline.v1 import messaging_pb2, streams_pb2
 
 _IDLE_S: Final = 0.25  # After this long without a message, the command checks whether the queue is empty.
@@ -40,9 +41,8 @@ async def _stream(broker: CommandBroker, arguments: argparse.Namespace) -> None:
     async with broker.consume(arguments.queue, prefetch=1, priority=arguments.priority or 0) as consumer:
         while printed != arguments.count:
             if broker.left_s <= _IDLE_S:
-                raise CommandFailed(
-                    f"timed out after {printed} messages; another consumer may be the active one, or have priority"
-                )
+                text = f"timed out after {format_count(printed, 'message')}"
+                raise CommandFailed(f"{text}; another consumer may be the active one, or have priority")
             message = await consumer.receive(timeout=_IDLE_S)
             if message is not None:
                 line = message.body if arguments.output == "body" else consuming.json_line(_as_fetched(message))

@@ -15,6 +15,7 @@ from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, History
 from sybline.console.troubles import TroubleKind, severity
 from sybline.queue_options import count_messages
+from sybline.util.text import format_count
 from sybline.v1 import admin_pb2, queues_pb2
 
 _CALL_S: Final = 3.0  # after this timeout, another member is asked
@@ -66,7 +67,8 @@ class Watcher:
             raise CommandFailed(self._if_session_ended if error.reason == NO_SESSION else str(error)) from error
         self._history.take(queues, asyncio.get_running_loop().time())
         rows = self._queue_rows(queues)
-        headline = f"{len(rows):,} queues, {sum(count_messages(each.counts) for each in queues):,} messages"
+        messages = sum(count_messages(each.counts) for each in queues)
+        headline = f"{format_count(len(rows), 'queue')}, {format_count(messages, 'message')}"
         if troubled := sum(row[-1] != "-" for row in rows):
             headline += f", {troubled:,} with trouble"
         if membership.leader:
