@@ -147,3 +147,9 @@ async def test_a_trace_prints_the_route_as_the_manual_shows_it(api: Api, typed: 
     status, text = await typed("exchanges trace jobs typo")
     assert status == 0
     assert f"$ sybline exchanges trace jobs typo\n{text}\n```" in (ROOT / "docs" / "routing.md").read_text()
+
+
+async def test_create_says_whether_it_has_created_the_exchange(typed: Typed) -> None:
+    assert await typed("exchanges create e --kind topic") == (0, "exchange e is created")
+    assert await typed("exchanges create e --kind topic") == (0, "exchange e exists already; nothing was changed")
+    assert await typed("exchanges create amq.topic --kind topic") == (0, "exchange amq.topic is declared")

@@ -137,8 +137,10 @@ class CreateExchangeRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[ExchangeKind, str]] = ..., alternate: _Optional[str] = ..., internal: _Optional[bool] = ..., hash_header: _Optional[str] = ..., hash_property: _Optional[str] = ..., auto_delete: _Optional[bool] = ..., durable: _Optional[bool] = ..., delayed: _Optional[bool] = ..., arguments: _Optional[str] = ...) -> None: ...
 
 class CreateExchangeResponse(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("unchanged",)
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    unchanged: bool
+    def __init__(self, unchanged: _Optional[bool] = ...) -> None: ...
 
 class UpdateExchangeRequest(_message.Message):
     __slots__ = ("name", "alternate")

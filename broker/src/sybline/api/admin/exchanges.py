@@ -38,7 +38,7 @@ from sybline.state_machine.declared.policy_keys import ALTERNATE
 from sybline.state_machine.header_values import list_copies, read_copies
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.read_vhost import VhostReads
-from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.replies import Done, Reason, Rejected
 from sybline.v1 import exchanges_pb2 as pb
 
 _BEFORE_ALL: Final = Binding("", "", "", to_exchange=False)
@@ -143,8 +143,8 @@ class ExchangeAdministration:
         command = DeclareExchange(
             call.caller, request.name, kind, request.alternate, request.auto_delete, request.internal, declaration
         )
-        await self._gate.execute(call, command)
-        return b""
+        reply = await self._gate.execute(call, command)
+        return pb.CreateExchangeResponse(unchanged=reply == Done(changed=False)).SerializeToString()
 
     async def update_exchange(self, call: Call, request: pb.UpdateExchangeRequest) -> bytes:
         """Change or remove the alternate of an exchange."""

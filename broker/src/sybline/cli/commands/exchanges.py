@@ -15,7 +15,7 @@ from sybline.cli.output import CommandResult, as_dict, format_table, without_emp
 from sybline.client.listing import list_all
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.exchange_kinds import HASH_PROPERTIES, KINDS, kind_from_proto, kind_to_proto
+from sybline.exchange_kinds import HASH_PROPERTIES, KINDS, PREDECLARED, kind_from_proto, kind_to_proto
 from sybline.v1 import exchanges_pb2 as pb
 
 EXCHANGES: Final = CommandGroup("""\
@@ -141,7 +141,16 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
         hash_header=arguments.hash_header,
         hash_property=arguments.hash_property,
     )
-    return CommandResult(await _call(client, "CreateExchange", request), f"exchange {arguments.name} exists")
+    response = await _call(client, "CreateExchange", request)
+    if not response.HasField("unchanged"):  # Members of earlier releases do not report it.
+        outcome = "exists"
+    elif not response.unchanged:
+        outcome = "is declared" if arguments.name in PREDECLARED else "is created"
+    elif client.has_lost_response:
+        outcome = "exists; an attempt whose response was lost may have created it"
+    else:
+        outcome = "exists already; nothing was changed"
+    return CommandResult(response, f"exchange {arguments.name} {outcome}")
 
 
 @EXCHANGES.command(
