@@ -226,3 +226,10 @@ async def test_errors_and_logs_name_a_token_as_the_listings_do(site: Site) -> No
     client = await site.amqp.connect("", site.provider.token())
     await client.control.ask("connection.updatesecret", new_secret="wrong", reason="")
     assert [each["user"] for each in site.amqp.logs if each["event"] == "amqp_connection_closed"] == ["oidc:ann"]
+
+
+async def test_a_group_whose_role_does_not_exist_is_logged(site: Site) -> None:
+    for _ in range(2):
+        await site.amqp.connect("", site.provider.token(groups=["own", "senders"]))
+    logged = [each["reason"] for each in site.amqp.logs if each["event"] == "role_mapping_ignored"]
+    assert logged == ["oidc.roles: own (there is no role late)"]

@@ -4,10 +4,11 @@ A rejected client gets one error whatever the cause, and the member's log has th
 because a signature cannot be guessed.
 """
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sybline import limits
-from sybline.auth.claims import KeysUnavailableError, LoginRejectedError
+from sybline.auth.claims import ClaimedPermissions, KeysUnavailableError, LoginRejectedError
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.identities import is_jwt
 from sybline.service.call import Call
@@ -41,6 +42,7 @@ class IdentityLogins:
         self._log = api_context.log
         self._machine = api_context.machine
         self._warnings = RateLimitedWarnings(lines_max=_LOGGED_CAUSES_MAX)
+        self._mapping_warnings = RateLimitedWarnings()
 
     def is_token(self, secret: str) -> bool:
         """Return whether to take a secret as a JWT. Without an issuer, a password may look like one."""
@@ -66,7 +68,19 @@ class IdentityLogins:
     async def _admit_token(self, call: Call, token: "VerifiedToken") -> Proof:
         if token.claimed is not None and any(each.vhost for each in token.claimed.roles):
             await self._log.barrier(deadline_s=call.remaining_s())  # The virtual host may have just been created.
+        if token.claimed is not None and token.claimed.roles:
+            for each in self.list_missing(token.claimed):  # `config check` cannot know which roles will exist.
+                self._mapping_warnings.warn("role_mapping_ignored", address=call.source(), reason=f"oidc.roles: {each}")
         return await self._admit(call, Proof(self.describe(token), token.issuer.outlives_token))
+
+    def list_missing(self, claimed: ClaimedPermissions) -> Iterator[str]:
+        """Yield the groups of a token whose role or virtual host does not exist. This raises nothing."""
+        roles = self._machine().role_names()
+        for each in claimed.roles:
+            if each.role not in roles:
+                yield f"{each.value} (there is no role {each.role})"
+            elif self._api_context.find_vhost(each.vhost) is None:
+                yield f"{each.value} (there is no virtual host {each.vhost})"
 
     def describe(self, token: "VerifiedToken") -> VerifiedLogin:
         """Return the part of a token that enters the log. This raises nothing."""

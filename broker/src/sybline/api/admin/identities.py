@@ -1,6 +1,6 @@
 """The methods of sybline.v1.Accounts that bind identities to users, and explain tokens."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from sybline.api.admin.permissions import show_permissions
 from sybline.auth.claims import ClaimedPermissions, LoginRejectedError
@@ -66,15 +66,7 @@ class IdentityMethods:
             response.ignored.extend((*claimed.used, *claimed.ignored, *(each.value for each in claimed.roles)))
         elif claimed is not None:
             response.scopes.extend(claimed.used)
-            response.ignored.extend((*claimed.ignored, *self._list_missing(claimed)))
-
-    def _list_missing(self, claimed: ClaimedPermissions) -> Iterator[str]:
-        roles = self._api_context.machine().role_names()
-        for each in claimed.roles:
-            if each.role not in roles:
-                yield f"{each.value} (there is no role {each.role})"
-            elif self._api_context.find_vhost(each.vhost) is None:
-                yield f"{each.value} (there is no virtual host {each.vhost})"
+            response.ignored.extend((*claimed.ignored, *self._gate.identities.list_missing(claimed)))
 
 
 def show_identity(identity: ClientIdentity) -> pb.Identity:
