@@ -233,3 +233,15 @@ async def test_a_group_whose_role_does_not_exist_is_logged(site: Site) -> None:
         await site.amqp.connect("", site.provider.token(groups=["own", "senders"]))
     logged = [each["reason"] for each in site.amqp.logs if each["event"] == "role_mapping_ignored"]
     assert logged == ["oidc.roles: own (there is no role late)"]
+
+
+async def test_a_token_file_that_starts_with_bearer_is_explained(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
+    (path := tmp_path / "token").write_text(f"Bearer {site.provider.token()}\n")
+    for command in ("whoami --token-file", "login --token-file", "users explain-token"):
+        assert await asyncio.to_thread(main, [*command.split(), str(path), "--server", site.api.address]) == 2
+        assert 'remove "Bearer "' in capsys.readouterr().err
+    with pytest.raises(ValueError, match='remove "Bearer "'):
+        await asyncio.to_thread(lambda: sybline.connect(site.api.address, token_file=path))

@@ -27,7 +27,7 @@ from sybline.cli.profiles import (
     read_profile,
 )
 from sybline.client import environment as variables
-from sybline.client.access import Access, Certificates, check_token_path, load_certificates
+from sybline.client.access import Access, Certificates, check_bare_token, check_token_path, load_certificates
 from sybline.client.environment import PASSWORD_VARIABLE, USER_VARIABLE
 from sybline.client.url import Url
 from sybline.identities import is_jwt
@@ -247,12 +247,7 @@ def _without_password(arguments: argparse.Namespace, access: Access) -> Access |
         return replace(access, is_certificate_login=True)
     named = "" if arguments.password_file else variables.read_token_path()
     path = arguments.token_file or (Path(named) if named else None)
-    if path is not None:
-        try:
-            check_token_path(path)
-        except ValueError as error:
-            raise UsageError(str(error)) from error
-    token = trim(_load(path, TOKEN_VARIABLE))
+    token = load_token(path)
     if is_jwt(token):  # A pipe cannot be read again.
         return replace(access, token_file=path) if path and path.is_file() else replace(access, password=token)
     if not (token.isascii() and token.isprintable()):
@@ -403,6 +398,22 @@ def load_secret(path: Path) -> str:
         UsageError: the file cannot be read, or holds none.
     """
     return trim(_load(path, ""))
+
+
+def load_token(path: Path | None) -> str:
+    """Return the token in a file, or else that in the environment, which may have none.
+
+    Raises:
+        UsageError: the file cannot be read, or holds more than a token.
+    """
+    try:
+        if path is not None:
+            check_token_path(path)
+        token = trim(_load(path, TOKEN_VARIABLE))
+        check_bare_token(token, path or TOKEN_VARIABLE)
+    except ValueError as error:
+        raise UsageError(str(error)) from error
+    return token
 
 
 def _load(path: Path | None, variable: str) -> str:

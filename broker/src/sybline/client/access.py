@@ -60,6 +60,12 @@ def check_token_path(path: Path) -> None:
         raise ValueError("there is no such token file; give its path, and not the token itself")
 
 
+def check_bare_token(token: str, source: Path | str) -> None:
+    """Raise ValueError for a token that was copied with the scheme of its Authorization header."""
+    if token.lower().startswith("bearer "):
+        raise ValueError(f'{source}: remove "Bearer " from the start, so that only the token is left')
+
+
 def read_token_file(path: Path) -> str:
     """Return the JWT in a file.
 
@@ -73,6 +79,7 @@ def read_token_file(path: Path) -> str:
         token = trim(read_file(path).decode(errors="replace"))
     except TlsFileError as error:
         raise ValueError(str(error)) from error
+    check_bare_token(token, path)
     if not is_jwt(token):
         raise ValueError(f"{path}: not a JWT")
     return token

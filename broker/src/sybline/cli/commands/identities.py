@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from sybline.cli.command_groups import argument, repeatable
 from sybline.cli.commands.roles import describe_expressions
-from sybline.cli.connection import UsageError, load_secret
+from sybline.cli.connection import UsageError, load_token
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration
 from sybline.identities import CERTIFICATES, KUBERNETES, is_jwt, service_account_subject
@@ -57,7 +57,7 @@ def add_token(parser: Any) -> None:
 def _read_token(arguments: Namespace) -> None:
     if is_jwt(arguments.file):  # The error for a missing file would repeat it.
         raise UsageError("give a file with the token, or -, and not the token itself")
-    arguments.explained = load_secret(trim_path("/dev/stdin" if arguments.file == "-" else arguments.file))
+    arguments.explained = load_token(trim_path("/dev/stdin" if arguments.file == "-" else arguments.file))
 
 
 async def explain_token(client: MemberClient, arguments: Namespace) -> CommandResult:
