@@ -245,3 +245,14 @@ async def test_a_token_file_that_starts_with_bearer_is_explained(
         assert 'remove "Bearer "' in capsys.readouterr().err
     with pytest.raises(ValueError, match='remove "Bearer "'):
         await asyncio.to_thread(lambda: sybline.connect(site.api.address, token_file=path))
+
+
+async def test_an_expired_saved_login_asks_for_a_new_token(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    (path := tmp_path / "token").write_text(site.provider.token(60))
+    assert await asyncio.to_thread(main, ["login", "--server", site.api.address, "--token-file", str(path)]) == 0
+    site.api.log.advance(61)
+    assert await asyncio.to_thread(main, ["whoami", "--profile", "default"]) == 1
+    assert "get a new token, and run `sybline login --token-file FILE`" in capsys.readouterr().err

@@ -374,9 +374,10 @@ def _choose_servers(
 
 
 def _with_token(profile: Profile, servers: tuple[str, ...], tls: Certificates | None) -> Access:
-    ended = (
-        f"the login of {profile.user} at {', '.join(profile.servers)} has expired or was ended: run `{profile.command}`"
-    )
+    advice = f"run `{profile.command}`"
+    if profile.is_by_token:
+        advice = f"get a new token, and run `{profile.command} --token-file FILE`"
+    ended = f"the login of {profile.user} at {', '.join(profile.servers)} has expired or was ended: {advice}"
     return Access(servers, profile.user, "", profile.token, tls, uses_proxy=True, is_kept=True, if_session_ended=ended)
 
 

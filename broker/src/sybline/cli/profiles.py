@@ -42,6 +42,7 @@ class Profile:
     cert: Path | None = None
     key: Path | None = None
     vhost: str = ""
+    is_by_token: bool = False  # It was opened with a JWT, so it ends when that expires.
 
     @property
     def command(self) -> str:
@@ -85,7 +86,8 @@ def read_profile(name: str, environment: Mapping[str, str]) -> Profile | None:
             vhost = kept.get("vhost", "")
             if all(isinstance(each, str) for each in (*servers, *paths.values(), token, vhost)):
                 files = {key: Path(each) for key, each in paths.items()}
-                return Profile(name, tuple(servers), user, token, vhost=vhost, **files)
+                is_by_token = kept.get("by_token") is True
+                return Profile(name, tuple(servers), user, token, vhost=vhost, is_by_token=is_by_token, **files)
     raise ProfileError(f"{path}: {_NOT_OURS}")
 
 
@@ -98,9 +100,11 @@ def write_profile(profile: Profile, environment: Mapping[str, str]) -> Path:
     directory = _find_directory(environment)
     if directory is None:
         raise ProfileError("there is no home directory to save the login in: set XDG_CONFIG_HOME")
-    kept = {"servers": profile.servers, "user": profile.user, "token": profile.token}
+    kept: dict[str, object] = {"servers": profile.servers, "user": profile.user, "token": profile.token}
     if profile.vhost:
         kept["vhost"] = profile.vhost
+    if profile.is_by_token:
+        kept["by_token"] = True
     paths = {key: str(path) for key in _PATHS if (path := getattr(profile, key)) is not None}
     path = directory / f"{profile.name}.json"
     written = directory / f".{profile.name}.{secrets.token_hex(4)}"

@@ -16,6 +16,7 @@ from sybline.cli.connection import (
 from sybline.cli.profiles import Profile, read_profile, remove_profile, write_profile
 from sybline.cli.runner import add_client_arguments, run_client
 from sybline.client.access import Access
+from sybline.identities import is_jwt
 
 _TIMEOUT_S: Final = 30.0
 _LOG_OUT_S: Final = 10.0
@@ -59,7 +60,10 @@ def _log_in(arguments: argparse.Namespace, access: Access) -> int:
 
     token, me = run_until_stopped(open_saved_session(access, timeout_s=arguments.timeout))
     files = {name: path and path.absolute() for name in ("ca", "cert", "key") if (path := getattr(arguments, name))}
-    profile = Profile(arguments.profile, access.addresses, me.username, token, vhost=access.vhost, **files)
+    is_by_token = access.token_file is not None or is_jwt(access.password)
+    profile = Profile(
+        arguments.profile, access.addresses, me.username, token, vhost=access.vhost, is_by_token=is_by_token, **files
+    )
     write_profile(profile, os.environ)
     ends_in_ms = me.token_ends_in_ms
     print(f"{profile.user} is logged in at {', '.join(profile.servers)} for {format_duration(round(ends_in_ms, -3))}")
