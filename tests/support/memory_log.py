@@ -152,7 +152,7 @@ class MemoryLog(MemoryMembership):
         """Return what the configuration says."""
         return self.configuration.voters_awaited
 
-    def shortage(self) -> ResourceAlarm | None:
+    def resource_alarm(self) -> ResourceAlarm | None:
         """Return what the test said."""
         return self.short
 

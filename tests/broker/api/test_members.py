@@ -206,7 +206,7 @@ async def test_the_status_reports_what_is_wrong(api: Api, call: Call) -> None:
         CertificateInUse("peers", -1.5, ends_soon=True),
     )
     api.health_info = replace(
-        api.health_info, not_ready_because="no leader is known", short_of=("disk",), certificates=certificates
+        api.health_info, not_ready_because="no leader is known", alarms=("disk",), certificates=certificates
     )
     api.log.short = ResourceAlarm(2, Resource.DISK)
     api.log.configuration = without(api.log.configuration, 1)

@@ -174,7 +174,7 @@ async def test_a_malformed_key_is_rejected(client: Client, queue: str, key: str)
         await client.publish(queue, b"a")
 
 
-# --- shortages ---
+# --- resource alarms ---
 @pytest.mark.parametrize(
     ("resource", "text"),
     [(Resource.DISK, "disk is almost full on member 2"), (Resource.MEMORY, "memory is almost full on member 2")],

@@ -105,7 +105,7 @@ async def test_bindings_have_the_names_that_amqp_clients_use(site: Site) -> None
 
 async def test_alarms_fail_the_health_check_and_need_no_leader(site: Site) -> None:
     assert await site.get("/health/checks/alarms") == {"status": "ok"}
-    site.resources.append(replace(site.resources[0], short_of=frozenset({"disk"})))
+    site.resources.append(replace(site.resources[0], alarms=frozenset({"disk"})))
     site.api.log.error = NoLeader("nobody leads")
     (node,) = (each for each in await site.get("/nodes") if "mem_used" in each)
     assert (node["disk_free_alarm"], node["mem_alarm"], node["mem_used"]) == (True, False, 80 << 20)

@@ -315,7 +315,7 @@ async def test_before_the_start_a_member_says_that_it_is_not_ready(tmp_path: Pat
     member = Group(tmp_path).build(1)
     assert (member.status().ready, member.status().leader) == (False, None)
     assert (member.log_bytes, member.log_live_bytes, member.resources) == (0, 0, ResourceUse())
-    assert member.shortage() is None
+    assert member.resource_alarm() is None
     with pytest.raises(NoLeader):
         await member.propose(ADMIN, deadline_s=1)
     await member.stop()

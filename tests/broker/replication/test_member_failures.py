@@ -169,10 +169,10 @@ async def test_publishes_are_refused_in_the_name_of_the_member_whose_disk_is_ful
         members = list(group.running.values())
         full.add(f"test-{low}")
         full_disk = ResourceAlarm(low, Resource.DISK)
-        await until(lambda: all(m.shortage() == full_disk for m in members), "all name it")
+        await until(lambda: all(m.resource_alarm() == full_disk for m in members), "all name it")
         assert await leader.transfer_leadership(deadline_s=DEADLINE_S)
         await group.leader()
-        await until(lambda: [m.shortage() for m in members] == [None] * 3, "the new leader takes publishes")
+        await until(lambda: [m.resource_alarm() for m in members] == [None] * 3, "the new leader takes publishes")
         full.clear()
         await until(lambda: leader.resources.disk_free_bytes == 10**11, "measured again")
 
@@ -194,9 +194,9 @@ async def test_a_full_log_takes_commands_while_there_is_room_and_refuses_them_un
         refusal = await outcome(asyncio.create_task(propose(member, ADMIN)))
         assert isinstance(refusal, DiskFull)
         assert refusal.member == 1
-        await until(lambda: member.shortage() == ResourceAlarm(1, Resource.DISK), "it is known")
+        await until(lambda: member.resource_alarm() == ResourceAlarm(1, Resource.DISK), "it is known")
         monkeypatch.undo()
-        await until(lambda: member.shortage() is None, "there is room again")
+        await until(lambda: member.resource_alarm() is None, "there is room again")
         assert await propose(member, ADMIN) == Done(changed=False)
         assert reserve is not None
         reserve.close()

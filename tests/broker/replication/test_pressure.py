@@ -42,33 +42,33 @@ def test_memory_recovers_only_well_below_the_mark() -> None:
 def test_a_leader_that_is_short_blocks_publishes() -> None:
     pressure = three()
     pressure.reported(2, MEMORY)
-    assert pressure.shortage(leader=2) == ResourceAlarm(2, Resource.MEMORY)
-    assert pressure.shortage(leader=1) is None
-    assert pressure.shortage(leader=None) is None
+    assert pressure.resource_alarm(leader=2) == ResourceAlarm(2, Resource.MEMORY)
+    assert pressure.resource_alarm(leader=1) is None
+    assert pressure.resource_alarm(leader=None) is None
 
 
 def test_a_majority_that_cannot_take_more_blocks_publishes_whatever_each_lacks() -> None:
     pressure = three()
     pressure.reported(2, MEMORY)
     pressure.reported(3, DISK)
-    assert pressure.shortage(leader=1) == ResourceAlarm(2, Resource.MEMORY)
+    assert pressure.resource_alarm(leader=1) == ResourceAlarm(2, Resource.MEMORY)
     pressure.reported(3, NOTHING)
-    assert pressure.shortage(leader=1) is None
+    assert pressure.resource_alarm(leader=1) is None
 
 
 def test_a_member_that_lacks_both_is_named_for_its_disk() -> None:
     pressure = three()
     pressure.reported(1, MEMORY | DISK)
-    assert pressure.shortage(leader=1) == ResourceAlarm(1, Resource.DISK)
-    assert pressure.short_of(1) == MEMORY | DISK
+    assert pressure.resource_alarm(leader=1) == ResourceAlarm(1, Resource.DISK)
+    assert pressure.alarms_of(1) == MEMORY | DISK
 
 
 def test_strangers_have_no_say() -> None:
     pressure = three()
     pressure.reported(8, DISK)
     pressure.reported(9, DISK)
-    assert pressure.shortage(leader=1) is None
-    assert pressure.short_of(8) == NOTHING
+    assert pressure.resource_alarm(leader=1) is None
+    assert pressure.alarms_of(8) == NOTHING
 
 
 # --- headroom ---

@@ -119,18 +119,18 @@ async def test_a_full_disk_is_logged_when_it_begins_and_when_it_ends(bench: Benc
     assert await bench.events() == [("resource_short", "disk")]
     assert await bench.events() == []
     assert bench.told[-1] == {Resource.DISK}
-    assert bench.pressure.shortage(MEMBER) == ResourceAlarm(MEMBER, Resource.DISK)
+    assert bench.pressure.resource_alarm(MEMBER) == ResourceAlarm(MEMBER, Resource.DISK)
     bench.machine.free_bytes = 105
     assert await bench.events() == []
     bench.machine.free_bytes = 111
     assert await bench.events() == [("resource_recovered", "disk")]
-    assert bench.pressure.shortage(MEMBER) is None
+    assert bench.pressure.resource_alarm(MEMBER) is None
 
 
 async def test_a_log_without_a_reserve_counts_as_a_full_disk_whatever_is_free(bench: Bench) -> None:
     bench.machine.log_is_full = True
     assert await bench.events() == [("resource_short", "disk")]
-    assert bench.watch.use.short_of == {"disk"}
+    assert bench.watch.use.alarms == {"disk"}
 
 
 async def test_a_disk_that_cannot_be_asked_counts_as_full(bench: Bench) -> None:
@@ -156,8 +156,8 @@ async def test_memory_above_its_mark_is_reported_and_what_was_freed_is_given_bac
 async def test_few_files_left_are_warned_about_and_refuse_nothing(bench: Bench) -> None:
     bench.machine.open_files = 91
     assert await bench.events() == [("resource_short", OPEN_FILES)]
-    assert bench.watch.use.short_of == {OPEN_FILES}
-    assert bench.pressure.shortage(MEMBER) is None
+    assert bench.watch.use.alarms == {OPEN_FILES}
+    assert bench.pressure.resource_alarm(MEMBER) is None
     bench.machine.open_files = 86
     assert await bench.events() == []
     bench.machine.open_files = 85

@@ -139,7 +139,7 @@ class Member:
         )
         return Membership(configuration, True, 1, 7, 1, False, 0.0, views)
 
-    def shortage(self) -> ResourceAlarm | None:
+    def resource_alarm(self) -> ResourceAlarm | None:
         return ResourceAlarm(1, Resource.MEMORY)
 
 
@@ -282,7 +282,7 @@ def test_the_members_own_view_is_shown(metrics: Metrics) -> None:
     assert {name: values[name] for name in expected} == expected
 
 
-def test_membership_storage_and_shortages_are_shown(metrics: Metrics) -> None:
+def test_membership_storage_and_resource_alarms_are_shown(metrics: Metrics) -> None:
     status = replace(
         STATUS,
         is_voter=True,

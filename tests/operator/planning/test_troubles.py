@@ -73,7 +73,7 @@ def test_a_full_disk_is_reported_with_the_name_of_its_member() -> None:
 
 
 def test_a_member_without_room_is_reported_although_the_others_go_on() -> None:
-    seen = replace(well(), statuses={NAMES.pod(1): own_status(2, short_of=("disk", "open_files"))})
+    seen = replace(well(), statuses={NAMES.pod(1): own_status(2, alarms=("disk", "open_files"))})
     [trouble] = troubles(seen, 3)
     assert trouble.text == "orders-1 is low on disk and open files"
 

@@ -381,7 +381,7 @@ class MemberProcess:
             log_bytes=self._member.log_bytes,
             log_live_bytes=self._member.log_live_bytes,
             disk_free_bytes=self._member.resources.disk_free_bytes,
-            short_of=tuple(sorted(self._member.resources.short_of)),
+            alarms=tuple(sorted(self._member.resources.alarms)),
             config_sha256=self._live.sha256,
             settings_pending=self._live.pending,
             settings_refused_because=self._live.refusal,

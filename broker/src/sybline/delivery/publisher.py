@@ -39,7 +39,7 @@ class MemberPublisher:
         """Return why the cluster accepts no publishes now, or None."""
         if voters := self._log.voters_awaited():
             return PublishBlocked(voters=voters)
-        alarm = self._log.shortage()
+        alarm = self._log.resource_alarm()
         return None if alarm is None else PublishBlocked(resource=alarm.resource.value, member=alarm.member)
 
     def publish(

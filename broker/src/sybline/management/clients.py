@@ -108,7 +108,7 @@ def show_connection(request: ManagementRequest, nodes: dict[int, str], session: 
         "node": node_of(nodes, info.member),
         "type": "network",
         "protocol": _PROTOCOLS.get(info.protocol, info.protocol),
-        "state": "running" if request.log.shortage() is None else "blocking",
+        "state": "running" if request.log.resource_alarm() is None else "blocking",
         "peer_host": host,
         "peer_port": port,
         "user_provided_name": info.client,

@@ -93,10 +93,10 @@ def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
         "uptime": round((context.services.api_context.clock.monotonic_s() - context.started_s) * 1000),
         "mem_used": use.memory_used_bytes,
         **({"mem_limit": use.memory_high_mark_bytes} if use.memory_high_mark_bytes else {}),
-        "mem_alarm": Resource.MEMORY.value in use.short_of,
+        "mem_alarm": Resource.MEMORY.value in use.alarms,
         "disk_free": use.disk_free_bytes,
         "disk_free_limit": use.disk_low_mark_bytes,
-        "disk_free_alarm": Resource.DISK.value in use.short_of,
+        "disk_free_alarm": Resource.DISK.value in use.alarms,
         "fd_total": open_files_max(),
     }
 
@@ -153,14 +153,14 @@ async def check_local_alarms(request: ManagementRequest) -> Response:
 async def check_alarms(request: ManagementRequest) -> Response:
     """Fail on an alarm of this member, or on one of another member that blocks publishes."""
     alarms = _find_local_alarms(request)
-    if (alarm := request.log.shortage()) is not None:
+    if (alarm := request.log.resource_alarm()) is not None:
         alarms.add((node_of(list_node_names(request), alarm.member), alarm.resource.value))
     return _report_alarms(request, alarms)
 
 
 def _find_local_alarms(request: ManagementRequest) -> set[tuple[str, str]]:
-    short_of = request.context.resources().short_of
-    return {(own_node(request), each.value) for each in Resource if each.value in short_of}
+    alarms = request.context.resources().alarms
+    return {(own_node(request), each.value) for each in Resource if each.value in alarms}
 
 
 def _report_alarms(request: ManagementRequest, alarms: set[tuple[str, str]]) -> Response:

@@ -29,7 +29,7 @@ class BackupSnapshot(PinnedSnapshot):
             return "this member has replaced its files with the leader's snapshot"
         # Until the next checkpoint the member needs these files itself, so a cluster with a disk alarm can be saved.
         holds_space = self._engine.journal.checkpoint_index > self.index
-        if holds_space and Resource.DISK.value in self._engine.resources.use.short_of:
+        if holds_space and Resource.DISK.value in self._engine.resources.use.alarms:
             return "this member is low on disk space, and needs the space of the snapshot's files"
         return ""
 

@@ -231,7 +231,7 @@ class ReplicatedLog(Protocol):
     def voters_awaited(self) -> int:
         """Return how many voters this new cluster needs before it accepts messages, or 0 if it accepts them."""
 
-    def shortage(self) -> ResourceAlarm | None:
+    def resource_alarm(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""
 
 

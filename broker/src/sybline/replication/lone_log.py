@@ -111,7 +111,7 @@ class LoneLog:
             peers=(),
         )
 
-    def shortage(self) -> ResourceAlarm | None:
+    def resource_alarm(self) -> ResourceAlarm | None:
         """Return None, because there are no resource alarms."""
         return None
 

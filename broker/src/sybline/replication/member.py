@@ -324,10 +324,10 @@ class Member(ReplicatedLog):
         """Return how many voters this new cluster needs before it accepts messages, or 0 if it accepts them."""
         return 0 if self._engine is None else self._engine.node.configuration.voters_awaited
 
-    def shortage(self) -> ResourceAlarm | None:
+    def resource_alarm(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""
         engine = self._engine
-        return None if engine is None else engine.pressure.shortage(engine.route.leader)
+        return None if engine is None else engine.pressure.resource_alarm(engine.route.leader)
 
     # --- for metrics and the composition root ---
     @property

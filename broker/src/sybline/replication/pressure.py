@@ -57,29 +57,29 @@ class Watermarks:
 class Pressure:
     """The resource alarms of all members, as far as this member knows."""
 
-    __slots__ = ("_headrooms", "_members", "_quorum", "_short")
+    __slots__ = ("_alarms", "_headrooms", "_members", "_quorum")
 
     def __init__(self, members: frozenset[int]) -> None:
         self._members = members
         self._quorum = quorums.needed(len(members))
-        self._short: dict[int, AbstractSet[Resource]] = {}  # only members with an active alarm
+        self._alarms: dict[int, AbstractSet[Resource]] = {}  # only members with an active alarm
         self._headrooms: dict[int, float] = {}
 
     def follow(self, members: frozenset[int]) -> None:
         """Set the members whose alarms count, and forget those of all others."""
         self._members = members
         self._quorum = quorums.needed(len(members))
-        for member in self._short.keys() - members:
-            del self._short[member]
+        for member in self._alarms.keys() - members:
+            del self._alarms[member]
         for member in self._headrooms.keys() - members:
             del self._headrooms[member]
 
-    def reported(self, member: int, short_of: AbstractSet[Resource]) -> None:
+    def reported(self, member: int, alarms: AbstractSet[Resource]) -> None:
         """Record the active alarms that a member reports."""
-        if short_of and member in self._members:
-            self._short[member] = short_of
+        if alarms and member in self._members:
+            self._alarms[member] = alarms
         else:
-            self._short.pop(member, None)
+            self._alarms.pop(member, None)
 
     def reported_headroom(self, member: int, headroom: float) -> None:
         """Record a member's free disk space, as a multiple of its low watermark."""
@@ -87,24 +87,24 @@ class Pressure:
             self._headrooms[member] = headroom
 
     def disk_headroom(self, leader: int) -> float:
-        """Return the headroom of the disk whose alarm would block publishes first, by the rule of `shortage`."""
+        """Return the headroom of the disk whose alarm would block publishes first, by the rule of `resource_alarm`."""
         headrooms = sorted((self._headrooms.get(member, math.inf) for member in self._members), reverse=True)
         return min([self._headrooms.get(leader, math.inf), *headrooms[: self._quorum]])
 
-    def short_of(self, member: int) -> AbstractSet[Resource]:
+    def alarms_of(self, member: int) -> AbstractSet[Resource]:
         """Return the resources for which a member has reported an alarm."""
-        return self._short.get(member, frozenset())
+        return self._alarms.get(member, frozenset())
 
-    def shortage(self, leader: int | None) -> ResourceAlarm | None:
+    def resource_alarm(self, leader: int | None) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none.
 
         Publishes are blocked when the leader has an alarm, or when the members without one are fewer than a quorum.
         """
-        if leader is not None and leader in self._short:
+        if leader is not None and leader in self._alarms:
             return self._first_of(leader)
-        if len(self._members) - len(self._short) < self._quorum and self._short:
-            return self._first_of(min(self._short))
+        if len(self._members) - len(self._alarms) < self._quorum and self._alarms:
+            return self._first_of(min(self._alarms))
         return None
 
     def _first_of(self, member: int) -> ResourceAlarm:
-        return ResourceAlarm(member, next(each for each in Resource if each in self._short[member]))
+        return ResourceAlarm(member, next(each for each in Resource if each in self._alarms[member]))

@@ -53,7 +53,7 @@ class ResourceUse:
     disk_low_mark_bytes: int = 0
     memory_used_bytes: int = 0
     memory_high_mark_bytes: int = 0  # 0 if the memory alarm is disabled
-    short_of: frozenset[str] = frozenset()  # names of resources
+    alarms: frozenset[str] = frozenset()  # names of resources
 
     @property
     def disk_headroom(self) -> float:
@@ -104,7 +104,7 @@ class ResourceWatch:
         self._measured = measured
         self._measuring: asyncio.Future[Measured] | None = None
         self._open_files_max = open_files_max()
-        self._short_of: frozenset[Resource] = frozenset()
+        self._alarms: frozenset[Resource] = frozenset()
         self._unmeasured: frozenset[str] = frozenset()  # resources for which the last measurement failed
         self._disk_free_bytes = 0  # as measured last
         self._disk_low_mark_bytes = 0
@@ -120,15 +120,15 @@ class ResourceWatch:
     @property
     def use(self) -> ResourceUse:
         """Return the last measurement."""
-        short_of = {resource.value for resource in self._short_of}
+        alarms = {resource.value for resource in self._alarms}
         if self._has_few_files_left:
-            short_of.add(OPEN_FILES)
+            alarms.add(OPEN_FILES)
         return ResourceUse(
             disk_free_bytes=self._disk_free_bytes,
             disk_low_mark_bytes=self._disk_low_mark_bytes,
             memory_used_bytes=self._memory_used_bytes,
             memory_high_mark_bytes=self._marks.memory_high_bytes,
-            short_of=frozenset(short_of),
+            alarms=frozenset(alarms),
         )
 
     async def run(self) -> None:
@@ -139,7 +139,7 @@ class ResourceWatch:
 
     async def measure(self) -> None:
         """Measure and report once. A disk that cannot be measured counts as full."""
-        before, used_before_bytes = self._short_of, self._memory_used_bytes
+        before, used_before_bytes = self._alarms, self._memory_used_bytes
         measured = await self._measure_in_thread()
         is_high = self._is_memory_high(measured.resident_bytes, was_high=Resource.MEMORY in before)
         if has_collected := is_high and await self._collect_garbage():
@@ -150,8 +150,8 @@ class ResourceWatch:
             short.add(Resource.DISK)
         if self._is_memory_high(measured.resident_bytes, was_high=Resource.MEMORY in before):
             short.add(Resource.MEMORY)
-        self._short_of = frozenset(short)
-        self._pressure.reported(self._member, self._short_of)
+        self._alarms = frozenset(short)
+        self._pressure.reported(self._member, self._alarms)
         self._note_changes(before, short)
         self._note_open_files(measured.open_files)
         self._measured(short)

@@ -94,7 +94,7 @@ class MemberHealthInfo:
     config_sha256: str = ""  # of the applied configuration file
     settings_pending: tuple[str, ...] = ()  # keys that wait for a restart
     settings_refused_because: str = ""
-    short_of: tuple[str, ...] = ()  # the names of the resources with an alarm
+    alarms: tuple[str, ...] = ()  # the names of the resources with an alarm
     session_store_unreachable_because: str = ""
     issuer_problems: tuple[str, ...] = ()  # why keys of token issuers cannot be refreshed
     settings_outweighed: tuple[str, ...] = ()  # this member's settings that the cluster overrides

@@ -82,7 +82,7 @@ class MetricsSource(Protocol):
     def membership(self) -> Membership:
         """The member's own view of the cluster's members."""
 
-    def shortage(self) -> ResourceAlarm | None:
+    def resource_alarm(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None."""
 
 
@@ -186,7 +186,7 @@ _OF_MEMBER: Final[tuple[tuple[Family, Callable[[MetricsSource], int]], ...]] = (
             "gauge",
             "1 if publishes are rejected because of a disk or memory alarm.",
         ),
-        lambda member: int(member.shortage() is not None),
+        lambda member: int(member.resource_alarm() is not None),
     ),
 )
 _OF_STORAGE: Final[tuple[tuple[Family, Callable[[StorageUse], int]], ...]] = (
@@ -290,7 +290,7 @@ def write_member(member: MetricsSource) -> str:
     parts += [write_family(family, [("", read(stored))]) for family, read in _OF_STORAGE]
     use = member.resources
     parts += [write_family(family, [("", read(use))]) for family, read in _OF_RESOURCES]
-    short = ((label_text(resource=name), int(name in use.short_of)) for name in _RESOURCES)
+    short = ((label_text(resource=name), int(name in use.alarms)) for name in _RESOURCES)
     parts.append(write_family(_SHORT, short))
     return "".join(parts)
 

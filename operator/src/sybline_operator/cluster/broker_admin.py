@@ -200,7 +200,7 @@ def _member_status(seen: Any) -> MemberStatusSeen:
         settings_pending=tuple(seen.settings_pending),
         settings_refused_because=seen.settings_refused_because,
         last_log_term=seen.last_log_term,
-        short_of=tuple(seen.short_of),
+        alarms=tuple(seen.short_of),
         settings_outweighed=tuple(seen.settings_outweighed),
         session_store_unreachable_because=seen.session_store_unreachable_because,
         scrapes=seen.scrapes if seen.HasField("scrapes") else None,

@@ -178,7 +178,7 @@ class MemberStatusSeen:
     settings_refused_because: str  # Empty if the file was applied.
     last_log_term: int = 0  # The term of its last entry.
     configured: tuple[ConfiguredSeen, ...] = ()  # Its latest configuration, committed or not.
-    short_of: tuple[str, ...] = ()  # Resources with an active alarm, such as disk.
+    alarms: tuple[str, ...] = ()  # Resources with an active alarm, such as disk.
     settings_outweighed: tuple[str, ...] = ()  # Configured values that the cluster overrides.
     session_store_unreachable_because: str = ""  # Empty while logins work.
     scrapes: int | None = None  # By Prometheus, since its start; None if its release does not count them.

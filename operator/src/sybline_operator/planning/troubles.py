@@ -131,9 +131,9 @@ def _short(seen: Observed) -> Iterator[Trouble]:
     """Yield the members that have a resource alarm, unless the reason for rejected publishes names it already."""
     said = [_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
     for pod, status in seen.statuses.items():
-        is_named = len(status.short_of) == 1 and any(text.endswith(f" {pod}") for text in said)
-        if status.short_of and not is_named:
-            what = " and ".join(each.replace("_", " ") for each in status.short_of)
+        is_named = len(status.alarms) == 1 and any(text.endswith(f" {pod}") for text in said)
+        if status.alarms and not is_named:
+            what = " and ".join(each.replace("_", " ") for each in status.alarms)
             yield Trouble(DegradedReason.RESOURCES_SHORT, f"{pod} is low on {what}")
 
 

@@ -214,7 +214,7 @@ def test_a_frame_that_is_no_message_is_refused_and_changes_nothing(bench: Bench,
     assert bench.node.received == []
     assert bench.node.appended == []
     assert bench.node.reads == []
-    assert bench.pressure.shortage(PEER) is None
+    assert bench.pressure.resource_alarm(PEER) is None
     assert bench.deaths == []
 
 
@@ -246,13 +246,13 @@ def test_what_a_message_breaks_ends_the_member_and_later_frames_are_ignored(benc
     assert bench.node.received == []
 
 
-def test_what_peers_report_to_be_short_of_is_believed(bench: Bench) -> None:
+def test_the_alarms_that_peers_report_are_believed(bench: Bench) -> None:
     bench.frame(AlarmReport(disk=True, memory=False), peer=PEER)
-    assert bench.pressure.shortage(PEER) == ResourceAlarm(PEER, Resource.DISK)
+    assert bench.pressure.resource_alarm(PEER) == ResourceAlarm(PEER, Resource.DISK)
     bench.frame(AlarmReport(disk=False, memory=True), peer=PEER)
-    assert bench.pressure.shortage(PEER) == ResourceAlarm(PEER, Resource.MEMORY)
+    assert bench.pressure.resource_alarm(PEER) == ResourceAlarm(PEER, Resource.MEMORY)
     bench.frame(AlarmReport(disk=False, memory=False), peer=PEER)
-    assert bench.pressure.shortage(PEER) is None
+    assert bench.pressure.resource_alarm(PEER) is None
 
 
 # --- commands ---

@@ -102,13 +102,13 @@ class Members:
             log_bytes=health_info.log_bytes,
             log_live_bytes=health_info.log_live_bytes,
             disk_free_bytes=health_info.disk_free_bytes,
-            publishes_refused_because=_describe_alarm(self._log.shortage()),
+            publishes_refused_because=_describe_alarm(self._log.resource_alarm()),
             config_sha256=health_info.config_sha256,
             settings_pending=health_info.settings_pending,
             settings_refused_because=health_info.settings_refused_because,
             last_log_term=status.last_log_term,
             configured=map(show_member, configuration.members),
-            short_of=health_info.short_of,
+            short_of=health_info.alarms,
             settings_outweighed=health_info.settings_outweighed,
             session_store_unreachable_because=health_info.session_store_unreachable_because,
             issuer_problems=health_info.issuer_problems,
@@ -277,7 +277,7 @@ class Members:
         return show_configuration(after)
 
 
-def _describe_alarm(shortage: ResourceAlarm | None) -> str:
-    if shortage is None:
+def _describe_alarm(alarm: ResourceAlarm | None) -> str:
+    if alarm is None:
         return ""
-    return f"{shortage.resource.value} is almost full on member {shortage.member}"
+    return f"{alarm.resource.value} is almost full on member {alarm.member}"

@@ -63,7 +63,7 @@ class LeaderTransfer:
         fit = [peer for peer in self._connected_voters() if peer.lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX]
         if fit and now_s >= self._next_transfer_s:
             self._next_transfer_s = now_s + limits.TRANSFER_COOLDOWN_S
-            target = max(fit, key=lambda peer: (not self._pressure.short_of(peer.member), peer.match_index)).member
+            target = max(fit, key=lambda peer: (not self._pressure.alarms_of(peer.member), peer.match_index)).member
             log.warning("leadership_left_to_a_better_disk", target=target)
             self.begin(target)
 

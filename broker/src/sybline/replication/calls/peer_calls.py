@@ -35,7 +35,7 @@ from sybline.replication.raft.node import RaftNode
 from sybline.util.fail_stop import FailStopEdge
 
 
-def _short_of(report: AlarmReport) -> frozenset[Resource]:
+def _read_alarms(report: AlarmReport) -> frozenset[Resource]:
     reported = ((Resource.DISK, report.disk), (Resource.MEMORY, report.memory))
     return frozenset(resource for resource, is_short in reported if is_short)
 
@@ -165,7 +165,7 @@ class PeerCalls:
                 self._leader_calls.on_response(peer, message)
                 return False
             case AlarmReport():
-                self._pressure.reported(peer, _short_of(message))
+                self._pressure.reported(peer, _read_alarms(message))
             case HeadroomReport():
                 self._pressure.reported_headroom(peer, message.disk)
                 return False
