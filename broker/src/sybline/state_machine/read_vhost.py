@@ -85,9 +85,9 @@ class VhostReads:
             connections, len(self._vhost.queues), self._vhost.stored.bytes, shares.used_share(self._state, self._vhost)
         )
 
-    def claims(self) -> dict[str, Owner]:
+    def owners(self) -> dict[str, Owner]:
         """Return the owner of each name that a controller has claimed."""
-        return dict(self._vhost.claims.items())
+        return dict(self._vhost.owners.items())
 
     # --- policies ---
     def policies(self) -> list[Policy]:

@@ -84,7 +84,7 @@ class VhostAdministration:
     async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
         """Return a page of the claims."""
         await self._gate.admit_all_queues(call)
-        claims = (await self._gate.read_vhost(call)).claims()
+        claims = (await self._gate.read_vhost(call)).owners()
         page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
         shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
         return pb.ListClaimsResponse(claims=shown, next_page_token=following).SerializeToString()

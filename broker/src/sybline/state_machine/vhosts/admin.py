@@ -81,20 +81,20 @@ def decide_set_claim(state: State, _meta: Meta, command: SetClaim) -> Decision:
     rejected = authorise_all_queues(state, command.caller)
     if rejected is not None:
         return rejected
-    claims, wanted = state.vhost_of(command.caller).claims, command.owner
-    owner = claims.get(command.name)
+    owners, wanted = state.vhost_of(command.caller).owners, command.owner
+    owner = owners.get(command.name)
     if (current := "" if owner is None else owner.name) not in (command.expected_owner, wanted.name):
         return Rejected(Reason.OTHER_OWNER, command.name, (current,))
     if owner == (wanted if wanted.name else None):
         return _ALREADY
-    if owner is None and (rejected := shares.CLAIMS.check(state, command.caller)) is not None:
+    if owner is None and (rejected := shares.OWNERSHIP_RECORDS.check(state, command.caller)) is not None:
         return rejected
 
     def change() -> AnyReply:
         if wanted.name:
-            claims.put(command.name, wanted)
+            owners.put(command.name, wanted)
         else:
-            claims.remove(command.name)
+            owners.remove(command.name)
         return Done()
 
     return change

@@ -77,7 +77,8 @@ PATTERNS: Final = SharedCount(
     "wildcard patterns", lambda: limits.ALL_TOPIC_PATTERNS_MAX, lambda _, vhost: vhost.exchanges.patterns
 )
 POLICIES: Final = SharedCount("policies", lambda: limits.POLICIES_MAX, lambda _, vhost: len(vhost.policies.rows))
-CLAIMS: Final = SharedCount("claims", lambda: limits.CLAIMS_MAX, lambda _, vhost: len(vhost.claims))
+# The word "claims" is part of a replicated reply.
+OWNERSHIP_RECORDS: Final = SharedCount("claims", lambda: limits.CLAIMS_MAX, lambda _, vhost: len(vhost.owners))
 IDEMPOTENCY_KEYS: Final = SharedCount(
     "idempotency keys",
     lambda: limits.IDEMPOTENCY_KEYS_MAX,
@@ -93,7 +94,7 @@ OWNED_ROLES: Final = SharedCount(
     "roles", lambda: limits.ROLES_MAX, _count_owned_roles, lambda state: state.accounts.created_roles()
 )
 # Without OWNED_ROLES, because counting them for each virtual host would visit all users each time.
-ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, CLAIMS, IDEMPOTENCY_KEYS, NAMED_READERS)
+ALL: Final = (QUEUES, EXCHANGES, BINDINGS, PATTERNS, POLICIES, OWNERSHIP_RECORDS, IDEMPOTENCY_KEYS, NAMED_READERS)
 
 
 def used_share(state: State, vhost: Vhost) -> int:

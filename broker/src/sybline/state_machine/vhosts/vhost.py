@@ -17,11 +17,11 @@ from sybline.state_machine.queues.structures.messages import ByteCount
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.policies import Policies
 
-_CLAIMS_PER_PAGE: Final = 64
-_claims_decoder = msgpack.Decoder(list[tuple[str, Owner]])
+_OWNERS_PER_PAGE: Final = 64
+_owners_decoder = msgpack.Decoder(list[tuple[str, Owner]])
 
 
-def _encode_claims(rows: dict[str, Owner]) -> bytes:
+def _encode_owners(rows: dict[str, Owner]) -> bytes:
     return msgpack.encode(list(rows.items()))
 
 
@@ -34,7 +34,7 @@ class VhostPages(Stored, frozen=True):
     is_deleted: bool
     stale_queues: list[int]
     policies: bytes
-    claims: bytes
+    claims: bytes  # `Vhost.owners`
     routing: bytes = b""
     exchanges: bytes = b""
 
@@ -43,12 +43,12 @@ class Vhost:
     """A virtual host. The rules are in `admin` and `policy_admin`."""
 
     __slots__ = (
-        "claims",
         "exchanges",
         "is_deleted",
         "max_share",
         "name",
         "number",
+        "owners",
         "policies",
         "queues",
         "routing",
@@ -69,7 +69,7 @@ class Vhost:
         self.policies = Policies()
         self.stale_queues: list[int] = []  # The numbers of those that ticks have yet to match with the policies.
         self.exchanges = Exchanges(self.queues, self.policies, caches, version)
-        self.claims: Table[str, Owner] = Table(_CLAIMS_PER_PAGE, _encode_claims)
+        self.owners: Table[str, Owner] = Table(_OWNERS_PER_PAGE, _encode_owners)
 
     # --- routing ---
     def route(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[Queue, ...] | None:
@@ -122,14 +122,14 @@ class Vhost:
     def capture(self, capture: Capture) -> VhostPages:
         """Include the tables and return their page references."""
         bindings = (self.routing.capture(capture), self.exchanges.capture(capture)) if self.number else ()
-        tables = self.policies.capture(capture), self.claims.capture(capture), *bindings
+        tables = self.policies.capture(capture), self.owners.capture(capture), *bindings
         return VhostPages(self.number, self.name, self.settings, self.is_deleted, self.stale_queues, *tables)
 
     def load(self, saved: VhostPages, reader: PageReader) -> None:
         """Fill the tables, after the queues were added."""
         self.settings, self.is_deleted, self.stale_queues = saved.settings, saved.is_deleted, saved.stale_queues
         self.policies.load(saved.policies, reader)
-        self.claims.load(saved.claims, reader, _claims_decoder.decode)
+        self.owners.load(saved.claims, reader, _owners_decoder.decode)
         if self.number:
             self.load_bindings(saved.routing, saved.exchanges, reader)
 
@@ -140,5 +140,5 @@ class Vhost:
 
     def dump(self) -> tuple[object, ...]:
         """Return everything but the queues as values to compare."""
-        tables = self.policies.rows, self.claims, self.routing, self.exchanges
+        tables = self.policies.rows, self.owners, self.routing, self.exchanges
         return self.number, self.name, self.settings, self.is_deleted, self.stale_queues, [t.dump() for t in tables]
