@@ -63,7 +63,9 @@ spec:
                   connection.connect()
                   channel = connection.channel()
                   while True:
-                      channel.basic_publish(amqp.Message("21 degrees"), routing_key="readings", confirm_timeout=10)
+                      # Without `mandatory`, AMQP confirms and drops a message whose queue does not exist.
+                      message = amqp.Message("21 degrees")
+                      channel.basic_publish(message, routing_key="readings", mandatory=True, confirm_timeout=10)
                       print("published")
                       time.sleep(1)
               except (OSError, amqp.AMQPError, amqp.exceptions.MessageNacked) as error:

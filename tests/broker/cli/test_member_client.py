@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from sybline import connect
 from sybline.cli.commands.members import run_command
 from sybline.cli.main import main
 from sybline.cli.member_client import CallFailed, connected
@@ -35,6 +36,17 @@ def test_without_anything_to_log_in_with_the_text_says_what_to_give(
     assert main(["members", "list"]) == 2
     [line] = capsys.readouterr().err.splitlines()
     assert line.startswith("sybline: no password for sybline: give --password-file, SYB_PASSWORD")
+    assert "SYB_TOKEN_FILE" in line
+    with pytest.raises(ValueError, match="SYB_TOKEN_FILE"):
+        connect("localhost:1")
+
+
+def test_a_path_in_the_variable_for_a_token_is_explained(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SYB_TOKEN", __file__)
+    assert main(["whoami", "--server", "localhost:1"]) == 2
+    assert "set SYB_TOKEN_FILE instead" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("content", [None, b"", b"\n", b"\xff"])

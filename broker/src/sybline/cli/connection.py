@@ -414,6 +414,8 @@ def load_token(path: Path | None) -> str:
         check_bare_token(token, path or TOKEN_VARIABLE)
     except ValueError as error:
         raise UsageError(str(error)) from error
+    if path is None and os.path.isfile(token):  # noqa: PTH113 - `Path` raises an error for a name as long as a JWT
+        raise UsageError(f"{TOKEN_VARIABLE} holds the path of a file: set {variables.TOKEN_FILE_VARIABLE} instead")
     return token
 
 
@@ -485,7 +487,8 @@ def _read_server_name(path: Path) -> str:
 
 def _ask(user: str, own: OwnMember | None, problem: str) -> str:
     if not sys.stdin or not sys.stdin.isatty():
-        text = f"no password for {user}: give --password-file, {PASSWORD_VARIABLE}, --token-file or {TOKEN_VARIABLE}"
+        text = f"no password for {user}: give --password-file, {PASSWORD_VARIABLE}, --token-file, "
+        text += f"{variables.TOKEN_FILE_VARIABLE} or {TOKEN_VARIABLE}"
         if problem:
             text += f"; the settings of this machine's member cannot be used: {problem}"
         elif own and own.password:

@@ -12,7 +12,7 @@ from sybline.client.base_broker import BaseBroker
 from sybline.client.base_broker import SendingPublisher as SendingPublisher
 from sybline.client.blocking import BlockingBroker
 from sybline.client.connection import DEFAULT_TIMEOUT_S
-from sybline.client.environment import PASSWORD_VARIABLE, URL_VARIABLE
+from sybline.client.environment import PASSWORD_VARIABLE, TOKEN_FILE_VARIABLE, URL_VARIABLE
 from sybline.client.queue_info import QueueInfo as QueueInfo  # for its old name
 from sybline.util.text import trim
 
@@ -81,7 +81,8 @@ def connect(
     )
     access = choose_login(access, token_file)
     if not (access.password or access.token_file or access.is_certificate_login):
-        raise ValueError(f"no password: pass password=…, or set {PASSWORD_VARIABLE} or {URL_VARIABLE}")
+        variables = f"{PASSWORD_VARIABLE}, {TOKEN_FILE_VARIABLE} or {URL_VARIABLE} with a password"
+        raise ValueError(f"no password: pass password=… or token_file=…, or set {variables}")
     return Broker(access, timeout=timeout)
 
 
