@@ -343,7 +343,7 @@ def _are_on_all_nodes(images: Images) -> bool:
         for image, released in zip(images.both, images.released, strict=True)
     ]
     return all(
-        any(names <= set(found["names"]) for found in node["status"].get("images", []))
+        any(names <= set(found["names"] or ()) for found in node["status"].get("images", []))
         for node in nodes
         for names in wanted
     )
