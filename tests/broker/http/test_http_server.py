@@ -12,6 +12,8 @@ from types import SimpleNamespace
 
 import pytest
 import uvloop
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse
 
 from sybline import limits
 from sybline.http.app import build_app
@@ -20,6 +22,7 @@ from sybline.telemetry.metrics import Metrics
 from tests.support.cluster import parse_metrics
 from tests.support.connections import dialled, dialled_often
 from tests.support.ports import free_port
+from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -293,6 +296,36 @@ async def test_a_request_that_waits_for_the_member_is_not_cut_off(site: Site, mo
     site.server._check_progress()
     reason = ""
     assert (await probe).status == 200
+
+
+@pytest.mark.parametrize("expects_continue", [False, True])
+async def test_an_upload_that_the_member_holds_back_is_not_cut_off(expects_continue: bool) -> None:
+    """A large request is not read while it waits for memory (Z-7)."""
+    has_memory, size = asyncio.Event(), 200_000
+
+    async def app(scope, receive, send) -> None:
+        await has_memory.wait()
+        await PlainTextResponse(f"{len(await Request(scope, receive).body())} bytes")(scope, receive, send)
+
+    server = HttpServer(app, HOST, 0)
+    await server.start()
+    try:
+        async with dialled(server.port) as (reader, writer):
+            writer.write(f"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: {size}\r\n".encode())
+            writer.write(b"expect: 100-continue\r\n\r\n" if expects_continue else b"\r\n" + bytes(size // 2))
+
+            def is_held_back() -> bool:
+                opened = server._server.server_state.connections
+                return any(each.cycle and (expects_continue or each.flow.read_paused) for each in opened)
+
+            await wait_for(is_held_back, what="the request waits")
+            server._check_progress()
+            server._check_progress()
+            has_memory.set()
+            writer.write(bytes(size if expects_continue else size // 2))
+            assert b" 200 OK" in await reader.readuntil(b"200000 bytes")
+    finally:
+        await server.stop()
 
 
 async def test_what_is_not_http_is_refused(site: Site) -> None:

@@ -118,7 +118,10 @@ class _Connection(H11Protocol):
             return True
         if self.timeout_keep_alive_task is not None:  # It is idle between requests, which has its own timeout.
             return False
-        return self.cycle is None or self.cycle.more_body or self.cycle.response_started
+        if (cycle := self.cycle) is None or cycle.response_started:
+            return True
+        # The member holds back a body that waits for memory. That wait has the call's deadline.
+        return cycle.more_body and not (self.flow.read_paused or cycle.waiting_for_100_continue)
 
 
 class _Slots:
