@@ -37,6 +37,7 @@ def from_flags(*words: str):
     return build_parser().parse_args(words)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "ms"), [("1.5s", 1_500), ("5min", 300_000), ("30S", 30_000), ("1m30s", 90_000), ("2 Minutes", 120_000)]
 )

@@ -75,6 +75,7 @@ def test_every_alert_says_somewhere_what_to_do() -> None:
     assert [name for name in alerts if f"`{name}`" not in advice] == []
 
 
+@pytest.mark.slow
 def test_no_tool_prunes_the_definition_for_with_it_every_cluster_would_go() -> None:
     """Argo CD and Flux ignore Helm's policy when they delete what is no longer in Git."""
     text = generate.definition().split("\n", 1)[1].removesuffix("{{- end }}\n")
@@ -85,6 +86,7 @@ def test_no_tool_prunes_the_definition_for_with_it_every_cluster_would_go() -> N
         assert annotations["kustomize.toolkit.fluxcd.io/prune"] == "disabled"
 
 
+@pytest.mark.slow
 def test_users_who_may_view_or_edit_a_namespace_may_do_so_with_its_clusters() -> None:
     found = [body for body in yaml.safe_load_all(generate.MANIFEST.read_text()) if body["kind"] == "ClusterRole"]
     given = {

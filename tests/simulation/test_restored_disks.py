@@ -101,6 +101,7 @@ def test_a_leader_ignores_a_claim_beyond_its_log_and_logs_it_once() -> None:
     assert [(line["event"], line["member"]) for line in logs] == [("follower_diverged", 2), ("follower_diverged", 3)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_no_reply_of_a_follower_stops_the_leader(seed: int) -> None:
     rng = random.Random(seed)

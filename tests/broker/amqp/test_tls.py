@@ -24,6 +24,7 @@ def serving_tls(directory: Path, client_auth: ClientAuth = "none") -> AbstractAs
     return serving_amqp(tls=tls.http_context(), needs_certificate=client_auth == "required")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("client_auth", "has_certificate"), [("none", False), ("optional", False), ("optional", True), ("required", True)]
 )

@@ -182,6 +182,7 @@ def test_wrong_settings_end_with_status_2_and_a_line_for_each(
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "offered"),
     [

@@ -68,6 +68,7 @@ def test_an_argument_that_is_not_utf_8_is_named(
     assert f"error: {named}: " in capsys.readouterr().err.splitlines()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

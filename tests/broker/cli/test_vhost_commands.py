@@ -12,6 +12,8 @@ from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
+pytestmark = pytest.mark.slow
+
 
 async def succeeds(typed: Typed, line: str) -> list[str]:
     """Return the lines that a command prints, with single spaces."""
@@ -101,7 +103,6 @@ async def test_a_permission_counts_only_in_the_virtual_host_where_it_was_granted
     assert await succeeds(typed, "roles list user.") == ["ROLE USERS PERMISSIONS"]
 
 
-@pytest.mark.slow
 async def test_expressions_are_set_listed_exported_and_applied(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("battery staple")
     await succeeds(typed, "vhosts create shop")

@@ -191,6 +191,7 @@ VALUES = {  # as written: as shown again
 REDIS = {"SYBLINE_SESSIONS__STORE": "redis", "SYBLINE_SESSIONS__REALM": "shop", "REDIS_IP": "redis"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", KEYS)
 def test_every_key_can_be_set_by_its_variable_in_the_file_and_most_by_the_command_line(
     key: str, tmp_path: Path

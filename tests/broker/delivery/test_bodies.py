@@ -73,6 +73,7 @@ def read(reader: BodyReader, deliveries: list[Delivery]) -> list[tuple[bytes, by
     return [(message.id, message.data) for message in answer.messages]
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=4), min_size=1, max_size=40), st.data())
 def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.DataObject) -> None:
     entries = Entries()

@@ -31,6 +31,7 @@ def test_valid_yaml_is_read(text: str, value: object) -> None:
     assert read_yaml(text.encode()).value == value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "message"),
     [

@@ -158,6 +158,7 @@ async def test_an_export_restores_what_was_deleted(site: Site) -> None:
         assert await site.get("/definitions") == exported
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "body", "cause"),
     [

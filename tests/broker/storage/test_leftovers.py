@@ -100,6 +100,7 @@ def test_a_member_can_write_at_once_although_old_and_new_data_fill_its_disk(
     assert target.durable == 54
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True], ids=["killed", "power-loss"])
 @pytest.mark.parametrize("pieces", range(0, 30, 3))
 def test_a_crash_while_leftovers_are_removed_leaves_the_generation_in_use_alone(

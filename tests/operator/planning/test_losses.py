@@ -152,6 +152,7 @@ def test_the_status_tells_how_many_nodes_and_disks_may_be_lost_now(seen: Observe
     assert (status["tolerates"]["nodes"], status["tolerates"]["disks"]) == (nodes, disks)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.integers(1, 5), min_size=1, max_size=7),
     st.integers(0, 7),

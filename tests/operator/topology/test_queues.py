@@ -77,6 +77,7 @@ async def test_the_second_resource_of_a_queue_never_deletes_it_and_inherits_it(w
     assert (world.reason(heir), world.machine.ready_messages(QUEUE)) == ("Applied", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("recorded", "final", "is_seen", "full_stays", "empty_stays"),
     [

@@ -92,6 +92,7 @@ async def test_the_second_resource_of_an_exchange_never_deletes_it_and_inherits_
     assert (world.reason(second), "ExchangeDeleted" in world.events()) == ("Applied", False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "is_seen", "stays", "stays_if_empty"),
     [

@@ -10,6 +10,8 @@ from sybline_operator.topology.brokers import Brokers
 from tests.operator.topology.test_routing import WHOLE
 from tests.operator.topology_world import CLUSTER, KEY, World
 
+pytestmark = pytest.mark.slow
+
 USER = "shop.app"
 
 

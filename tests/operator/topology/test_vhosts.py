@@ -13,6 +13,8 @@ from sybline_operator.topology import observed
 from tests.operator.topology_world import World
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
+pytestmark = pytest.mark.slow
+
 SHOP = "shop/eu"  # A URL must encode it.
 USER = "shop.app"
 WHOLE = [{"namespace": "shop", "vhost": SHOP, "prefix": ""}]

@@ -98,6 +98,7 @@ def test_creating_implies_the_first_binding_unless_a_deny_names_its_key(
     assert denied(replicas, queue(ann, "shop.spy", "bank.q")) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("entities", "exchange", "key", "missing"),
     [

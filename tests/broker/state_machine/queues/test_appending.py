@@ -113,6 +113,7 @@ class Twins:
         return reply
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [versions.JOINED_PUBLISHES - 1, versions.KNOWN])
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
 def test_joined_publishes_fare_as_separate_ones_do(seed: int, version: int) -> None:

@@ -14,6 +14,8 @@ from tests.broker.state_machine.queues.test_delivery_regressions import publish
 from tests.support.plain_log import PlainLog
 from tests.support.replicas import Replicas, reason_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def replicas():

@@ -30,6 +30,8 @@ from tests.simulation.disk import Faults, SimulatedDisk, SimulatedFile
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import CALLER, PER_ENTRY, QUEUE, LoneBroker
 
+pytestmark = pytest.mark.slow
+
 GENERATION = Path("/data/group-0/gen-0000000001")
 OPTIONS = JournalOptions(segment_bytes=4096, recent_bytes=0, margin_entries=4, margin_bytes=4096)
 BODY_BYTES = 100
@@ -83,7 +85,6 @@ def settled_down(broker: LoneBroker) -> None:
     broker.turn(20)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("compress", [False, True], ids=["plain", "compressed"])
 def test_the_disk_follows_the_live_bytes_although_each_batch_leaves_a_stuck_message(compress: bool) -> None:
     options = JournalOptions(
@@ -157,7 +158,6 @@ def open_and_scrub(disk: SimulatedDisk) -> Journal | CorruptData:
     return journal
 
 
-@pytest.mark.slow
 def test_every_flipped_byte_of_a_cold_file_is_noticed_and_of_a_sidecar_harmless() -> None:
     broker = broker_on()
     stuck = publish_and_settle_most(broker, 30, count=6)
@@ -182,7 +182,6 @@ def test_every_flipped_byte_of_a_cold_file_is_noticed_and_of_a_sidecar_harmless(
                 assert {index: opened.stored(index) for index in expected} == expected
 
 
-@pytest.mark.slow
 def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file() -> None:
     broker = broker_on()
     publish_and_settle_most(broker, 30, count=6)
@@ -239,7 +238,6 @@ def leftovers(names: set[str]) -> Iterator[set[str]]:
     yield from (set(ordered[::2]), set(ordered[1::2]), names)
 
 
-@pytest.mark.slow
 def test_removed_files_that_come_back_after_a_power_loss_change_nothing() -> None:
     broker = broker_on()
     gone: dict[str, bytes] = {}
@@ -399,7 +397,6 @@ def test_dead_files_go_although_there_is_no_room_to_rewrite_others() -> None:
     assert cold_names(broker) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_a_rewrite_that_finds_the_disk_full_keeps_what_was_and_works_later(seed: int) -> None:
     broker = broker_on(seed)

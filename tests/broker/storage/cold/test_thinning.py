@@ -26,6 +26,8 @@ from sybline.state_machine.labels import Label
 from sybline.storage.log.records import Packer, unpack
 from tests.support.replicas import batch, frame
 
+pytestmark = pytest.mark.slow
+
 CALLER = Caller("root", bytes(16))
 MESSAGES = st.lists(st.tuples(st.sampled_from(("a", "b", "c")), st.binary(max_size=12)), min_size=1, max_size=40)
 
@@ -62,7 +64,6 @@ def runs_of(numbers: list[int]) -> list[tuple[int, int]]:
     return runs
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(MESSAGES, st.booleans(), st.data())
 def test_needed_messages_keep_their_numbers_and_bodies(
@@ -146,7 +147,6 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
     }
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(st.tuples(LABELS, st.sampled_from((b"", b"one")), st.binary(max_size=2)), min_size=1, max_size=12),
