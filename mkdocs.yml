@@ -147,6 +147,7 @@ nav:
       - internals/releasing.md
       - Decisions: adr/0000-how-we-decide.md
   - Releases:
+      - releases/0.6.0.md
       - releases/0.5.0.md
       - releases/0.4.0.md
       - releases/0.3.0.md

@@ -19,6 +19,7 @@ FIRST = "f907183"  # the first release: version 1 of all formats
 SECOND = "c3159fd4"  # 0.2.0: version 2 of the state
 THIRD = "d3358dd7"  # 0.3.0: version 3 of the state, and the first backup format
 FOURTH = "10476805"  # 0.4.0: version 4 of the state, and encrypted backups
+FIFTH = "da3cbe44"  # 0.5.0: version 5 of the state
 INSTALLED = ROOT / "build" / "releases"
 INSTALL_S = 120.0
 STATE_S = 120.0

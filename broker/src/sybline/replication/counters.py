@@ -42,7 +42,11 @@ class StorageUse:
     checkpoint_bytes: int = 0
     snapshot_received_bytes: int = 0
     snapshot_bytes: int = 0  # 0 if no snapshot is being received
-    damaged_files: int = 0  # of the log and the checkpoint
+    damaged_files: int = 0  # Files that wait for their repair.
+    repairs: int = 0  # Completed repairs since the start.
+    repair_bytes: int = 0  # What peers have sent for them.
+    lost_messages: int = 0  # Messages of which no member has a good copy, until they are discarded.
+    scrub_age_s: float = 0.0  # The time since the last full pass of the scrubber, or since the first one began.
 
 
 class Counters:

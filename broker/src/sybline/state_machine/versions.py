@@ -13,7 +13,7 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
-KNOWN: Final = 5  # The newest version that this program knows.
+KNOWN: Final = 6  # The newest version that this program knows.
 
 # Each rule is the version from which it applies. The behaviour before it stays, because every release upgrades directly
 # to this one and replays its log.
@@ -82,6 +82,8 @@ EVALUATED_PERMISSIONS: Final = 5  # Users have RabbitMQ's expressions, and all t
 STREAMS: Final = 5  # A queue can be a stream (ADR-0032).
 IDENTITY_LOGINS: Final = 5  # A JWT or a client certificate can open a session (J-1 to J-5).
 REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending sessions (U-7).
+
+# --- release 0.6.0 ---
 
 
 def too_old(version: int) -> str:
