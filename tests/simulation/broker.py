@@ -344,7 +344,7 @@ class BrokerClients:
     def installed(self) -> None:
         self._history.totals["installs"] += 1
         self._is_stamped = True
-        self._proposals.restored(self.state.machine.reply_to)
+        self._proposals.restored(self.state.machine.replies_of)
         self.applied(self._node.applied_index)
 
     def checkpointed(self, index: int) -> None:

@@ -35,6 +35,23 @@ async def test_frames_are_confirmed_by_the_number_of_their_last_message(client: 
     assert [body for _, body in await client.fetch("q")] == [b"one", b"two", b"three"]
 
 
+async def test_a_frame_without_a_producer_does_not_overtake_one_that_is_retried(api: Api, client: Client) -> None:
+    propose, delays_s = api.log.propose, [0.1]
+
+    async def delay_first(command, *, deadline_s):
+        await asyncio.sleep(delays_s.pop() if delays_s else 0)
+        return await propose(command, deadline_s=deadline_s)
+
+    async with stream(client, "Publish") as publish:
+        api.log.propose = delay_first
+        for body in (b"1", b"2"):
+            await publish.write(pb.PublishRequest(routing_keys=["q"], sizes=[1], bodies=body))
+            await wait_for(lambda: not delays_s, what="the first frame is proposed")
+        while (await publish.read()).confirmed < 2:
+            pass
+    assert [body for _, body in await client.fetch("q")] == [b"1", b"2"]
+
+
 async def test_a_rejected_message_fails_no_other(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         request = pb.PublishRequest(

@@ -75,8 +75,29 @@ async def test_a_batch_is_sorted_by_destination_but_keeps_the_order_and_the_outc
         command = batch(Caller("root", name[:1]), (name[1:].decode(), name))
         publishes.add(command, lambda outcome, name=name: outcomes.append((name, outcome)), 30.0, 1)
     publishes.flush(add, EnqueueBatch.since)
-    publishes.complete_applied()
+    await asyncio.sleep(0)
     assert outcomes == [(name, name) for name in (b"1q", b"3q", b"5q", b"2r", b"2q", b"4r")]
+
+
+async def test_messages_are_delivered_in_order_when_a_lease_overtakes_an_earlier_one() -> None:
+    scene, held = Scene(), []
+    await asyncio.gather(scene.publish(), scene.publish())
+
+    def hold(command, *, deadline_s):
+        held.append((command, asyncio.get_running_loop().create_future()))
+        return held[-1][1]
+
+    worker = await scene.consume(0)
+    scene.log.begin = hold
+    for count in (1, 2):
+        worker.consumer.add_credit(1)
+        await until(lambda count=count: len(held) == count, "a lease is proposed")
+    for reply, future in [(scene.log.apply(command), future) for command, future in reversed(held)]:
+        future.set_result(reply)
+        scene.multiplexers[0].replied(future)
+    scene.log.advance(0)
+    first, second = worker.received
+    assert first < second
 
 
 @pytest.mark.parametrize(("prefetch", "backlog", "urgent"), [(1, 2, 1), (1, 0, 0), (2, 4, 0)])

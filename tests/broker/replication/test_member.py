@@ -101,6 +101,8 @@ class Leaser:
         self._published = 0
         self.leases: list[tuple[int, asyncio.Future[AnyReply]]] = []
 
+    def replied(self, reply: object) -> None: ...
+
     def proposed(self, command: AnyCommand) -> None:
         self._published += isinstance(command, Enqueue)
 

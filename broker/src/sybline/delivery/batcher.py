@@ -2,10 +2,9 @@
 
 import asyncio
 import math
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast
 
 import structlog
 
@@ -57,13 +56,13 @@ class _Batch:
 
 
 class Batcher:
-    """Collects commands of one kind until the next flush. Those of a caller with one deadline keep their order."""
+    """Collects commands of one kind until the next flush. Within an entry, a caller's commands keep their order."""
 
     def __init__(self, kind: type[EnqueueBatch | ConsumerBatch]) -> None:
         self._kind = kind
         self._batches: list[_Batch] = []
         self._open: dict[int, _Batch] = {}  # The last batch of each deadline class.
-        self._in_flight: OrderedDict[asyncio.Future[AnyReply], Sequence[OnOutcome]] = OrderedDict()
+        self._in_flight: dict[object, Sequence[OnOutcome]] = {}  # By the future of the reply.
 
     def add(self, command: AnyCommand, on_outcome: OnOutcome, deadline_s: float, weight: int, size: int = 0) -> None:
         """Add a command. If its weight or size in bytes exceeds that of a batch, it gets an entry of its own."""
@@ -101,21 +100,17 @@ class Batcher:
             reply = asyncio.get_running_loop().create_future()
             reply.set_result(Rejected(Reason.INTERNAL, "the command cannot be encoded"))
         self._in_flight[reply] = callbacks
-        reply.add_done_callback(self._complete)
+        reply.add_done_callback(self.complete)
 
     @property
     def has_in_flight(self) -> bool:
         return bool(self._in_flight)
 
-    def complete_applied(self) -> None:
-        """Pass on the replies that have just arrived. Their futures would do so only in the next loop iteration."""
-        while self._in_flight and (reply := next(iter(self._in_flight))).done():
-            self._complete(reply)
-
-    def _complete(self, reply: "asyncio.Future[AnyReply]") -> None:
+    def complete(self, reply: object) -> None:
+        """Pass on the outcome in a future that is done, unless it is another caller's or was passed on before."""
         callbacks = self._in_flight.pop(reply, None)
         if callbacks is not None:
-            _distribute(callbacks, reply)
+            _distribute(callbacks, cast("asyncio.Future[AnyReply]", reply))
 
 
 @lru_cache(maxsize=1)  # All streams have the same deadline.

@@ -65,6 +65,7 @@ class Multiplexer:
         # The queues and the cost of a run, by virtual host and destination, since the flush.
         self._routes: dict[tuple[int, _Destination], tuple[tuple[QueueKey, ...], int]] = {}
         self._deferred: list[Callable[[], None]] = []
+        self._replies: list[object] = []  # In log order, which may differ from the order of proposal (O-5).
         self._linger: asyncio.TimerHandle | None = None
         self._is_due = False  # Commands are about to enter the log.
         self._is_flushing = False
@@ -204,9 +205,16 @@ class Multiplexer:
 
     # --- for the log ---
     def _on_applied(self) -> None:
-        self._publishes.complete_applied()
-        self._commands.complete_applied()
+        """Pass on the replies that have just arrived. Their futures would do so only in the next loop iteration."""
+        replies, self._replies = self._replies, []
+        for reply in replies:
+            self._publishes.complete(reply)
+            self._commands.complete(reply)
         self.scheduler.scan()
+
+    def replied(self, reply: object) -> None:
+        """Keep the future of an applied command until the log has applied the entries of this turn."""
+        self._replies.append(reply)
 
     def proposed(self, command: AnyCommand) -> None:
         """Observe a command that enters the log ahead of this member's next flush."""

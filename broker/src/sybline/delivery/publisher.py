@@ -45,7 +45,9 @@ class MemberPublisher:
     def publish(
         self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float = limits.CALL_DEADLINE_S_DEFAULT
     ) -> None:
-        """Replicate a publish, after the earlier ones with the same deadline. `on_outcome` is never called inline.
+        """Replicate a publish. `on_outcome` is never called inline.
+
+        It may overtake one that is still in flight, unless both are frames of one producer (O-5).
 
         Raises:
             PublishBlocked: it was not admitted. This is no outcome, so that no later publish can overtake it.

@@ -113,6 +113,9 @@ class CommandSource(Protocol):
     def flush(self, add: Add) -> None:
         """Add commands to the group commit, after all those observed since the last call. There may be none."""
 
+    def replied(self, reply: object) -> None:
+        """Observe the future of a command that was just applied, ahead of its callbacks. Calls come in log order."""
+
 
 class AppliedHook(NamedTuple):
     """See `ReplicatedLog.on_applied`."""
@@ -139,7 +142,10 @@ class ReplicatedLog(Protocol):
         """
 
     def begin(self, command: AnyCommand, *, deadline_s: float) -> Future[AnyReply]:
-        """Like `propose`, but return a future immediately. Cancel it if the reply is no longer needed."""
+        """Like `propose`, but return a future immediately. Cancel it if the reply is no longer needed.
+
+        Commands that are in flight together may be applied in any order. Their futures resolve in that order (O-5).
+        """
 
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return once everything acknowledged before this call is applied here (read index).

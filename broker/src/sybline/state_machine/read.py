@@ -141,9 +141,9 @@ class StateReads:
         """Return how many messages vanished with their queues."""
         return self._state.deleted_messages
 
-    def reply_to(self, origin: int, sequence: int) -> AnyReply | None:
-        """Return the cached reply to a command, or None if it was not applied or the reply was evicted."""
-        return self._state.requests.reply_to(origin, sequence)
+    def replies_of(self, origin: int) -> dict[int, AnyReply]:
+        """Return the cached replies of a process by sequence, in log order."""
+        return self._state.requests.replies_of(origin)
 
     def next_due_ms(self) -> int | None:
         """Return the log time at which a Tick has work, or None if nothing is scheduled."""

@@ -21,7 +21,10 @@ class Bench:
         self.now_s = 100.0
         self.sent: list[tuple[int, bytes]] = []
         self.wire_is_up = True
-        self.proposals = Proposals(origin=ORIGIN, clock=self, route=self, observer=NoObserver())
+        self.replied: list[object] = []
+        self.proposals = Proposals(
+            origin=ORIGIN, clock=self, route=self, observer=NoObserver(), replied=self.replied.append
+        )
 
     def monotonic_s(self) -> float:
         return self.now_s
@@ -216,12 +219,19 @@ def test_a_caller_that_leaves_leaves_nothing_behind(bench: Bench) -> None:
 def test_replies_of_a_restored_state_reach_their_waiters(bench: Bench) -> None:
     bench.open_route()
     (applied, answered), (other, waiting) = bench.add(), bench.add()
-    replies: dict[tuple[int, int], AnyReply] = {(ORIGIN, applied): Enqueued(9)}
-    bench.proposals.restored(lambda origin, sequence: replies.get((origin, sequence)))
+    replies: dict[int, dict[int, AnyReply]] = {ORIGIN: {applied: Enqueued(9)}}
+    bench.proposals.restored(replies.__getitem__)
     assert answered.outcome == Enqueued(9)
     assert waiting.outcome is None
     bench.proposals.applied(other, Done())
     assert waiting.outcome == Done()
+
+
+def test_replies_of_a_restored_state_are_passed_on_in_log_order(bench: Bench) -> None:
+    bench.open_route()
+    (retried, late), (overtaking, early) = bench.add(), bench.add()
+    bench.proposals.restored(lambda _origin: {overtaking: Enqueued(8), retried: Enqueued(9)})
+    assert bench.replied == [early, late]
 
 
 def test_a_wire_that_takes_nothing_leaves_the_outcome_definite(bench: Bench) -> None:

@@ -30,7 +30,7 @@ def test_a_duplicate_publish_is_stored_once_and_gets_the_first_reply(replicas: R
     assert publish(replicas, 1) == first
     assert publish(replicas, 2) == second
     assert replicas.counts("q") == (2, 0, 0)
-    assert replicas.machine.reply_to(ORIGIN, 1) == first
+    assert replicas.machine.replies_of(ORIGIN)[1] == first
 
 
 def test_a_duplicate_fetch_leases_nothing_more(replicas: Replicas) -> None:
@@ -89,4 +89,4 @@ def test_a_silent_process_is_forgotten_in_time_and_when_there_are_too_many(
 
 
 def _is_known(replicas: Replicas, origin: int) -> bool:
-    return any(replicas.machine.reply_to(origin, number) for number in range(replicas.index))
+    return bool(replicas.machine.replies_of(origin))

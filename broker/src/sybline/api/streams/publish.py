@@ -3,6 +3,9 @@
 Each frame becomes one command (`publish_frame.py`), which the multiplexer proposes in order. A frame that is too much
 work for one command becomes several (`publish_parts.py`). For backpressure, the stream is not read while too many
 frames or bytes are unconfirmed, a large frame waits for memory (Z-7), or the parts of a frame are being stored.
+
+A retried command can be overtaken. The state machine rejects a frame that overtakes one of its producer, so only frames
+with a producer id are pipelined (O-5).
 """
 
 import asyncio
@@ -75,6 +78,7 @@ class PublishStream:
         self._try_write = find_try_write(call.context)
         self._work: Awaitable[None] | None = None  # It must end before the next frame is read.
         self._frames: deque[_Frame] = deque()
+        self._frames_max = limits.FRAMES_IN_HAND_MAX
         self._frames_bytes = 0
         self._last = 0  # The sequence number of the last message that was read.
         self._confirmed = 0  # The sequence number of the last message that was confirmed.
@@ -119,7 +123,7 @@ class PublishStream:
                 self._work = None
 
     def _has_room(self) -> bool:
-        return len(self._frames) < limits.FRAMES_IN_HAND_MAX and self._frames_bytes < self._frames_bytes_max
+        return len(self._frames) < self._frames_max and self._frames_bytes < self._frames_bytes_max
 
     def _take(self, raw: bytes) -> bool:
         if self._is_read:
@@ -163,6 +167,8 @@ class PublishStream:
             raise blocker
         else:
             parts = self._propose_parts(request, bodies, content, frame)
+        if not request.producer:
+            self._frames_max = 1
         self._last = frame.last
         self._frames.append(frame)
         self._frames_bytes += frame.bytes

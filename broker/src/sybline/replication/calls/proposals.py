@@ -3,9 +3,12 @@
 Each command gets a request id (origin, sequence). A failed command has a definite error only if every submission to a
 leader was rejected; otherwise its outcome is unknown (ADR-0003). When the leader or the connection to it changes, every
 command without a reply is submitted again. A retry has the same id, so the state machine applies it once (P-9).
+
+Commands may enter the log in another order than they were proposed, because later ones overtake one that is retried.
+Replies are always passed on in log order (O-5).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Protocol
 
@@ -75,11 +78,14 @@ class Proposals:
         observer: Observer,
         log_now_ms: Callable[[], int] = lambda: 0,
         pending_bytes_max: int = limits.PENDING_PROPOSAL_BYTES_MAX,
+        replied: Callable[[ReplyFuture], None] = lambda _future: None,
     ) -> None:
         """`origin` identifies this process, and no other process has the same one.
 
-        `log_now_ms` returns the log time that an entry would get now.
+        `log_now_ms` returns the log time that an entry would get now. `replied` is called with each future that has
+        got its reply, in log order.
         """
+        self._replied = replied
         self._log_now_ms = log_now_ms
         self.origin = origin
         self._route = route
@@ -146,14 +152,13 @@ class Proposals:
             waiter.future.set_exception(OutcomeUnknown("the first reply is no longer kept"))
             return
         waiter.future.set_result(reply)
+        self._replied(waiter.future)
         self._observer.proposal_seconds(self._clock.monotonic_s() - waiter.started_s)
 
-    def restored(self, reply_to: Callable[[int, int], AnyReply | None]) -> None:
+    def restored(self, replies_of: Callable[[int], Mapping[int, AnyReply]]) -> None:
         """After a snapshot has replaced the state, complete the commands whose replies it contains."""
-        for sequence in list(self._waiters):
-            reply = reply_to(self.origin, sequence)
-            if reply is not None:
-                self.applied(sequence, reply)
+        for sequence, reply in replies_of(self.origin).items():
+            self.applied(sequence, reply)
 
     def route_changed(self, *, is_open: bool) -> None:
         """Resubmit all commands without a reply, because the leader or the connection to it changed."""

@@ -112,10 +112,10 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
     def __init__(self) -> None:
         super().__init__(Table(_PROCESSES_PER_PAGE, _encode), _decode, _due_ms)
 
-    def reply_to(self, origin: int, sequence: int) -> AnyReply | None:
-        """Return the cached reply to a command, or None if it was not applied or the reply was evicted."""
+    def replies_of(self, origin: int) -> dict[int, AnyReply]:
+        """Return the cached replies of a process by sequence, in log order."""
         known = self.rows.get(origin)
-        return None if known is None else known.replies.get(sequence)
+        return {} if known is None else dict(known.replies)
 
     def repeated(self, meta: Meta) -> AnyReply | None:
         """Return the reply to a duplicate command, or None if the command is new.
