@@ -134,7 +134,7 @@ async def test_importing_again_repairs_the_queues_of_release_0_4_and_keeps_their
 
     await replace_program(cluster, 1, THIS)
     await wait_for_version(cluster, versions.KNOWN)
-    [note] = (await run(*importing("old-command", "new-command")))["omissions"]
+    [note] = (await run(*importing("old-command", "new-command"), "--repair"))["omissions"]
     assert "repaired, and keeps options that the export lacks (retry_delay_ms" in note["reason"]
     await ask("POST", "definitions", build_export("old-http", "http-http"))
     vhosts = ("old-command", "new-command", "old-http", "http-http")

@@ -80,7 +80,7 @@ async def import_export(client: MemberClient, arguments: Namespace) -> CommandRe
     }
     parts = (
         _list(changes) or "nothing to change",
-        report.describe(),
+        describe_omissions(converted.omissions) if arguments.repair else report.describe(),
         "This was a dry run; nothing was changed." if arguments.dry_run else "",
     )
     return CommandResult(data, "\n\n".join(filter(None, parts)))
@@ -116,7 +116,9 @@ async def _plan_import(
     client: MemberClient, arguments: Namespace, logins: Logins, *, is_dry_run: bool
 ) -> tuple[list[Change], Conversion]:
     try:
-        return await plan_import(_calling(client, arguments), arguments.export, logins, is_dry_run=is_dry_run)
+        return await plan_import(
+            _calling(client, arguments), arguments.export, logins, is_dry_run=is_dry_run, is_repair=arguments.repair
+        )
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error
 

@@ -53,7 +53,7 @@ def add_to(commands: Any) -> None:
             help="delete the virtual hosts and queues (with their messages), exchanges, bindings, policies, roles and "
             "users that the file does not name, and reset such settings; a section that it leaves out is not touched",
         )
-        parser.set_defaults(prepare=_read, vhost=None, all_vhosts=False, export=None)
+        parser.set_defaults(prepare=_read, vhost=None, all_vhosts=False, export=None, repair=False)
         if name == "apply":
             add_confirmation(parser, "Apply the file with these deletions?")
         else:
@@ -84,6 +84,8 @@ def _add_import(actions: Any) -> None:
         help="has password files named like new users; a user without one keeps its password from RabbitMQ",
     )
     parser.add_argument("--guest", action="store_true", help="also import guest, who can then log in from any address")
+    text = "only give the queues that release 0.3.0 or 0.4.0 imported their types and arguments, and create nothing"
+    parser.add_argument("--repair", action="store_true", help=text)
     parser.add_argument("--dry-run", action="store_true", help="show the changes and the report, and change nothing")
     parser.set_defaults(prepare=_read_export)
 
@@ -136,6 +138,8 @@ def _read_export(arguments: Any) -> None:
     from sybline.definitions.model import InvalidDefinitions
     from sybline.definitions.rabbitmq.accounts import Logins, read_passwords
 
+    if arguments.repair and (arguments.passwords or arguments.guest):
+        raise UsageError("--repair changes no user; leave out --passwords and --guest")
     try:
         arguments.export = _parse_export(*_read_source(arguments), arguments)
         passwords = read_passwords(arguments.passwords, arguments.export) if arguments.passwords else {}

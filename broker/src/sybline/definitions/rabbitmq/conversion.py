@@ -7,6 +7,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.definitions.model import (
+    DEFINITIONS_SINCE,
     VHOSTS_SINCE,
     Change,
     Definition,
@@ -84,6 +85,35 @@ def convert(export: RabbitExport, current: Definitions, logins: Logins) -> Conve
     return Conversion(wanted, [*dict.fromkeys((*omissions, *accounts.omissions, *export.omissions))], queues, counts)
 
 
+def convert_repairs(export: RabbitExport, current: Definitions) -> Conversion:
+    """Like `convert`, for only the queues that an earlier release imported. What the cluster lacks stays deleted."""
+    if current.state_version < DEFINITIONS_SINCE:
+        raise InvalidDefinitions("--repair needs all members to be upgraded; `sybline members list` names the others")
+    contents: dict[str, Definitions] = {}
+    omissions: list[Omission] = []
+    queues: dict[str, list[str]] = {}
+    for vhost in export.vhosts:
+        is_missing = vhost.name not in current.vhosts
+        key = "" if vhost.name == current.default_vhost or (export.is_selected and is_missing) else vhost.name
+        if key and is_missing:
+            omissions.append(Omission(f"virtual host {key}", "the cluster lacks it, and a repair creates nothing"))
+            continue
+        has = current.vhosts[key] if key else current
+        remaining = replace(
+            vhost,
+            queues=[each for each in vhost.queues if each.name in has.queues],
+            policies=[each for each in vhost.policies if each.name in has.policies],
+            operator_policies=[each for each in vhost.operator_policies if each.name in has.operator_policies],
+            exchanges=[],
+            bindings=[],
+        )
+        topology = RabbitTopology(remaining, has)
+        contents[key] = replace(_NOTHING, queues=topology.queues, options=has.options)
+        omissions += (each.in_vhost(key) for each in topology.omissions)
+        queues[vhost.name] = sorted(topology.queue_names)
+    return Conversion(replace(contents.pop("", _NOTHING), vhosts=contents), omissions, queues, Counter())
+
+
 def _omit_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
     """Yield what a virtual host loses if its contents go into the default one."""
     remedy = "create it first, or use --all-vhosts" if has_vhosts else "upgrade all members, and import again"
@@ -137,7 +167,7 @@ class _VhostOptions:
 
 
 async def plan_import(
-    call: VhostCalling, export: RabbitExport, logins: Logins, *, is_dry_run: bool
+    call: VhostCalling, export: RabbitExport, logins: Logins, *, is_dry_run: bool, is_repair: bool = False
 ) -> tuple[list[Change], Conversion]:
     """Return the changes of an import, after all of them have succeeded on a copy of the cluster, and their source.
 
@@ -145,6 +175,6 @@ async def plan_import(
         InvalidDefinitions: the cluster would reject a change, or the caller may not make it.
     """
     current = await fetch_definitions(call)
-    converted = convert(export, current, logins)
+    converted = convert_repairs(export, current) if is_repair else convert(export, current, logins)
     # The plan's warnings are about what the conversion has already ruled out or listed.
     return (await plan_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)).changes, converted

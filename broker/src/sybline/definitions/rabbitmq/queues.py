@@ -96,10 +96,26 @@ class ConvertedQueue:
         return QueueOptions(**own).to_keys()
 
     def repair(self, has: Definition) -> Definition | None:
-        """Return the new entry of a queue that an earlier release imported, or None if it is no such queue."""
+        """Return the new entry of a queue that an earlier release imported, or None if it is no such queue.
+
+        Raises:
+            ValueError: under the cluster's policies, it could then lose messages that it keeps now.
+        """
         if self._queue.sybline is not None or self.kind == STREAM or has.get("dead_letters") or not has["routing_keys"]:
             return None
-        return self._restore_arguments(has) if "type" in has else self._restore_type(has)
+        if "type" in has:
+            return self._restore_arguments(has)
+        if (repaired := self._restore_type(has)) is None:
+            return None
+        before = _derive(has, self._policies.find_here(self._queue.name, TYPES[""].kind))
+        after = _derive(repaired, self._policies.find_here(self._queue.name, self.kind))
+        if risky := [name for name in before if _may_lose_more(name, before[name], after[name])]:
+            changes = "; ".join(f"{name}: {before[name] or 'none'} -> {after[name] or 'none'}" for name in risky)
+            raise ValueError(
+                f"it is not repaired, because its policies could then make it lose messages ({changes}); "
+                "change them, or give it its type with `sybline definitions apply`"
+            )
+        return repaired
 
     def _restore_arguments(self, has: Definition) -> Definition | None:
         """Release 0.4.0 stored only the arguments that have an effect."""
@@ -130,6 +146,16 @@ class ConvertedQueue:
             return _show_differences(_describe(has), _describe(self.entry))
         differences = _show_differences(_derive(has), _derive(self.entry | {"defaults": {}}))
         return differences and _show_differences(_derive(has), _derive(self.without_type()))
+
+
+def _may_lose_more(option: str, before: Any, after: Any) -> bool:
+    if before == after:
+        return False
+    if option in ("max_messages", "max_bytes", "max_attempts", "message_ttl_ms", "expires_ms"):
+        return bool(after != BUILT_IN[option] and (before == BUILT_IN[option] or after < before))
+    if option in ("dead_letter_exchange", "dead_letter_routing_key"):
+        return bool(before)
+    return (option, after) in (("overflow", "drop_oldest"), ("drop_unroutable_dead_letters", True))
 
 
 def _list_arguments(queue: Definition) -> dict[str, Any]:
