@@ -93,6 +93,15 @@ CONFIGURATIONS: dict[str, Configuration] = {
         bounds=SMALL_CHUNKS,
         install_crash_rate=0.3,
     ),
+    "demands": Configuration(
+        faults=("demand_snapshot",) * 4 + ("cut_off", "break_one", "crash_soon", "transfer", "transfer", "full_disk"),
+        gap_s=0.3,
+        seconds=6.0,
+        options=TINY,
+        slow_sync_rate=0.1,
+        bounds={**SMALL_CHUNKS, "INSTALL_RETRY_S": 1},
+        install_crash_rate=0.2,
+    ),
     "divergent": Configuration(
         faults=("cut_off_leader", "cut_off_leader", "deaf_leader", "crash_leader", "power", "pause"),
         gap_s=0.45,

@@ -98,6 +98,10 @@ class Faults:
         host.clock.jumped_s += self._lasting_s()
         host.wake()
 
+    def demand_snapshot(self) -> None:
+        host = self._any()
+        host.act(lambda: host.running()[0].demand_snapshot("a fault of the simulator"))
+
     def transfer(self) -> None:
         host = self._leader()
         members = [None, *self.cluster.hosts]

@@ -11,6 +11,7 @@ from sybline.replication.raft.leadership import Leadership
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.node import RaftNode
 from sybline.replication.raft.replicator import Replicator
+from sybline.replication.raft.snapshot_demand import SnapshotDemands
 from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
 from sybline.state_machine import batches
 from sybline.state_machine.machine import StateMachine
@@ -92,6 +93,22 @@ MUTATIONS: tuple[Mutation, ...] = (
         "a failed sync ends the member",
         off(RaftCore, "_run_sync", 'raise FailStop(f"the log cannot be synced: {error}") from error'),
         ("disk-errors", "everything"),
+    ),
+    # --- demanded snapshots and state digests (ADR-0036)
+    Mutation(
+        "a demanded snapshot has all acknowledged entries",
+        off(Follower, "_meets_demand", "self._core.journal.last", "self._core.commit_index"),
+        ("demands",),
+    ),
+    Mutation(
+        "the leader writes a checkpoint for a demanded snapshot",
+        off(SnapshotDemands, "_prepare_checkpoint", "self._checkpointing.request(progress.demanded_index)"),
+        ("demands",),
+    ),
+    Mutation(
+        "a leader that needs a snapshot transfers leadership",
+        off(SnapshotDemands, "step", "self._transfer_leadership(now_s)"),
+        ("demands",),
     ),
     # --- files
     Mutation(

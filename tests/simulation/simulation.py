@@ -257,6 +257,8 @@ class Simulation:
         if not leaders or any(node.leader != leaders[0].member for node in nodes):
             # A member without a leader lost its connection, and is about to ask for votes.
             return False
+        if len(nodes) > 1 and any(node.wants_snapshot for node in nodes):
+            return False
         last = self.checker.last_committed
         if any((node.applied_index, node.commit_index) != (last, last) for node in nodes):
             return False

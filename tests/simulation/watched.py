@@ -10,6 +10,7 @@ from sybline.replication.raft.node import RaftNode
 from sybline.replication.raft.quirks import LEADER
 from sybline.storage.journal import Entry, Installation, Journal, SyncBatch
 from tests.simulation.checker import Checker
+from tests.simulation.violation import Violation
 
 
 class WatchedJournal(Journal):
@@ -42,11 +43,15 @@ class WatchedJournal(Journal):
         super().truncate_from(index)
 
     def _adopt(self, installation: Installation, verified: Any) -> bool:
+        has_later = self.has_entry(installation.index, installation.term) and self.durable > installation.index
         switched = super()._adopt(installation, verified)
+        if switched and has_later:
+            raise Violation("acknowledged entries forgotten", f"member {self.member} after {installation.index}")
         if self.checker is not None:
             if switched:
                 self.checker.holds_now(self.member, self)
                 self.checker.totals["incremental installs"] += bool(installation.base.log_index)
+                self.checker.totals["demanded installs"] += installation.is_forced
             self.checker.still_committed()
         return switched
 

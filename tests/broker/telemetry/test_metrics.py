@@ -113,7 +113,7 @@ class Member:
     """A member as metrics see it."""
 
     resources = ResourceUse(5_000, 4_500, 3_500, 3_400, frozenset({"memory"}))
-    storage = StorageUse(3, 2, 1_500, 9, 700, 250, 1_000)
+    storage = StorageUse(3, 2, 1_500, 9, 700, 250, 1_000, 1, 4, 8_000, 6, 12.5)
     log_bytes = 4_000
     log_live_bytes = 3_000
 
@@ -303,6 +303,11 @@ def test_membership_storage_and_resource_alarms_are_shown(metrics: Metrics) -> N
         "sybline_log_cold_bytes": 1500,
         "sybline_log_rewrites_total": 9,
         "sybline_checkpoint_bytes": 700,
+        "sybline_damaged_files": 1,
+        "sybline_repairs_total": 4,
+        "sybline_repair_received_bytes_total": 8000,
+        "sybline_lost_messages": 6,
+        "sybline_scrub_age_seconds": 12.5,
         "sybline_install_received_bytes": 250,
         "sybline_install_bytes": 1000,
         "sybline_disk_low_mark_bytes": 4500,

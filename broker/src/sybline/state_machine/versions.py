@@ -84,6 +84,7 @@ IDENTITY_LOGINS: Final = 5  # A JWT or a client certificate can open a session (
 REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending sessions (U-7).
 
 # --- release 0.6.0 ---
+INTEGRITY_CHECKS: Final = 6  # Peers understand checksums of entries, state digests and `SnapshotDemand` (ADR-0036).
 
 
 def too_old(version: int) -> str:

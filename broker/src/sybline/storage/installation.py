@@ -72,6 +72,7 @@ class Installation:
         self.total_bytes = announced.total_bytes
         self.snapshot_id = announced.snapshot_id
         self.received = 0
+        self.is_forced = False  # It replaces all files even if the log has its last entry.
         self.path = path
         self._files = files
         self._owner = owner

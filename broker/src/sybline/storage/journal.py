@@ -476,11 +476,11 @@ class Journal(SegmentedLog):
         """Begin to receive a snapshot. If another one is being received, it is abandoned.
 
         Raises:
-            LogRangeError: the snapshot is not newer than the checkpoint.
+            LogRangeError: the snapshot is older than the checkpoint.
             OSError: the disk failed; nothing has changed.
         """
         self._check_usable()
-        if index <= self.checkpoint_index:
+        if index < self.checkpoint_index:
             raise LogRangeError(f"a snapshot at {index}, the checkpoint is at {self.checkpoint_index}")
         self.abandon_install()
         self._newest_generation += 1
@@ -525,10 +525,10 @@ class Journal(SegmentedLog):
     def _adopt(self, installation: Installation, verified: Verified) -> bool:
         """Switch to a received generation and return True.
 
-        Return False if the log already has the snapshot's last entry.
+        Return False if the log already has the snapshot's last entry, unless the installation is forced.
         """
         self._check_usable()
-        if self.has_entry(installation.index, installation.term):
+        if self.has_entry(installation.index, installation.term) and not installation.is_forced:
             return False
         if installation.term > self.current_term:
             raise LogRangeError(f"a snapshot of term {installation.term} in {self.current_term}")

@@ -189,7 +189,7 @@ _OF_MEMBER: Final[tuple[tuple[Family, Callable[[MetricsSource], int]], ...]] = (
         lambda member: int(member.resource_alarm() is not None),
     ),
 )
-_OF_STORAGE: Final[tuple[tuple[Family, Callable[[StorageUse], int]], ...]] = (
+_OF_STORAGE: Final[tuple[tuple[Family, Callable[[StorageUse], float]], ...]] = (
     (
         Family("sybline_log_segments", "gauge", "Log segments, excluding cold files."),
         lambda use: use.log_segments,
@@ -208,8 +208,21 @@ _OF_STORAGE: Final[tuple[tuple[Family, Callable[[StorageUse], int]], ...]] = (
     ),
     (Family("sybline_checkpoint_bytes", "gauge", "Size of the newest checkpoint."), lambda use: use.checkpoint_bytes),
     (
-        Family("sybline_damaged_files", "gauge", "Files of the log and the checkpoint that scrubbing found damaged."),
+        Family("sybline_damaged_files", "gauge", "Damaged or missing files that wait for their repair."),
         lambda use: use.damaged_files,
+    ),
+    (Family("sybline_repairs_total", "counter", "Completed repairs of damaged data."), lambda use: use.repairs),
+    (
+        Family("sybline_repair_received_bytes_total", "counter", "Bytes that peers have sent for repairs."),
+        lambda use: use.repair_bytes,
+    ),
+    (
+        Family("sybline_lost_messages", "gauge", "Messages of which no member has a good copy, until discarded."),
+        lambda use: use.lost_messages,
+    ),
+    (
+        Family("sybline_scrub_age_seconds", "gauge", "Time since the scrubber last completed a pass over all files."),
+        lambda use: use.scrub_age_s,
     ),
     (
         Family("sybline_install_received_bytes", "gauge", "Bytes received of the incoming snapshot."),

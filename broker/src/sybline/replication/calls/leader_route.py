@@ -19,17 +19,19 @@ from sybline.replication.counters import Counters
 from sybline.replication.interface import NoteHook
 from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import (
+    CHECKED_MESSAGES,
     FlushRequest,
     Message,
     Obstacle,
     Propose,
     ProposeRejected,
     ReadIndexRequest,
+    encode_checked,
     encode_parts,
 )
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine.commands import AnyCommand
-from sybline.state_machine.versions import FLUSH_REQUESTS
+from sybline.state_machine.versions import FLUSH_REQUESTS, INTEGRITY_CHECKS
 
 
 class Wire(Protocol):
@@ -46,6 +48,8 @@ class Wire(Protocol):
 
 def send_message(wire: Wire, peer: int, message: Message) -> bool:
     """Queue a message for a peer and return whether there is a connection to take it."""
+    if type(message) in CHECKED_MESSAGES and wire.known_state_version(peer) >= INTEGRITY_CHECKS:
+        return wire.send(peer, *encode_checked(message))
     return wire.is_connected(peer) and wire.send(peer, *encode_parts(message))
 
 

@@ -96,6 +96,8 @@ class RaftCore(LibraryNode):
         self.voting_peers: tuple[int, ...] = ()
         self.others: tuple[int, ...] = ()
         self._follow_configuration()
+        self.wants_snapshot = False  # from `RaftNode.demand_snapshot` until a full snapshot has replaced all files
+        self.is_state_diverged = False  # it wants one because its state differs from the majority's
         self._sync_thread = sync_thread
         self._file_thread = file_thread
         self._write_sent = write_sent

@@ -143,7 +143,7 @@ class Follower:
     def _offer_base(self, peer: int, round_: int) -> None:
         core, journal = self._core, self._core.journal
         base = EntryId(journal.term(journal.committed), journal.committed)
-        term, index = NO_ENTRY if base == self._failed_base else base
+        term, index = NO_ENTRY if base == self._failed_base or core.wants_snapshot else base
         core.send_when_synced(peer, BaseReply(core.term, term, index, round_))
 
     def on_chunk(self, peer: int, message: SnapshotChunk, now_s: float) -> ReceivedSnapshot | None:
@@ -155,7 +155,7 @@ class Follower:
         self._hear_leader(peer, message.term, now_s)
         divergence.check_snapshot(core.journal, peer, message)
         self.leader_commit = max(self.leader_commit, message.index)  # a snapshot has committed entries only
-        if message.index <= core.commit_index:
+        if message.index <= core.commit_index and not self._meets_demand(message.index):
             self._drop_installation()  # the state never moves backwards
             core.send_when_synced(peer, self._chunk_reply(message, 0, message.index))
             return None
@@ -171,6 +171,10 @@ class Follower:
             return None
         self.is_verifying = True
         return ReceivedSnapshot(peer, installation, message)
+
+    def _meets_demand(self, index: int) -> bool:
+        """Return whether this member wants a snapshot, and one of this index has all that it has acknowledged."""
+        return self._core.wants_snapshot and index >= self._core.journal.last
 
     def end_snapshot(self, snapshot: ReceivedSnapshot) -> bool:
         """Install a verified snapshot, and return whether it has replaced the state."""
@@ -259,12 +263,16 @@ class Follower:
         Return False if the log has caught up meanwhile.
         """
         core = self._core
-        if installation.index <= core.commit_index:
+        is_forced = installation.base == NO_ENTRY and self._meets_demand(installation.index)
+        if installation.index <= core.commit_index and not is_forced:
             self._drop_installation()
             return False
         index = installation.index
         self._installation = None
+        installation.is_forced = is_forced
         installation.finish(self._state.restore)
+        if is_forced:
+            core.wants_snapshot = core.is_state_diverged = False
         self.last_installed = installation.total_bytes, installation.base
         core.start_at(index)
         if core.journal.checkpoint_index == index:  # otherwise the log had this index already, and stays

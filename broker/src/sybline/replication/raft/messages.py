@@ -13,7 +13,7 @@ from msgspec import Struct, structs
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
-from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
+from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, ChecksummedEntry, Entry, payload_checksum
 
 
 class BadFrame(Exception):
@@ -107,6 +107,12 @@ class SnapshotReply(Struct, frozen=True):
     pause_ms: int = 0  # if above 0, the receiver has no disk space for the snapshot now
 
 
+class SnapshotDemand(Struct, frozen=True):
+    """The follower needs a full snapshot, even if its log is current. Releases up to 0.5.0 cannot read it."""
+
+    term: int
+
+
 class TimeoutNow(Struct, frozen=True):
     """Transfers leadership: the receiver campaigns immediately."""
 
@@ -193,6 +199,7 @@ RaftMessage: TypeAlias = (
     | BaseRequest
     | BaseReply
     | SnapshotReply
+    | SnapshotDemand
     | TimeoutNow
 )
 ClientMessage: TypeAlias = (
@@ -207,6 +214,7 @@ ClientMessage: TypeAlias = (
     | LeaderResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
+CHECKED_MESSAGES: Final = frozenset((Append, Propose))  # Those for `encode_checked`, if the peer can read that.
 
 NOTE_BYTES_MAX: Final = 4 * limits.KIB
 _APPEND = struct.Struct("<QQQQQI?")
@@ -234,8 +242,13 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (39, struct.Struct("<q"), ClockReport),
     (40, struct.Struct(""), FlushRequest),
     (41, struct.Struct("<d"), HeadroomReport),
+    (70, struct.Struct("<Q"), SnapshotDemand),
 )
 _APPEND_KIND: Final = 20
+# An append, followed by a checksum of its heads and of the leader's checksums of its payloads.
+_CHECKED_APPEND_KIND: Final = 71
+_CHECKED_KIND: Final = 79  # Another message, behind its checksum and its kind.
+_CHECKED = struct.Struct("<IB")
 _CHUNK_KIND: Final = 22
 _PROPOSE_KIND: Final = 32
 _READ_KIND: Final = 34
@@ -261,6 +274,20 @@ def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     return _encode_one(message)
 
 
+def encode_checked(message: Message) -> tuple[int, *tuple[bytes, ...]]:
+    """Like `encode_parts`, with checksums. Releases up to 0.5.0 cannot read the result."""
+    if type(message) is Append:
+        parts = _encode_append(message)
+        crc, at = crc32(parts[0]), 1
+        for entry in message.entries:
+            crc = crc32(parts[at], crc ^ payload_checksum(entry))
+            at += 2
+        parts.append(_CRC.pack(crc))
+        return _CHECKED_APPEND_KIND, *parts
+    kind, body = encode(message)
+    return _CHECKED_KIND, _CHECKED.pack(crc32(body, kind), kind), body
+
+
 def _encode_one(message: Message) -> tuple[int, bytes]:
     match message:
         case Propose():
@@ -284,8 +311,10 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
         BadFrame: the frame is not a message of this version.
     """
     try:
-        if kind == _APPEND_KIND:
-            return _decode_append(body)
+        if kind == _CHECKED_KIND:
+            kind, body = _verify(body)
+        if kind in (_CHECKED_APPEND_KIND, _APPEND_KIND):
+            return _decode_append(body, is_checked=kind == _CHECKED_APPEND_KIND)
         if kind == _PROPOSE_KIND:
             return Propose(bytes(body))
         if kind in _BY_KIND:
@@ -307,6 +336,15 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
     raise BadFrame(f"a frame of unknown kind {kind}")
 
 
+def _verify(body: bytes | memoryview) -> tuple[int, memoryview]:
+    """Return the kind and the body of the message inside a checked frame."""
+    crc, kind = _CHECKED.unpack_from(body)
+    inner = memoryview(body)[_CHECKED.size :]
+    if crc32(inner, kind) != crc:
+        raise BadFrame(f"a frame of kind {kind} and {len(inner)} bytes fails its checksum")
+    return kind, inner
+
+
 def _encode_append(message: Append) -> list[bytes]:
     parts = [
         _APPEND.pack(
@@ -325,10 +363,11 @@ def _encode_append(message: Append) -> list[bytes]:
     return parts
 
 
-def _decode_append(body: bytes | memoryview) -> Append:
+def _decode_append(body: bytes | memoryview, *, is_checked: bool) -> Append:
     term, prev, prev_term, commit, round_, count, is_silent = _APPEND.unpack_from(body)
     at, size, before = _APPEND.size, len(body), prev_term
     entries: list[Entry] = []
+    crc = crc32(body[:at])
     unpack, head = _ENTRY.unpack_from, _ENTRY.size
     for index in range(prev + 1, prev + 1 + count):
         length, kind, entry_term = unpack(body, at)
@@ -336,8 +375,15 @@ def _decode_append(body: bytes | memoryview) -> Append:
         if at + length > size or kind not in _ENTRY_KINDS or not before <= entry_term <= term:
             raise BadFrame(f"entry {index} of kind {kind} and term {entry_term}, {length} bytes")
         before = entry_term
-        entries.append(Entry(index, entry_term, kind, bytes(body[at : at + length])))
+        payload = bytes(body[at : at + length])
+        checksum = crc32(payload)
+        crc = crc32(body[at - head : at], crc ^ checksum)
+        entries.append(ChecksummedEntry(index, entry_term, kind, payload, checksum))
         at += length
+    if is_checked:
+        if _CRC.unpack_from(body, at)[0] != crc:
+            raise BadFrame(f"an append of {count} entries behind entry {prev} fails its checksum")
+        at += _CRC.size
     if at != size:
         raise BadFrame(f"{size - at} bytes behind the last entry")
     return Append(term, prev, prev_term, commit, round_, tuple(entries), is_silent)

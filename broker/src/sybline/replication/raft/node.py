@@ -10,6 +10,9 @@ from dataclasses import dataclass
 from functools import partial
 from random import Random
 
+import structlog
+from zlib_ng.zlib_ng import crc32
+
 from sybline import limits
 from sybline.clock import Clock
 from sybline.membership.configuration import MemberChange
@@ -32,16 +35,21 @@ from sybline.replication.raft.messages import (
     RaftMessage,
     RequestVote,
     SnapshotChunk,
+    SnapshotDemand,
     SnapshotReply,
     TimeoutNow,
     VoteReply,
 )
 from sybline.replication.raft.quirks import FOLLOWER, LEADER, NOT_LEADER, QUEUE_FULL, ROLE_NAMES
 from sybline.replication.raft.replicator import Replicator
+from sybline.replication.raft.snapshot_demand import SnapshotDemands
 from sybline.replication.raft.timing import Timing
 from sybline.replication.raft.upkeep import Upkeep
 from sybline.storage.journal import COMMAND, Entry, Journal
+from sybline.storage.log.records import ChecksummedEntry
 from sybline.storage.threads import Worker
+
+log = structlog.get_logger(__name__)
 
 # A tick yields to the event loop after this much applying, so that a long replay does not stop heartbeats.
 APPLY_ENTRIES_PER_TICK = 2_000
@@ -85,6 +93,7 @@ class RaftNode(RaftCore):
         awaits_commit: Callable[[], bool] = lambda: True,
         window_bytes: int = limits.WINDOW_BYTES_MAX,
         supports_incremental: Callable[[int], bool] = lambda _peer: True,
+        supports_demands: Callable[[int], bool] = lambda _peer: True,
     ) -> None:
         """Open at the journal's checkpoint. The rest of the log is applied once it is known to be committed.
 
@@ -96,6 +105,7 @@ class RaftNode(RaftCore):
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
         - `window_bytes`: The most bytes in flight to one follower.
         - `supports_incremental`: Returns whether a connected peer can receive incremental snapshots.
+        - `supports_demands`: Returns whether it understands a `SnapshotDemand`.
         """
         super().__init__(
             member=member,
@@ -125,6 +135,7 @@ class RaftNode(RaftCore):
             listener=listener,
             distance=checkpoint or CheckpointDistance(),
         )
+        self._demands = SnapshotDemands(self, self.replicator, self.leadership, self.checkpointing, supports_demands)
         self.group_commit = GroupCommit(linger_s, work_s or self.now_s, cpu_s)
         self._notified_leader: tuple[int | None, int] = (None, 0)
         self._notified_membership: tuple[object, ...] = ()
@@ -207,6 +218,8 @@ class RaftNode(RaftCore):
         self._follow_changes()
         self._apply()
         self.leadership.serve_reads()
+        if now_s >= self._demands.due_s:
+            self._demands.step(now_s)
         self.checkpointing.begin_if_due()
         if not self.follower.is_verifying:  # otherwise a snapshot is about to reuse or replace all files
             self.upkeep.step()
@@ -259,7 +272,7 @@ class RaftNode(RaftCore):
                 self._on_snapshot_message(peer, message, now_s)
 
     def _on_snapshot_message(
-        self, peer: int, message: BaseRequest | BaseReply | SnapshotChunk | SnapshotReply, now_s: float
+        self, peer: int, message: BaseRequest | BaseReply | SnapshotChunk | SnapshotReply | SnapshotDemand, now_s: float
     ) -> None:
         match message:
             case BaseRequest():
@@ -272,6 +285,8 @@ class RaftNode(RaftCore):
                     self.start_file_work(snapshot.verify, partial(self._end_snapshot, snapshot))
             case SnapshotReply():
                 self.replicator.on_chunk_reply(peer, message, now_s)
+            case SnapshotDemand():
+                self._demands.on_demand(peer, message, now_s)
 
     def _reply_to_callers(self, now_s: float) -> None:
         """After a commit, reply to the callers before the rest of the tick.
@@ -339,7 +354,7 @@ class RaftNode(RaftCore):
         while (queued := self.next_command()) is not None:
             payload, rejected = queued
             if may_append:
-                entries.append(Entry(first + len(entries), term, COMMAND, payload))
+                entries.append(ChecksummedEntry(first + len(entries), term, COMMAND, payload, crc32(payload)))
             else:
                 rejected(None, NOT_LEADER)
         if entries:
@@ -407,6 +422,16 @@ class RaftNode(RaftCore):
         Return False if that is not possible now. The leader aborts the transfer after one election timeout.
         """
         return self.leadership.begin_transfer(target)
+
+    def demand_snapshot(self, reason: str, *, is_state_diverged: bool = False) -> None:
+        """Have the state and all files replaced by the leader's; `wants_snapshot` is true until then.
+
+        A leader transfers leadership first. A diverged state is sent to no other member. A restart ends the demand.
+        """
+        if not self.wants_snapshot:
+            log.warning("snapshot_demanded", reason=reason)
+            self.wants_snapshot, self._demands.due_s = True, -math.inf
+        self.is_state_diverged |= is_state_diverged
 
     def on_reported_removed(self) -> None:
         """Record a peer's report that this member was removed."""

@@ -4,8 +4,12 @@ import math
 from collections import deque
 from enum import Enum
 
+import structlog
+
 from sybline import limits
 from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
+
+log = structlog.get_logger(__name__)
 
 
 class Mode(Enum):
@@ -22,6 +26,9 @@ class Progress:
     __slots__ = (
         "acked_s",
         "commit_sent",
+        "demand_heard_s",
+        "demand_served_s",
+        "demanded_index",
         "due_s",
         "had_snapshot",
         "heard_s",
@@ -53,6 +60,8 @@ class Progress:
         self.notice_can_wait = False  # no caller at that member waits for a commit, as of its last response
         self.transfer: SnapshotTransfer | None = None
         self.had_snapshot = False  # whether this leader has begun a transfer to it
+        self.demanded_index = 0  # while its `SnapshotDemand` is served: the last entry that it was sent
+        self.demand_heard_s = self.demand_served_s = -math.inf
         self.resume_until_s = 0.0  # without a connection, the transfer is kept until then
         self.paused_until_s = 0.0  # no snapshot data until then
         self.in_flight: deque[tuple[int, int]] = deque()  # last index, bytes
@@ -117,11 +126,18 @@ class Progress:
         """Go back to one message in flight, from `at` or from what is known to match."""
         self.close_snapshot()
         self.large_until_s = 0.0
+        self.demanded_index = 0
         self.mode = Mode.PROBE
         self.next = self.match + 1 if at is None else at
         self.due_s = now_s
         self.in_flight.clear()
         self.in_flight_bytes = 0
+
+    def abort_demand(self, now_s: float, reason: str) -> None:
+        """Send entries again, because the snapshot that it has demanded cannot be installed now."""
+        log.warning("demanded_snapshot_failed", reason=reason)
+        self.demand_served_s = now_s
+        self.probe(now_s)
 
     def replicate(self, now_s: float) -> None:
         """Open the window: several messages may be in flight."""

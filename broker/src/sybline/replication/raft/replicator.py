@@ -238,7 +238,7 @@ class Replicator:
             if is_due:
                 core.post(peer, BaseRequest(core.term, core.commit_index, self.round))
             return
-        if now_s >= progress.paused_until_s:
+        if now_s >= progress.paused_until_s and not core.is_state_diverged:
             for chunk in transfer.next_chunks(core.term, self.round):
                 core.post(peer, chunk)
                 is_due = False
@@ -265,7 +265,7 @@ class Replicator:
         if message.ok:
             progress.matched(message.match, now_s)
             progress.notice_can_wait = message.hint == COMMIT_NOTICE_CAN_WAIT
-            if progress.mode is Mode.INSTALL and progress.match + 1 >= journal.first:
+            if progress.mode is Mode.INSTALL and progress.match + 1 >= journal.first and not progress.demanded_index:
                 progress.probe(now_s)
             # A response that confirms no new entries does not open the window.
             if progress.mode is Mode.PROBE and progress.match >= min(progress.next, journal.last):
@@ -288,7 +288,12 @@ class Replicator:
         if progress is None or progress.mode is not Mode.INSTALL:
             return
         base = EntryId(message.base_term, message.base_index)
-        if self._core.journal.has_entry(base.log_index, base.term):  # it has more than it had acknowledged
+        if progress.demanded_index:
+            if base != NO_ENTRY:  # the demand was outdated
+                progress.probe(now_s)
+            elif progress.transfer is None and self._core.journal.checkpoint_index >= progress.demanded_index:
+                progress.install(self._open_transfer(NO_ENTRY), now_s)
+        elif self._core.journal.has_entry(base.log_index, base.term):  # it has more than it had acknowledged
             progress.probe(now_s, at=base.log_index + 1)
         elif progress.transfer is None or progress.transfer.snapshot.base not in (NO_ENTRY, base):
             progress.install(self._open_transfer(base), now_s)
@@ -302,8 +307,14 @@ class Replicator:
         journal, transfer = self._core.journal, progress.transfer
         if transfer is None:
             return
+        acked = transfer.acked
         transfer.on_reply(message)
-        if progress.match >= transfer.snapshot.index or progress.match + 1 >= journal.first:
+        if progress.demanded_index:
+            if message.match >= transfer.snapshot.index:
+                progress.probe(now_s)
+            elif message.pause_ms or transfer.acked < acked:
+                progress.abort_demand(now_s, f"member {peer} has no room for the snapshot, or has discarded it")
+        elif progress.match >= transfer.snapshot.index or progress.match + 1 >= journal.first:
             progress.probe(now_s)
         elif message.pause_ms:
             progress.paused_until_s = now_s + message.pause_ms / 1000

@@ -15,11 +15,12 @@ in the same disk blocks.
 
 import struct
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Final
 
 import msgspec
 import zstandard
-from zlib_ng.zlib_ng import crc32
+from zlib_ng.zlib_ng import crc32, crc32_combine
 
 from sybline import limits
 from sybline.storage.files import ReadableFile
@@ -74,6 +75,29 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
     payload: bytes
 
 
+class ChecksummedEntry(Entry, frozen=True, gc=False):
+    """An entry on its way from the leader to a disk (ADR-0036). It equals the entry that is read from there."""
+
+    checksum: int  # The CRC-32 that the leader has computed of the payload.
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Entry) and _fields(self) == _fields(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash(Entry(*_fields(self)))
+
+
+_fields = attrgetter(*Entry.__struct_fields__)
+
+
+def payload_checksum(entry: Entry) -> int:
+    """Return the leader's checksum of a payload, or a new one if the entry carries none."""
+    return entry.checksum if type(entry) is ChecksummedEntry else crc32(entry.payload)
+
+
 class Truncation(msgspec.Struct, frozen=True, gc=False):
     """The entries from `index` on were removed from the log."""
 
@@ -102,8 +126,10 @@ def encode_records(seed: int, durable: int, committed: int, records: list[Record
         if isinstance(record, Truncation):
             parts.append(_encode_head(seed, TRUNC, 0, record.index, record.term_before, b""))
         else:
-            payload = record.payload
-            parts += (_encode_head(seed, ENTRY, record.kind, record.index, record.term, payload), payload)
+            size = len(record.payload)
+            rest = _SUMMED.pack(size, ENTRY, record.kind, record.index, record.term)
+            crc = crc32_combine(crc32(rest, seed), payload_checksum(record), size)
+            parts += (_CRC.pack(crc) + rest, record.payload)
     return join_small(parts)
 
 

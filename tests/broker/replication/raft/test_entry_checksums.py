@@ -1,0 +1,43 @@
+"""An entry that changes between the leader and a disk is never taken for a valid one."""
+
+import zlib
+
+import pytest
+
+from sybline.replication.raft.messages import Append, BadFrame, Message, Propose, decode, encode_checked
+from sybline.storage.log.records import (
+    COMMAND,
+    NO_OP,
+    RECORD_BYTES,
+    ChecksummedEntry,
+    Entry,
+    decode_entry,
+    encode_records,
+)
+
+SOUND = ChecksummedEntry(8, 2, COMMAND, b"pay 10", zlib.crc32(b"pay 10"))
+ALTERED = ChecksummedEntry(8, 2, COMMAND, b"pay 90", SOUND.checksum)
+
+
+@pytest.mark.parametrize(
+    "message",
+    [Append(3, 7, 2, 6, 1, (SOUND, Entry(9, 3, NO_OP, b""))), Append(3, 7, 2, 6, 1, ()), Propose(b"pay 10")],
+)
+def test_every_flipped_bit_of_a_frame_is_rejected(message: Message) -> None:
+    kind, *parts = encode_checked(message)
+    body = b"".join(parts)
+    assert decode(kind, body) == message
+    for bit in range(8 * len(body)):
+        with pytest.raises(BadFrame):
+            decode(kind, (int.from_bytes(body) ^ 1 << bit).to_bytes(len(body)))
+
+
+def test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader() -> None:
+    kind, *parts = encode_checked(Append(3, 7, 2, 6, 1, (ALTERED,)))
+    with pytest.raises(BadFrame, match="fails its checksum"):
+        decode(kind, b"".join(parts))
+
+
+@pytest.mark.parametrize(("written", "read"), [(SOUND, Entry(8, 2, COMMAND, b"pay 10")), (ALTERED, None)])
+def test_a_record_is_valid_only_with_the_payload_that_the_leader_appended(written: Entry, read: Entry | None) -> None:
+    assert decode_entry(b"".join(encode_records(77, 0, 0, [written])), RECORD_BYTES, 77) == read
