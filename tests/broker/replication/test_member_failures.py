@@ -132,7 +132,7 @@ async def test_a_caller_that_waits_during_an_install_gets_the_reply_in_the_check
         await group.equal_states()
         member = (await group.followers())[0]
         inbox = engine_of(member).transport._receiver
-        take, append_kind = inbox.frame, 20
+        take, append_kind = inbox.frame, 71
 
         def frame(peer: int, kind: int, body: bytes) -> None:
             if kind != append_kind:
