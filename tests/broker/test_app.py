@@ -21,7 +21,7 @@ def test_once_it_has_caught_up_a_member_stays_ready_while_it_applies_what_has_ju
     broker = MemberProcess(load_settings(None, environment))
     monkeypatch.setattr(broker, "_is_started", True)
 
-    def why_not(applied: int, last: int, *, has_caught_up: bool, heard: int = 0, lacks_room: bool = False) -> str:
+    def why_not(applied: int, last: int, *, has_caught_up: bool, heard: int = 0, problem: str = "") -> str:
         status = SimpleNamespace(
             removed=False,
             configuration_version=1,
@@ -32,7 +32,7 @@ def test_once_it_has_caught_up_a_member_stays_ready_while_it_applies_what_has_ju
             applied_index=applied,
             last_index=last,
             leader_commit=heard,
-            lacks_room=lacks_room,
+            unready_because=problem,
         )
         machine = SimpleNamespace(is_bootstrapped=True)
         member = SimpleNamespace(status=lambda: status, machine=machine)
@@ -49,8 +49,7 @@ def test_once_it_has_caught_up_a_member_stays_ready_while_it_applies_what_has_ju
     assert why_not(9, 9, has_caught_up=True, heard=late) == "catching up with what the leader has committed", (
         "it was away"
     )
-    assert "no room" in why_not(9, 9, has_caught_up=True, heard=late, lacks_room=True)
-    assert why_not(9, 9, has_caught_up=True, lacks_room=True) == "", "it needs no copy any more"
+    assert why_not(9, 9, has_caught_up=True, problem="the disk hangs") == "the disk hangs"
 
 
 async def test_a_start_that_fails_leaves_no_listener_and_no_connection(tmp_path: Path) -> None:

@@ -144,6 +144,21 @@ async def test_a_vote_that_cannot_be_stored_ends_the_member_before_it_counts(fau
     await faulty.require_all()
 
 
+async def test_an_idle_leader_whose_disk_hangs_says_so_steps_down_and_returns(faulty: FaultyCluster) -> None:
+    cluster = faulty.cluster
+    hung = await cluster.wait_leader()
+    faulty.shims[hung].fail(hang_syncs=1)
+    await wait_for(lambda: "member_withdrawn" in cluster[hung].log_text(), what="the leader withdraws")
+    await faulty.publish(10, at=await cluster.wait_leader(among={1, 2, 3} - {hung}))
+    assert faulty.acknowledged
+    status, text = await cluster.http_get(hung, "/readyz")
+    assert (status, "the disk hangs" in text) == (503, True)
+    assert 'sybline_member_unhealthy{problem="disk_stalled"} 1' in (await cluster.http_get(hung, "/metrics"))[1]
+    faulty.shims[hung].heal()
+    await cluster.wait_serving(hung)
+    await faulty.require_all()
+
+
 async def test_a_checkpoint_that_finds_the_disk_full_costs_nothing(faulty: FaultyCluster) -> None:
     leader = await faulty.cluster.wait_leader()
     faulty.shims[leader].fail(only=CHECKPOINT, write_error=errno.ENOSPC)

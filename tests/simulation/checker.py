@@ -12,6 +12,7 @@ from sybline import limits
 from sybline.replication.raft.messages import (
     Append,
     AppendReply,
+    HealthReport,
     PreVote,
     RaftMessage,
     RequestVote,
@@ -287,6 +288,8 @@ class Checker:
 
     def sends(self, member: int, peer: int, message: RaftMessage) -> None:
         """A power loss now must not break what a message says."""
+        if type(message) is HealthReport:
+            return
         disk = self.disks[member]
         if type(message) is not PreVote:
             term = getattr(message, "current", message.term)

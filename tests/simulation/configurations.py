@@ -22,6 +22,7 @@ SMALL_CHUNKS = {
     "ABSENT_LOG_BYTES_MAX": 0,
     "INSTALL_WINDOW_CHUNKS": 4,
 }
+QUICK_HEALTH = {"HEALTH_CHECK_S": 0.05, "DISK_PROBE_S": 0.1, "DISK_STALLED_S": 0.3, "DISK_HUNG_S": 0.6}
 FAR = CheckpointDistance(entries=1_000_000)
 PROCESSES = ("crash", "crash_leader", "power", "crash_soon", "stop")
 NETWORK = ("cut_off", "cut_off_leader", "cut_pair", "one_way", "deaf_leader", "break_one")
@@ -55,7 +56,8 @@ class Configuration:
     late_s: tuple[float, float] = (0.02, 0.6)
     slow_sync_rate: float = 0.02
     sync_s: float = 0.0  # that each sync takes on average; the loop waits for those of votes
-    bounds: dict[str, int] = field(default_factory=dict)  # of `limits` or of the node, made small
+    bounds: dict[str, float] = field(default_factory=dict)  # of `limits` or of the node, made small
+    checks_health: bool = False  # Members probe their disks, and withdraw if they hang.
     is_hasty: bool | None = None  # without pre-vote and stickiness; None: in half of the runs
     product_state: bool = False  # The state machine runs, and clients use all delivery features.
     plain_rate: float = 1.0  # With `product_state`, the share of client actions that also use a plain queue.
@@ -147,6 +149,25 @@ CONFIGURATIONS: dict[str, Configuration] = {
         slow_sync_rate=0.35,
         checkpoint=CheckpointDistance(entries=10),
         bounds={**SMALL_CHUNKS, "APPLY_ENTRIES_PER_TICK": 3},
+    ),
+    "hung-disks": Configuration(
+        faults=(
+            "hang_disk",
+            "hang_disk",
+            "hang_disk",
+            "stall_followers",
+            "power",
+            "crash_soon",
+            "transfer",
+            "full_disk",
+        ),
+        gap_s=0.6,
+        lasts_s=(0.4, 2.0),
+        rate=8.0,
+        options=TINY,
+        checkpoint=CheckpointDistance(entries=12),
+        checks_health=True,
+        bounds={**SMALL_CHUNKS, **QUICK_HEALTH},
     ),
     "waiting-loops": Configuration(
         faults=("crash_leader", "power", "cut_off_leader", "transfer", "break_one", "stop"),

@@ -93,6 +93,13 @@ class Faults:
         host = self._any() if self._rng.random() < 0.5 else self._leader()
         host.paused_until_s = self.cluster.events.now_s + self._lasting_s()
 
+    def stall_followers(self) -> None:
+        """The leader loses its quorum for a moment, and rejects proposals."""
+        leader, until_s = self._leader(), self.cluster.events.now_s + self._lasting_s()
+        for host in self.cluster.hosts.values():
+            if host is not leader:
+                host.paused_until_s = max(host.paused_until_s, until_s)
+
     def jump(self) -> None:
         host = self._any()
         host.clock.jumped_s += self._lasting_s()
@@ -156,6 +163,10 @@ class Faults:
             disk.faults.sync_error = 0.0
 
         self._later(self._lasting_s() / 4, heal)
+
+    def hang_disk(self) -> None:
+        host = self._any() if self._rng.random() < 0.5 else self._leader()
+        host.hang_disk(self._lasting_s())
 
     def read_error(self) -> None:
         disk = self._any().disk

@@ -20,7 +20,7 @@ from sybline import limits
 from sybline.errors import FailStop
 from sybline.membership.admission import Introduction, Rejection
 from sybline.membership.configuration import Configuration
-from sybline.replication.interface import ReplicatedState
+from sybline.replication.interface import Membership, ReplicatedState
 from sybline.replication.peers.peer_directory import PeerDirectory
 from sybline.replication.peers.transport import Link
 from sybline.replication.raft.divergence import Diverged
@@ -66,6 +66,7 @@ class Manner:
     quick_rate: float  # of a follower's syncs: the loop waits for their end
     awaits_commits: bool  # callers at each member wait for what it applies
     sync_s: float  # that each sync takes on average; the loop waits for those of votes
+    checks_health: bool
 
 
 class Host:
@@ -110,7 +111,8 @@ class Host:
         self.paused_until_s = 0.0
         self._waited_s = 0.0  # for syncs, in the work under way
         self._is_thread = False
-        if manner.sync_s:
+        self.disk_hangs_until_s = self.thread_delay_s = 0.0
+        if manner.sync_s or manner.checks_health:
             self.disk.before_step = self._wait_for_sync
         self._to_do: deque[tuple[int, Action]] = deque()  # with the life of the process that it is for
         self._turn_planned = False
@@ -170,6 +172,8 @@ class Host:
         if self.is_up:
             self.network.look_for_peers(self.member)
             self.later(RESERVE_LOOK_S, self._look_for_space)
+            if self._manner.checks_health:
+                self.later(self._times.uniform(0, limits.HEALTH_CHECK_S), self._check_health)
             self.wake()
 
     def _open(self) -> None:
@@ -197,6 +201,7 @@ class Host:
             sync_thread=work,
             file_thread=work,
             checkpoint=manner.checkpoint,
+            supports_health=lambda _peer: manner.checks_health,
             linger_s=manner.linger_s,
             awaits_commit=lambda: manner.awaits_commits,
             supports_incremental=lambda peer: (peer + self.life) % 4 != 0,  # the others stand for release 0.4.0
@@ -309,6 +314,7 @@ class Host:
         """Let the clock go on while the loop waits for the disk; what is sent then leaves later."""
         if step.startswith("sync") and not self._is_thread:
             taken_s = self._times.uniform(0.5, 1.5) * self._manner.sync_s
+            taken_s += max(0.0, self._hangs_for_s - self._waited_s)
             self._waited_s += taken_s
             self.clock.jumped_s += taken_s
 
@@ -359,7 +365,7 @@ class Host:
     def _in_background(self, run: Action, done: Action, *, is_awaited: bool = False) -> None:
         """What a thread does: the work happens after a while, and the loop hears of it later still."""
         times = self._times
-        if is_awaited and times.random() < self._manner.quick_rate:
+        if is_awaited and not (self._hangs_for_s or self.thread_delay_s) and times.random() < self._manner.quick_rate:
             self._is_thread = True
             try:
                 run()
@@ -385,7 +391,28 @@ class Host:
                 self._is_thread = False
             self.later(done_s, finished)
 
-        self.later(run_s, running)
+        self.later(run_s + self._hangs_for_s + self.thread_delay_s, running)
+
+    def hang_disk(self, seconds: float) -> None:
+        """Let no sync that begins from now on end for a while."""
+        self.disk_hangs_until_s = max(self.disk_hangs_until_s, self.events.now_s + seconds)
+
+    @property
+    def _hangs_for_s(self) -> float:
+        return max(0.0, self.disk_hangs_until_s - self.events.now_s)
+
+    def _check_health(self) -> None:
+        health = self.running()[0].health
+        was_withdrawn = health.is_withdrawn
+        health.check()
+        self._checker.totals["withdrawals"] += health.is_withdrawn and not was_withdrawn
+        self.wake()
+        self.later(limits.HEALTH_CHECK_S, self._check_health)
+
+    def membership(self) -> Membership:
+        """Return its process's view of all members."""
+        assert self._peer_directory is not None
+        return self._peer_directory.view(lambda _peer: versions.KNOWN, {})
 
     def later(self, delay_s: float, work: Action) -> None:
         """Let the process of this moment do something after a while, if it still lives."""

@@ -1,12 +1,14 @@
 """The table of mutations: each safety rule of the product, and the change of its source that switches it off."""
 
 from sybline.membership import admission, quorums
+from sybline.replication.calls import stop_verdict
 from sybline.replication.calls.proposals import Proposals
 from sybline.replication.calls.reads import Reads
 from sybline.replication.raft import core, rules
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.elections import Elections
 from sybline.replication.raft.follower import Follower
+from sybline.replication.raft.health import DiskTimer, MemberHealth
 from sybline.replication.raft.leadership import Leadership
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.node import RaftNode
@@ -433,6 +435,42 @@ MUTATIONS: tuple[Mutation, ...] = (
         "a leader that is no member steps down",
         off(RaftNode, "_follow_changes", "if not self.is_voter and self.leadership.is_settled:", "if False:"),
         ("removed but needed",),
+    ),
+    Mutation("an idle member probes its disk", off(DiskTimer, "advance", "core.flush(probe=True)"), ("hung follower",)),
+    Mutation(
+        "a probe leaves the log as it is",
+        off(SegmentWriter, "probe", "write_at(offset,", "write_at(offset - 8,"),
+        ("hung-disks",),
+    ),
+    Mutation(
+        "a pause of the process is no stalled disk",
+        off(DiskTimer, "advance", "LATE_CHECKS * limits.HEALTH_CHECK_S", "math.inf"),
+        ("paused during a sync",),
+    ),
+    Mutation(
+        "a leader whose disk hangs withdraws",
+        off(MemberHealth, "check", "self._find_successors()", "[]"),
+        ("hung leader",),
+    ),
+    Mutation(
+        "a withdrawn member stores no term",
+        off(RaftNode, "receive", "if self.health.is_withdrawn and", "if False and"),
+        ("hung leader",),
+    ),
+    Mutation(
+        "a member withdraws only for faster disks",
+        off(MemberHealth, "_find_successors", "FASTER_FACTOR *", "0 *"),
+        ("all disks slow",),
+    ),
+    Mutation(
+        "an unhealthy member does not count for a stop",
+        off(stop_verdict, "is_healthy", "not member.problems and ", ""),
+        ("all disks slow",),
+    ),
+    Mutation(
+        "an unhealthy member does not count for a change",
+        off(MemberChanges, "_fit_members", " if not self._health.report_of(member).problems", ""),
+        ("all disks slow",),
     ),
     Mutation(
         "a learner votes once it has caught up",

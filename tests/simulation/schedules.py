@@ -12,6 +12,7 @@ from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, PREFIX, checkp
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
 from sybline.storage.identity import FileOwner, Identity
 from sybline.storage.journal import COMMAND, Entry, Journal
+from tests.simulation import hung_disks
 from tests.simulation.configurations import QUICK, SMALL
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.durable import DurableView
@@ -371,6 +372,7 @@ def needed_voter_removed() -> None:
 
 SCHEDULES: dict[str, Callable[[], None]] = {
     "pages durable": pages_durable,
+    **hung_disks.SCHEDULES,
     "figure 8": figure_8,
     "late answer": late_answer,
     "answer overtaken": answer_overtaken,

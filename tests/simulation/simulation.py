@@ -70,7 +70,8 @@ class Simulation:
             timing=configuration.timing,
             options=configuration.options,
             checkpoint=configuration.checkpoint,
-            threads=self._rng.random() < 0.7 or configuration.sync_s > 0,
+            threads=self._rng.random() < 0.7 or configuration.sync_s > 0 or configuration.checks_health,
+            checks_health=configuration.checks_health,
             hasty=self._is_hasty(),
             slow_sync_rate=configuration.slow_sync_rate,
             linger_s=self._rng.choice(GROUP_COMMIT_LINGER_S),
@@ -304,7 +305,7 @@ class Simulation:
 
 
 @contextmanager
-def small_bounds(bounds: dict[str, int]) -> Iterator[None]:
+def small_bounds(bounds: dict[str, float]) -> Iterator[None]:
     """Make bounds of the product small enough that a short run meets them."""
     with ExitStack() as stack:
         for name, value in bounds.items():

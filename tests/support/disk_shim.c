@@ -53,6 +53,7 @@ struct control {
   char only[256];           /* faults and lost syncs are for paths that contain this */
   int32_t open_error, read_error, write_error, sync_error, name_error;
   int32_t lose_syncs;       /* 1: syncs do nothing, and say that all is well */
+  int64_t hang_syncs;       /* 1: syncs wait until this is 0 again */
   int64_t wall_clock_s;     /* added to the wall clock */
   int64_t syncs, faults;    /* counted here for the test */
 };
@@ -392,6 +393,7 @@ static int synced(int file, int (*sync)(int)) {
   uint64_t inode = tracked(file);
   if (!inode) return sync(file);
   __atomic_add_fetch(&control->syncs, 1, __ATOMIC_RELAXED);
+  while (__atomic_load_n(&control->hang_syncs, __ATOMIC_RELAXED)) usleep(10000);
   if (file_fails(control->sync_error, file)) return -1;
   if (control->lose_syncs && strstr(path_of(file, path), control->only)) return 0;
   int64_t number = __atomic_add_fetch(&sync_number, 1, __ATOMIC_RELAXED);

@@ -50,6 +50,7 @@ class Control(ctypes.Structure):
         ("sync_error", ctypes.c_int32),
         ("name_error", ctypes.c_int32),
         ("lose_syncs", ctypes.c_int32),
+        ("hang_syncs", ctypes.c_int64),
         ("wall_clock_s", ctypes.c_int64),
         ("syncs", ctypes.c_int64),
         ("faults", ctypes.c_int64),
@@ -96,5 +97,5 @@ class DiskShim:
         """Let nothing fail any more."""
         for name in ("open_error", "read_error", "write_error", "sync_error", "name_error"):
             setattr(self.control, name, 0)
-        self.control.lose_syncs = 0
+        self.control.lose_syncs = self.control.hang_syncs = 0
         self.control.only = b""

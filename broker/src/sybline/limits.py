@@ -354,6 +354,10 @@ OPEN_FILES_RECOVERED_RATIO: Final = 0.85  # That warning clears below this fract
 # transfers leadership.
 UNSYNCED_BYTES_MAX: Final = 128 * MIB
 TRANSFER_COOLDOWN_S: Final = 30.0  # The shortest interval between two such leadership transfers.
+HEALTH_CHECK_S: Final = 0.5  # A member times its disk and reports its health at this interval (ADR-0037).
+DISK_PROBE_S: Final = 2.0  # A member that has synced nothing for this long probes its disk.
+DISK_STALLED_S: Final = 6.0  # A member whose sync takes this long is unhealthy.
+DISK_HUNG_S: Final = 11.0  # After this long it is not ready, even if the other disks are no better.
 RESOURCES_INTERVAL_S: Final = 1.0  # Disk, memory and open files are measured at this interval.
 QUEUE_METRIC_SERIES_MAX: Final = 1_000  # The most queues with their own metric series.
 

@@ -99,6 +99,13 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejects publishes because of a disk or memory alarm"
           runbook_url: docs/operations/storage.md#a-full-disk
+      - alert: SyblineMemberUnhealthy
+        expr: max by (namespace, pod, problem) (sybline_member_unhealthy) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} is unhealthy ({{ $labels.problem }}), so the cluster tolerates one failure less"
+          runbook_url: docs/operations/failover.md#unhealthy-members
       - alert: SyblineMemberShort
         expr: max by (namespace, pod, resource) (sybline_resource_short) == 1
         for: 5m

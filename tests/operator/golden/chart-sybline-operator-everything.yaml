@@ -360,6 +360,15 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: SyblineMemberUnhealthy
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/failover.md#unhealthy-members
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} is unhealthy ({{ $labels.problem }}), so the cluster tolerates
+          one failure less'
+      expr: max by (namespace, pod, problem) (sybline_member_unhealthy) == 1
+      for: 1m
+      labels:
+        severity: critical
     - alert: SyblineMemberShort
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/storage.md#a-full-disk

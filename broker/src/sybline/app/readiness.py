@@ -12,6 +12,8 @@ def why_not_ready(member: Member) -> str:
         return f"{REMOVED}: stop it, its data is needed no more"
     if not status.configuration_version and not status.is_voter:
         return "not a member of a cluster yet: add it with `sybline members add`"
+    if status.unready_because:
+        return status.unready_because
     if status.leader is None:
         return "no leader is known"
     if not status.formed:
@@ -19,8 +21,6 @@ def why_not_ready(member: Member) -> str:
     # A running member is always a few entries behind, because entries are applied after they arrive.
     to_apply = max(status.last_index, status.leader_commit) - status.applied_index
     if not status.has_caught_up or to_apply > limits.CAUGHT_UP_LAG_ENTRIES_MAX:
-        if status.lacks_room:
-            return "the disk has no room for the copy of the leader's data that this member needs"
         return "catching up with what the leader has committed"
     if not member.machine.is_bootstrapped:
         return "the first administrator is not created yet"

@@ -116,6 +116,7 @@ def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verd
                 if status.publishes_refused_because
                 else []
             ),
+            *(["Unhealthy: " + view.unhealthy_because] if view.unhealthy_because else []),
             *(f"Resource alarm: {resource.replace('_', ' ')}" for resource in status.short_of),
             *(["Logins fail because Redis is unavailable: " + because] if because else []),
             *(["Invalid configuration: " + status.settings_refused_because] if status.settings_refused_because else []),

@@ -55,7 +55,8 @@ class ReplicationStatus:
     removed: bool = False  # it belonged to the cluster once, and was removed
     formed: bool = True  # it knows that its cluster has formed; no command is accepted before that
     leader_commit: int = 0  # the highest index that it knows to be committed; its own log may end before it
-    lacks_room: bool = False  # its disk has no space for the snapshot that it needs to catch up
+    problems: tuple[str, ...] = ()  # why it is unhealthy; values of `HealthProblem`
+    unready_because: str = ""  # those of them that should keep clients away, in words
 
 
 class MemberView(Struct, frozen=True):
@@ -69,6 +70,7 @@ class MemberView(Struct, frozen=True):
     # The newest state version that it supports; 0 if it is not connected, or if an older leader was asked.
     known_state_version: int = 0
     clock_skew_ms: int | None = None  # how far its wall clock is ahead of the observer's; None if unknown
+    problems: tuple[str, ...] = ()  # why it reports itself as unhealthy; values of `HealthProblem`
 
 
 class Membership(Struct, frozen=True):

@@ -317,7 +317,8 @@ class Member(ReplicatedLog):
             removed=node.is_removed,
             formed=bool(journal.cluster_uid),
             leader_commit=node.follower.leader_commit,
-            lacks_room=node.lacks_room,
+            problems=node.health.report_of(node.member).problems,
+            unready_because=node.health.unready_because,
         )
 
     def voters_awaited(self) -> int:

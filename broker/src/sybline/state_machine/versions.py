@@ -85,6 +85,7 @@ REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending ses
 
 # --- release 0.6.0 ---
 INTEGRITY_CHECKS: Final = 6  # Peers understand checksums of entries, state digests and `SnapshotDemand` (ADR-0036).
+HEALTH_REPORTS: Final = 6  # A member that announces this version understands a `HealthReport`.
 
 
 def too_old(version: int) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Protocol
 
+from sybline.membership.problems import HealthProblem
 from sybline.replication.counters import Counters, StorageUse
 from sybline.replication.interface import Membership, PeerStatus, ReplicationStatus
 from sybline.replication.pressure import Resource, ResourceAlarm
@@ -275,6 +276,11 @@ _OF_RESOURCES: Final[tuple[tuple[Family, Callable[[ResourceUse], int]], ...]] = 
 _SHORT: Final = Family(
     "sybline_resource_short", "gauge", "1 if this member has an alarm for the resource: disk, memory or open_files."
 )
+_UNHEALTHY: Final = Family(
+    "sybline_member_unhealthy",
+    "gauge",
+    "1 if this member has the problem: disk_stalled, disk_full, recovering or diverged.",
+)
 _RESOURCES: Final = (*(resource.value for resource in Resource), OPEN_FILES)
 _MEMBERS: Final = Family("sybline_members", "gauge", "Cluster members that this member knows, by role.")
 _CLOCK_SKEW: Final = Family(
@@ -305,6 +311,8 @@ def write_member(member: MetricsSource) -> str:
     parts += [write_family(family, [("", read(use))]) for family, read in _OF_RESOURCES]
     short = ((label_text(resource=name), int(name in use.alarms)) for name in _RESOURCES)
     parts.append(write_family(_SHORT, short))
+    problems = ((label_text(problem=each.value), int(each in status.problems)) for each in HealthProblem)
+    parts.append(write_family(_UNHEALTHY, problems))
     return "".join(parts)
 
 

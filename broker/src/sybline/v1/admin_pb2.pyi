@@ -86,7 +86,7 @@ class Configuration(_message.Message):
     def __init__(self, version: _Optional[int] = ..., cluster_uid: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., voters_awaited: _Optional[int] = ...) -> None: ...
 
 class MemberView(_message.Message):
-    __slots__ = ("member", "leads", "connected", "match_index", "lag_entries", "heard_age_ms", "healthy", "caught_up", "known_state_version")
+    __slots__ = ("member", "leads", "connected", "match_index", "lag_entries", "heard_age_ms", "healthy", "caught_up", "known_state_version", "unhealthy_because")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     LEADS_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
@@ -96,6 +96,7 @@ class MemberView(_message.Message):
     HEALTHY_FIELD_NUMBER: _ClassVar[int]
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     KNOWN_STATE_VERSION_FIELD_NUMBER: _ClassVar[int]
+    UNHEALTHY_BECAUSE_FIELD_NUMBER: _ClassVar[int]
     member: Member
     leads: bool
     connected: bool
@@ -105,7 +106,8 @@ class MemberView(_message.Message):
     healthy: bool
     caught_up: bool
     known_state_version: int
-    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., leads: _Optional[bool] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., heard_age_ms: _Optional[int] = ..., healthy: _Optional[bool] = ..., caught_up: _Optional[bool] = ..., known_state_version: _Optional[int] = ...) -> None: ...
+    unhealthy_because: str
+    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., leads: _Optional[bool] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., heard_age_ms: _Optional[int] = ..., healthy: _Optional[bool] = ..., caught_up: _Optional[bool] = ..., known_state_version: _Optional[int] = ..., unhealthy_because: _Optional[str] = ...) -> None: ...
 
 class Membership(_message.Message):
     __slots__ = ("configuration", "committed", "confirmed", "observer", "leader", "term", "age_ms", "members", "state_version", "state_version_held_back_because", "clock_warning")

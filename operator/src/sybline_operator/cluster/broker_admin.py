@@ -175,6 +175,7 @@ def _membership(seen: Any) -> MembershipSeen:
                 leads=view.leads,
                 connected=view.connected or view.leads,
                 healthy=view.healthy,
+                unhealthy_because=view.unhealthy_because,
                 caught_up=view.caught_up,
                 lag_entries=view.lag_entries if view.HasField("lag_entries") else None,
             )

@@ -115,6 +115,7 @@ class MemberSeen:
     healthy: bool
     caught_up: bool
     lag_entries: int | None
+    unhealthy_because: str = ""  # the problems that it reports itself
 
     @property
     def rough_lag(self) -> int | None:
@@ -298,7 +299,7 @@ class Observed:
     @property
     def serving(self) -> int:
         """Return how many pods serve clients. Kubernetes calls a pod ready for a while after its node lost power."""
-        silent = {member.name for member in self.members if not member.healthy}
+        silent = {member.name for member in self.members if not (member.healthy or member.unhealthy_because)}
         return sum(pod.ready and pod.name not in silent for pod in self.pods)
 
     def own_status(self, member: int, name: str) -> MemberStatusSeen | None:

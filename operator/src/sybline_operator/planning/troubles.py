@@ -355,6 +355,8 @@ def _unfit(seen: Observed) -> Iterator[Trouble]:
 
 
 def _weakness(member: MemberSeen) -> str:
+    if member.unhealthy_because:
+        return f"is unhealthy: {member.unhealthy_because}"
     if not member.healthy:
         return "does not respond to the leader"
     return "" if member.caught_up else "lags"

@@ -6,6 +6,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.membership.configuration import Configuration, MemberInfo
+from sybline.membership.problems import describe_problems
 from sybline.replication.calls.peer_clocks import describe_skew
 from sybline.replication.calls.state_version import held_back_because
 from sybline.replication.calls.stop_verdict import StopReason, Verdict, is_caught_up, is_healthy
@@ -65,6 +66,7 @@ def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
             leads=each.info.id == view.leader,
             connected=each.connected,
             known_state_version=each.known_state_version,
+            unhealthy_because=describe_problems(each.problems),
         )
         if is_leaders:
             shown.match_index = each.match_index

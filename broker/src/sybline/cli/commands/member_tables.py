@@ -59,6 +59,8 @@ def _row(view: admin.Membership, each: admin.MemberView) -> tuple[str, ...]:
 
 def state_of(view: admin.Membership, each: admin.MemberView) -> str:
     """Return the label for a member's state, as far as the observer of the view knows it."""
+    if each.unhealthy_because:
+        return f"{'Leader, unhealthy' if each.leads else 'Unhealthy'}: {each.unhealthy_because}"
     if each.leads:
         return "Leader"
     if view.observer != view.leader:

@@ -312,7 +312,7 @@ async def _try_to_promote(session: _Command, member: int) -> tuple[admin.Configu
     if not each.connected:
         return None, "the leader cannot reach it"
     if not (each.healthy and each.caught_up):
-        return None, f"{each.lag_entries:,} entries behind"
+        return None, each.unhealthy_because or f"{each.lag_entries:,} entries behind"
     request = admin.PromoteMemberRequest(id=member, expected_version=view.configuration.version)
     response = await session.client.call("PromoteMember", request)
     return response.configuration, "a voter"

@@ -53,19 +53,23 @@ class LeaderTransfer:
             connected = self._connected_voters()
             if not connected:
                 return False
-            target = max(connected, key=lambda peer: peer.match_index).member
+            target = max(connected, key=lambda peer: (self._is_healthy(peer), peer.match_index)).member
         self._wake()
         return self._node.transfer_leadership(target)
 
     def transfer_to_better_disk(self) -> None:
-        """Transfer leadership to a voter with little lag, preferably one without a resource alarm."""
+        """Transfer leadership to a healthy voter with little lag, preferably one without a resource alarm."""
         now_s = self._node.now_s()
-        fit = [peer for peer in self._connected_voters() if peer.lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX]
-        if fit and now_s >= self._next_transfer_s:
+        healthy = filter(self._is_healthy, self._connected_voters())
+        fit = [peer for peer in healthy if peer.lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX]
+        if fit and not self._node.is_transferring and now_s >= self._next_transfer_s:
             self._next_transfer_s = now_s + limits.TRANSFER_COOLDOWN_S
             target = max(fit, key=lambda peer: (not self._pressure.alarms_of(peer.member), peer.match_index)).member
             log.warning("leadership_left_to_a_better_disk", target=target)
             self.begin(target)
+
+    def _is_healthy(self, peer: PeerStatus) -> bool:
+        return not self._node.health.report_of(peer.member).problems
 
     def _connected_voters(self) -> list[PeerStatus]:
         voters = self._node.configuration.voters

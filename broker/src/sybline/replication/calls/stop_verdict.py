@@ -9,6 +9,7 @@ from enum import Enum
 
 from sybline import limits
 from sybline.membership import quorums
+from sybline.membership.problems import describe_problems
 from sybline.replication.interface import Membership, MemberView
 
 
@@ -51,8 +52,8 @@ class Verdict:
 
 
 def is_healthy(member: MemberView, view: Membership, heard_s: float) -> bool:
-    """Return whether the leader heard the member within `heard_s` seconds. The leader itself is healthy."""
-    return member.info.id == view.leader or member.heard_age_s + view.view_age_s <= heard_s
+    """Return whether the member reports no problem, and is the leader or was heard by it within `heard_s` seconds."""
+    return not member.problems and (member.info.id == view.leader or member.heard_age_s + view.view_age_s <= heard_s)
 
 
 def is_caught_up(member: MemberView) -> bool:
@@ -108,7 +109,10 @@ def _decide(
         f"the quorum is {evidence.quorum}"
     )
     if fit < evidence.quorum:
-        return StopReason.TOO_FEW_HEALTHY, f"only {counts}"
+        causes = (
+            f"member {each.info.id}: {describe_problems(each.problems)}" for each in view.members if each.problems
+        )
+        return StopReason.TOO_FEW_HEALTHY, "; ".join((f"only {counts}", *causes))
     if view.leader == member:
         text = f"member {member} leads: hand over first, to member {evidence.hand_over_to}"
         return StopReason.LEADS, text

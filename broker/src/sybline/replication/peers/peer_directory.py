@@ -123,9 +123,10 @@ class PeerDirectory:
         progress = {peer.member: peer for peer in node.peers()}
         members = []
         for info in node.configuration.members:
+            report = node.health.report_of(info.id)
             if info.id == node.member:
                 durable, lag_entries = self._journal.durable, node.own_lag_entries
-                members.append(MemberView(info, durable, lag_entries, 0.0, True, versions.KNOWN, 0))
+                members.append(MemberView(info, durable, lag_entries, 0.0, True, versions.KNOWN, 0, report.problems))
                 continue
             peer = progress.get(info.id)
             match_index = 0 if peer is None else peer.match_index
@@ -139,6 +140,7 @@ class PeerDirectory:
                     known_version > 0,
                     known_version,
                     clock_skews_ms.get(info.id),
+                    report.problems,
                 )
             )
         return Membership(

@@ -102,6 +102,7 @@ class RaftCore(LibraryNode):
         self._file_thread = file_thread
         self._write_sent = write_sent
         self._syncing: SyncBatch | None = None
+        self.syncs_ended = 0
         self._outbox: list[tuple[int, RaftMessage]] = []  # messages that wait for the next sync
         self._awaiting_sync: list[tuple[int, RaftMessage]] = []  # messages that wait for the sync in progress
         self._vote_write_s = 0.0  # duration of the last write of a term, a vote or the cluster UID
@@ -202,6 +203,11 @@ class RaftCore(LibraryNode):
         return max(0, self.commit_index - self.journal.durable)
 
     @property
+    def is_syncing(self) -> bool:
+        """Return whether a sync of the log is in progress."""
+        return self._syncing is not None
+
+    @property
     def can_sync(self) -> bool:
         """Return whether `flush` would do something now."""
         return self._syncing is None and (self.journal.has_pending or bool(self._outbox))
@@ -231,12 +237,12 @@ class RaftCore(LibraryNode):
         self.disk_allowance_s = self.timing.allowance_s(min(taken_s, self._vote_write_s))
         self._vote_write_s = taken_s
 
-    def flush(self) -> None:
-        """Begin one sync for everything that was appended since the last one began."""
+    def flush(self, *, probe: bool = False) -> None:
+        """Begin one sync for everything that was appended since the last one began; with `probe`, even for nothing."""
         if self._syncing is not None:
             return  # the next batch accumulates meanwhile
         messages, self._outbox = self._outbox, []
-        batch = self.journal.begin_sync()
+        batch = self.journal.begin_sync() or (self.journal.begin_probe() if probe else None)
         if batch is None:
             self._release(messages)
             return
@@ -266,6 +272,7 @@ class RaftCore(LibraryNode):
         """Release the messages that waited for this sync. The next tick commits, and begins the next sync."""
         self.journal.end_sync(batch)
         self._syncing = None
+        self.syncs_ended += 1
         messages, self._awaiting_sync = self._awaiting_sync, []
         self._release(messages)
 

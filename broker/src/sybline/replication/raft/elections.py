@@ -179,12 +179,12 @@ class Elections:
         self._postpone(now_s)
 
     # --- campaign ---
-    def time_out(self, now_s: float) -> None:
+    def time_out(self, now_s: float, *, is_withdrawn: bool = False) -> None:
         """Handle an election timeout: start a pre-vote or a campaign, if this member is eligible."""
         core = self._core
         if now_s - self._leader_heard_s >= core.timing.election_s:
             core.set_leader(None)
-        if not self.may_campaign:
+        if is_withdrawn or not self.may_campaign:
             self._postpone(now_s)
         elif core.voting_peers:
             self.ask_for_prevotes(now_s)

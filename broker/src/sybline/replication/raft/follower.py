@@ -221,6 +221,7 @@ class Follower:
         """
         if error.errno not in NO_SPACE:
             raise error
+        log.warning("snapshot_postponed", error=str(error), retry_s=limits.INSTALL_RETRY_S)
         self._drop_installation()
         self._no_room_until_s = self._core.now_s() + limits.INSTALL_RETRY_S
 

@@ -20,7 +20,9 @@ from sybline.membership.configuration import (
     changed,
     with_cluster_uid,
 )
+from sybline.membership.problems import describe_problems
 from sybline.replication.raft.core import RaftCore
+from sybline.replication.raft.health import MemberHealth
 from sybline.replication.raft.leadership import ChangeDone, Leadership
 from sybline.replication.raft.replicator import Replicator
 
@@ -35,7 +37,8 @@ def draw_cluster_uid(rng: Random) -> int:
 class MemberChanges:
     """The part of a Raft node that validates and appends membership changes while this member is the leader."""
 
-    def __init__(self, core: RaftCore, replicator: Replicator, leadership: Leadership) -> None:
+    def __init__(self, core: RaftCore, replicator: Replicator, leadership: Leadership, health: MemberHealth) -> None:
+        self._health = health
         self._core = core
         self._replicator = replicator
         self._leadership = leadership
@@ -72,6 +75,9 @@ class MemberChanges:
         core, heard_s = self._core, self._core.timing.election_s
         match change:
             case Promote():
+                if problems := self._health.report_of(change.id).problems:
+                    text = f"member {change.id} is unhealthy: {describe_problems(problems)}"
+                    raise ChangeRejected(ChangeReason.NOT_CAUGHT_UP, text)
                 lag_entries, heard_age_s = self._condition(change.id)
                 quorums.check_promotion(change.id, lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s)
             case Remove() if change.id == core.member and not force:
@@ -87,14 +93,14 @@ class MemberChanges:
         return self._core.journal.last - progress.match, heard_age_s
 
     def _fit_members(self) -> set[int]:
-        """Return the healthy members: those that respond to this leader and have little lag."""
+        """Return the healthy members: those that respond to this leader, have little lag and report no problem."""
         core, heard_s = self._core, self._core.timing.election_s
         fit = {core.member} if core.own_lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX else set()
         for peer in self._replicator.progress:
             lag_entries, heard_age_s = self._condition(peer)
             if quorums.is_fit(lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s):
                 fit.add(peer)
-        return fit
+        return {member for member in fit if not self._health.report_of(member).problems}
 
     def form_cluster(self) -> None:
         """Assign the UID of a new cluster once every voter has entries on disk.

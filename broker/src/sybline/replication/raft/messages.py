@@ -9,7 +9,7 @@ import struct
 from enum import IntEnum
 from typing import Final, TypeAlias
 
-from msgspec import Struct, structs
+from msgspec import DecodeError, Struct, msgpack, structs
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
@@ -119,6 +119,13 @@ class TimeoutNow(Struct, frozen=True):
     term: int
 
 
+class HealthReport(Struct, frozen=True):
+    """The sender's health (ADR-0037). It is a msgpack map, so it can grow. Release 0.5.0 cannot read it."""
+
+    problems: tuple[str, ...] = ()  # values of `HealthProblem`, or those of a later release
+    disk_wait_s: float = 0.0
+
+
 class Propose(Struct, frozen=True):
     """A command that a follower forwards to the leader."""
 
@@ -201,6 +208,7 @@ RaftMessage: TypeAlias = (
     | SnapshotReply
     | SnapshotDemand
     | TimeoutNow
+    | HealthReport
 )
 ClientMessage: TypeAlias = (
     Propose
@@ -251,6 +259,7 @@ _CHECKED_KIND: Final = 79  # Another message, behind its checksum and its kind.
 _CHECKED = struct.Struct("<IB")
 _CHUNK_KIND: Final = 22
 _PROPOSE_KIND: Final = 32
+_HEALTH_KIND: Final = 50
 _READ_KIND: Final = 34
 _READ_REPLY_KIND: Final = 35
 _LEADER_KINDS: Final[dict[int, type[LeaderCall] | type[LeaderResponse]]] = {37: LeaderCall, 38: LeaderResponse}
@@ -292,6 +301,8 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
     match message:
         case Propose():
             return _PROPOSE_KIND, message.payload
+        case HealthReport():
+            return _HEALTH_KIND, msgpack.encode(message)
         case ReadIndexRequest():
             return _READ_KIND, _READ.pack(message.request) + message.note
         case LeaderCall() | LeaderResponse():
@@ -322,6 +333,8 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
             return cls(*layout.unpack(body))  # type: ignore[return-value]  # the table holds messages only
         if kind == _CHUNK_KIND:
             return _decode_chunk(body)
+        if kind == _HEALTH_KIND:
+            return msgpack.decode(_note(body, 0), type=HealthReport)
         if kind == _READ_KIND:
             return ReadIndexRequest(_READ.unpack_from(body)[0], _note(body, _READ.size))
         if kind in _LEADER_KINDS:
@@ -331,7 +344,7 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
         if kind == _READ_REPLY_KIND:
             request, index = _READ_REPLY.unpack_from(body)
             return ReadIndexReply(request, index, _note(body, _READ_REPLY.size))
-    except struct.error as error:
+    except (struct.error, DecodeError, UnicodeDecodeError) as error:
         raise BadFrame(f"a frame of kind {kind} and {len(body)} bytes: {error}") from error
     raise BadFrame(f"a frame of unknown kind {kind}")
 

@@ -16,12 +16,14 @@ from zlib_ng.zlib_ng import crc32
 from sybline import limits
 from sybline.clock import Clock
 from sybline.membership.configuration import MemberChange
+from sybline.membership.problems import HealthProblem
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.checkpointing import CheckpointDistance, Checkpointing
 from sybline.replication.raft.core import STORAGE_ERRORS, NodeListener, RaftCore, storage_failure
 from sybline.replication.raft.elections import Elections
 from sybline.replication.raft.follower import Follower, ReceivedSnapshot
 from sybline.replication.raft.group_commit import GroupCommit
+from sybline.replication.raft.health import MemberHealth
 from sybline.replication.raft.leadership import ChangeDone, Leadership, ReadDone
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.messages import (
@@ -29,6 +31,7 @@ from sybline.replication.raft.messages import (
     AppendReply,
     BaseReply,
     BaseRequest,
+    HealthReport,
     Obstacle,
     PreVote,
     PreVoteReply,
@@ -91,6 +94,7 @@ class RaftNode(RaftCore):
         cpu_s: Callable[[], float] = lambda: 0.0,
         before_append: Callable[[], None] = lambda: None,
         awaits_commit: Callable[[], bool] = lambda: True,
+        supports_health: Callable[[int], bool] = lambda _peer: False,
         window_bytes: int = limits.WINDOW_BYTES_MAX,
         supports_incremental: Callable[[int], bool] = lambda _peer: True,
         supports_demands: Callable[[int], bool] = lambda _peer: True,
@@ -103,6 +107,7 @@ class RaftNode(RaftCore):
         - `before_append`: Called just before the queued proposals are appended (`Engine._flush_sources`). Commands
           that it proposes join the same batch.
         - `awaits_commit`: Returns whether a caller at this member waits for entries to be committed.
+        - `supports_health`: Returns whether a connected peer exchanges health reports.
         - `window_bytes`: The most bytes in flight to one follower.
         - `supports_incremental`: Returns whether a connected peer can receive incremental snapshots.
         - `supports_demands`: Returns whether it understands a `SnapshotDemand`.
@@ -123,9 +128,11 @@ class RaftNode(RaftCore):
         self._before_append = before_append
         self.replicator = Replicator(self, window_bytes, supports_incremental)
         self.leadership = Leadership(self, self.replicator)
-        self.changes = MemberChanges(self, self.replicator, self.leadership)
         self.elections = Elections(self, self.leadership)
         self.follower = Follower(self, self.elections, state, awaits_commit)
+        self.health = MemberHealth(self, self.elections, self.leadership, supports_health)
+        self.health.watch(HealthProblem.DISK_FULL, lambda: self.lacks_room and not self.ready)
+        self.changes = MemberChanges(self, self.replicator, self.leadership, self.health)
         self.upkeep = Upkeep(self, state)
         self.checkpointing = Checkpointing(
             self,
@@ -162,6 +169,11 @@ class RaftNode(RaftCore):
 
     def receive(self, peer: int, message: RaftMessage) -> bool:
         """Handle one message, and return whether a tick must follow. An extra tick is harmless."""
+        if type(message) is HealthReport:
+            self.health.on_report(peer, message)
+            return False
+        if self.health.is_withdrawn and not (type(message) is AppendReply and message.term == self.term):
+            return False  # only the responses for its leadership transfer need no disk
         commit, is_tick_planned = self.commit_index, self.replicator.notice_due_s < math.inf
         try:
             self.deliver(peer, message)
@@ -189,11 +201,13 @@ class RaftNode(RaftCore):
 
     def peer_connected(self, peer: int) -> None:
         """A connection to a peer opened; a tick must follow."""
+        self.health.connected(peer)
         self.elections.meet(peer)
         self.replicator.connected(peer)
 
     def peer_disconnected(self, peer: int) -> None:
         """A peer's connection closed; the messages in flight are lost."""
+        self.health.disconnected(peer)
         self.replicator.disconnected(peer)
         if self.role_number == FOLLOWER and peer == self.leader:
             self.elections.leader_disconnected()
@@ -204,7 +218,7 @@ class RaftNode(RaftCore):
         if self.role_number == LEADER:
             self._check_leadership(now_s)
         elif now_s >= self.elections.deadline_s:
-            self.elections.time_out(now_s)
+            self.elections.time_out(now_s, is_withdrawn=self.health.is_withdrawn)
         if self.role_number == LEADER:
             # Commit first: the next entries then carry the new commit index, and a commit ends lingering.
             self.leadership.advance()
@@ -268,7 +282,7 @@ class RaftNode(RaftCore):
                 self.elections.on_vote_reply(peer, message, now_s)
             case TimeoutNow():
                 self.elections.on_timeout_now(peer, message, now_s)
-            case _:
+            case BaseRequest() | BaseReply() | SnapshotChunk() | SnapshotReply():
                 self._on_snapshot_message(peer, message, now_s)
 
     def _on_snapshot_message(

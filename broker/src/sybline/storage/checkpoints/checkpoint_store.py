@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+import structlog
+
 from sybline import limits
 from sybline.storage.checkpoints.checkpoint import (
     NO_CHECKPOINT,
@@ -37,6 +39,8 @@ from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, Files, ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import EntryId
+
+log = structlog.get_logger(__name__)
 
 LOOSE_SHARE: Final = 8  # unneeded pages may always take this part of a page file
 
@@ -218,6 +222,7 @@ class CheckpointStore:
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
+            log.warning("checkpoint_postponed", index=job.index, error=str(error))
             self._take_back(job)
 
     def _write(self, job: CheckpointJob, pages: list[Page]) -> None:

@@ -71,6 +71,15 @@ class SegmentWriter:
         self._file.write_at(offset, parts)
         self._file.sync()
 
+    def probe(self, offset: int) -> None:
+        """Sync a zero after the valid bytes of the tail. A sync without a write would not reach the device."""
+        try:
+            self._file.write_at(offset, [b"\0"])
+        except OSError as error:
+            if error.errno not in NO_SPACE:  # a full disk has responded, and has an alarm of its own
+                raise
+        self._file.sync()
+
     def start_segment(self, segment: Segment, parts: Sequence[bytes]) -> None:
         """Turn the reserve into a segment that begins with these records, durably. It is the tail from now on."""
         file, path = self._reserve, self._reserve_path

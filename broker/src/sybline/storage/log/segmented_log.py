@@ -324,6 +324,12 @@ class SegmentedLog(ABC):
         self._batch = batch
         return batch
 
+    def begin_probe(self) -> SyncBatch:
+        """Return a batch that tests the disk and leaves the log as it is. No other write may be in progress."""
+        tail = self._index.tail
+        self._batch = SyncBatch([], tail, tail.length, starts_segment=False, promise=self.durable, committed=0)
+        return self._batch
+
     def _next_segment(self) -> Segment:
         before = self._index.tail
         header = SegmentHeader(
@@ -359,6 +365,9 @@ class SegmentedLog(ABC):
                 self._failed = self._failed or not batch.written
 
     def _write(self, batch: SyncBatch) -> None:
+        if not (batch.records or batch.starts_segment):
+            self._writer.probe(batch.offset)
+            return
         durable = HEADER_BYTES if batch.starts_segment else batch.offset
         parts = encode_records(batch.segment.header.seed, durable, batch.committed, batch.records)
         if batch.starts_segment:

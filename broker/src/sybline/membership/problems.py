@@ -1,0 +1,27 @@
+"""Why a member that responds is unhealthy (ADR-0037). The names appear in metrics and on the wire, and never change."""
+
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import Final
+
+
+class HealthProblem(StrEnum):
+    """A reason why a quorum must not depend on a member."""
+
+    DISK_STALLED = "disk_stalled"
+    DISK_FULL = "disk_full"
+    RECOVERING = "recovering"
+    DIVERGED = "diverged"
+
+
+_TEXTS: Final[dict[str, str]] = {
+    HealthProblem.DISK_STALLED: "the disk hangs or is very slow",
+    HealthProblem.DISK_FULL: "the disk has no room for the copy of the leader's data that this member needs",
+    HealthProblem.RECOVERING: "it is recovering its log from the other members",
+    HealthProblem.DIVERGED: "its state differs from that of the majority",
+}
+
+
+def describe_problems(problems: Iterable[str]) -> str:
+    """Return problems in words. One that only a later release knows appears by its name."""
+    return "; ".join(_TEXTS.get(each, each) for each in problems)
