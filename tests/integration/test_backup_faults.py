@@ -23,7 +23,6 @@ from tests.support.backups import Store, succeeded
 from tests.support.client import logged_in
 from tests.support.cluster import STEADY, Cluster
 from tests.support.faulty_s3 import CUT, FLIP, FaultyS3, flipped
-from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -52,8 +51,7 @@ async def drain(cluster: Cluster) -> list[bytes]:
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    settings = {**STEADY, "SYBLINE_STORAGE__SCRUB_INTERVAL_S": "1"}
-    with Cluster(tmp_path_factory.mktemp("source"), settings=settings) as cluster:
+    with Cluster(tmp_path_factory.mktemp("source"), settings=STEADY) as cluster:
         yield asyncio.run(fill(cluster, BODIES))
 
 
@@ -85,10 +83,7 @@ def flip_acked_message(cluster: Cluster, member: int) -> contextlib.AbstractCont
     return flipped_on_disk(log, log.read_bytes().index(ACKED))
 
 
-async def test_a_damaged_member_raises_an_alert_and_is_not_backed_up(source: Cluster, store: Store) -> None:
-    async def damaged_files(expected: int) -> bool:
-        return (await source.metrics(victim))["sybline_damaged_files"] == expected
-
+async def test_a_damaged_member_is_not_backed_up(source: Cluster, store: Store) -> None:
     victim = (await store.backup(source))["member"]
     with flip_acked_message(source, victim):
         taken = await store.backup(source, "--keep", "1")
@@ -96,8 +91,6 @@ async def test_a_damaged_member_raises_an_alert_and_is_not_backed_up(source: Clu
         assert f"member {victim} has a damaged file" in taken["warning"]
         alone = await (await store.start("backup", "--server", source[victim].address, flag="--to")).end()
         assert (alone.status, "no member with intact files" in alone.err) == (1, True), alone.err
-        await wait_until(lambda: damaged_files(1), what="the scrubber finds it")
-    assert "file_damaged" in source[victim].log_text()
     assert await store.ids() == [taken["id"]]
 
 

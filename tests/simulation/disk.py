@@ -429,6 +429,9 @@ class SimulatedDisk:
         self._locks.add(path)
         return SimulatedLock(self._locks, path)
 
+    def uncached(self) -> "SimulatedDisk":
+        return self
+
     def random32(self) -> int:
         return self.rng.getrandbits(32)
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from sybline import limits
 from sybline.errors import NotApplied, OutcomeUnknown
 from sybline.membership.configuration import Configuration, MemberChange
+from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.messages import decode
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.checkpoints.checkpoint import PAGE_NUMBERS, Page, SavedState
@@ -29,7 +30,7 @@ READ_RATE = 0.4  # of what clients do
 PAGE_TAGS = 16
 
 
-class Tags:
+class Tags(ReplicatedState):
     """The tags of all applied commands and their log indexes: a ReplicatedState."""
 
     def __init__(self, applied: Callable[[int, bytes], None]) -> None:
@@ -49,6 +50,9 @@ class Tags:
 
     def begin_capture(self, first_page: int) -> "TagsCapture":
         return TagsCapture(self, first_page)
+
+    def forget_pages(self, *, but: object) -> None:
+        self.saved = array(PAGE_NUMBERS)
 
     def restore(self, saved: SavedState) -> None:
         (count,) = _DUMP.unpack_from(saved.root)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from sybline import limits
 from sybline.membership.configuration import NO_MEMBERS, Configuration
-from sybline.storage.cold.cold_file import Needs
+from sybline.storage.cold.cold_file import Needs, verify_records
 from sybline.storage.journal import Entry, Installation, Journal, JournalOptions
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from tests.simulation.disk import SimulatedDisk
@@ -227,9 +227,9 @@ class JournalModel:
 
     def scrub(self) -> None:
         """Read all cold files again."""
-        self.journal.cold.begin_scrub()
-        while (work := self.journal.cold.next_scrub()) is not None:
-            work.run()
+        assert not self.journal.damage.count
+        for file in self.journal.cold.tier:
+            verify_records(self.journal.directory.files, file)
 
     def check_bodies(self) -> None:
         """Check every body that the state of the newest checkpoint needs."""

@@ -4,6 +4,7 @@
     ├── NotApplied            nothing happened and nothing will: a retry is safe
     │   ├── NoLeader          no leader is known or reachable
     │   ├── Behind            this member has not applied all entries that a read must see
+    │   ├── DataDamaged       this member has no good copy of what a read needs, until it is repaired
     │   ├── Overloaded        a bound was reached before proposing
     │   │   ├── HashingOverloaded   too many passwords wait to be hashed
     │   │   ├── DiskFull            the leader's log has no room
@@ -47,6 +48,10 @@ class NoLeader(NotApplied):
 
 class Behind(NotApplied):
     """The leader responded, but this member did not catch up with it in time."""
+
+
+class DataDamaged(NotApplied):
+    """This member's copy of a message or of a stream's index is damaged, and is not repaired yet (ADR-0034)."""
 
 
 class Overloaded(NotApplied):

@@ -288,7 +288,7 @@ async def test_a_sync_that_fails_ends_exactly_that_member_and_is_not_repeated(
         assert len(group.deaths[number]) == 1
 
 
-async def test_a_damaged_entry_is_not_served_but_ends_the_member(tmp_path: Path) -> None:
+async def test_a_damaged_entry_is_reported_and_does_not_stop_the_member(tmp_path: Path) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         member = group.running[1]
         root = await Root.create(member)
@@ -298,9 +298,11 @@ async def test_a_damaged_entry_is_not_served_but_ends_the_member(tmp_path: Path)
             raise CorruptData(tmp_path, 7, "a record fails its checksum")
 
         engine_of(member).journal.entry = entry
+        engine_of(member).journal._recent.clear()
         with pytest.raises(KeyError):
             member.payload(index)
-        assert "fails its checksum" in group.deaths[1][0]
+        del engine_of(member).journal.entry
+        assert (member.storage.damaged_files, group.deaths[1]) == (1, [])
 
 
 async def test_a_member_whose_disk_hangs_while_it_stops_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

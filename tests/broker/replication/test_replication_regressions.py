@@ -12,6 +12,7 @@ from sybline.membership.configuration import static_configuration
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.calls.leader_commands import LeaderCommands
 from sybline.replication.calls.machine_state import MachineState
+from sybline.replication.interface import ReplicatedState
 from sybline.replication.member import Member
 from sybline.replication.raft.messages import RaftMessage, RequestVote, VoteReply
 from sybline.replication.raft.node import RaftNode
@@ -49,7 +50,7 @@ async def test_each_of_thousands_of_concurrent_calls_gets_its_own_reply(tmp_path
             assert decode_command(members[0].payload(index)) == root.message(body)
 
 
-class NoState:
+class NoState(ReplicatedState):
     """A state that nothing is applied to."""
 
     def apply(self, index: int, term: int, payload: bytes) -> None: ...

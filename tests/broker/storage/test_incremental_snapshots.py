@@ -95,15 +95,14 @@ def test_a_disk_that_fills_up_while_files_are_joined_loses_only_the_snapshot() -
     assert (pair.follower.last, pair.wrong_bodies()) == (45, [])
 
 
-def test_a_damaged_body_of_the_follower_is_not_reused() -> None:
+def test_a_damaged_body_of_the_follower_is_reported_in_the_new_generation() -> None:
     pair = after_absence()
     span = pair.follower.span(3)
     data = bytearray(pair.disks[2].peek(span.path))
     data[span.start + 50] ^= 1
     pair.disks[2].poke(span.path, bytes(data))
-    with pytest.raises(BadSnapshot, match="damaged"):
-        install(pair.transfer())
-    assert pair.follower.last == 25
+    install(pair.transfer())
+    assert list(pair.follower.damage.files) == [pair.follower.span(3).path] != [span.path]
 
 
 def test_a_follower_rejects_a_base_that_it_does_not_have() -> None:

@@ -161,7 +161,7 @@ def test_after_the_loss_of_a_file_a_member_refuses_to_start(name: str) -> None:
 
 
 @pytest.mark.parametrize("kept", [False, True], ids=["log only", "with cold files"])
-def test_every_missing_segment_and_checkpoint_refuses_the_start(kept: bool) -> None:
+def test_every_missing_segment_and_checkpoint_is_noticed_at_the_start(kept: bool) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     assert save_state(journal, 10, b"the state", live=lambda *_: kept)
     assert journal.first > 1
@@ -177,6 +177,9 @@ def test_every_missing_segment_and_checkpoint_refuses_the_start(kept: bool) -> N
     for name in names:
         copy = disk.durable_copy()
         copy.remove(GENERATION / name)
+        if any(file.path.name == name for file in journal.cold.tier):  # A running member repairs these.
+            assert list(journal_on(copy, options=TINY_SEGMENTS).damage.files) == [GENERATION / name]
+            continue
         with pytest.raises(CorruptData, match=r"missing|begins at"):
             journal_on(copy, options=TINY_SEGMENTS)
 

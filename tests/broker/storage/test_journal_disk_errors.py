@@ -4,7 +4,6 @@ C-8, Z-5.
 """
 
 import contextlib
-import errno
 import random
 from pathlib import Path
 
@@ -365,9 +364,8 @@ def test_a_read_error_is_an_error_and_not_an_empty_log() -> None:
     add(journal)
     journal.sync()
     disk.faults = Faults(read_error=1.0)
-    with pytest.raises(OSError, match="input/output error") as caught:
+    with pytest.raises(CorruptData, match="input/output error"):
         journal.entry(1)
-    assert caught.value.errno == errno.EIO
     disk.crash(power=False)
     with pytest.raises(OSError, match="input/output error"):
         journal_on(disk)

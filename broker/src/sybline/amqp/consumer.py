@@ -43,6 +43,8 @@ class AmqpConsumer:
         self._unsent: deque[Delivery] = deque()
         self._verdicts: dict[Verdict, list[list[int]]] = {}  # The first id and the end of each range.
         self.settlements = 0
+        self.repair_waits = 0  # How often in a row its next message was found damaged.
+        self.is_waiting_for_repair = False
         # A lease knows only the sizes of bodies, so the headers are assumed to be like those of the last messages.
         self.header_bytes = limits.HEADERS_BYTES_MAX
 
@@ -79,6 +81,19 @@ class AmqpConsumer:
                 unsent[0] = structs.replace(first, position=first.position + count, count=first.count - count)
             room -= count * size
         return taken
+
+    def put_back(self, taken: Sequence[Delivery], *, after: int | None) -> Sequence[Delivery]:
+        """Undo `take_slice` for the messages after this id, or for all. Return those that stay taken."""
+        kept, rest = [], list(taken)
+        while after is not None:
+            first = rest.pop(0)
+            if 0 < (count := after + 1 - first.position) <= first.count:
+                if count < first.count:
+                    rest.insert(0, structs.replace(first, position=after + 1, count=first.count - count))
+                first, after = structs.replace(first, count=count), None
+            kept.append(first)
+        self._unsent.extendleft(reversed(rest))
+        return kept
 
     def note(self, verdict: Verdict, position: int, messages: int = 1) -> None:
         """Record what becomes of messages. `settle` passes it on."""

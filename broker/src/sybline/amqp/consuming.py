@@ -15,13 +15,14 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
 from sybline.amqp_codec import methods
 from sybline.delivery.batcher import Outcome
-from sybline.delivery.bodies import DISK_S, MemoryRequest
+from sybline.delivery.bodies import DISK_S, REPAIR_POLL_S, REPAIR_S, MemoryRequest
 from sybline.delivery.consumer_reports import ConsumeOptions
 from sybline.delivery.in_flight import LARGE_BYTES, body_bytes_of
 from sybline.delivery.multiplexer import resolve
 from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.streams.reader import StreamReader
+from sybline.errors import DataDamaged
 from sybline.service.amqp_model.errors import Failure, no_leader_error, precondition_failed
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.tasks import ignore
@@ -91,7 +92,9 @@ class ChannelConsumers:
         self._notify()
 
     async def _send_slice(self, owner: AmqpConsumer) -> None:
-        if owner.is_cancelled or self.is_stopped or not (deliveries := owner.take_slice()):
+        if owner.is_cancelled or owner.is_waiting_for_repair or self.is_stopped:
+            return
+        if not (deliveries := owner.take_slice()):
             return
         await self.send(owner, deliveries)
         if owner.has_unsent:
@@ -111,12 +114,36 @@ class ChannelConsumers:
             memory = MemoryRequest(
                 self._context.api_context.holder(self._client.login, by_user=True), math.inf, held.callback
             )
-            read = [each async for each in bodies.read(queue, deliveries, memory, within_s=DISK_S)]
+            read: list[Rows] = []
+            repair_s = REPAIR_S if owner.consumer.is_poller else 0.0
+            try:
+                async for rows in bodies.read(queue, deliveries, memory, within_s=DISK_S, repair_s=repair_s):
+                    read.append(rows)
+                owner.repair_waits = 0
+            except DataDamaged:
+                if repair_s or owner.repair_waits * REPAIR_POLL_S >= owner.ack_timeout_s:
+                    raise
+                deliveries = self._postpone_rest(owner, deliveries, read)
             sent = self._write(owner, deliveries, read)
-            del read
+            del read, rows
             if body_bytes_of(deliveries) > LARGE_BYTES:
                 await writable.wait()
         return sent
+
+    def _postpone_rest(
+        self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: list[Rows]
+    ) -> Sequence[Delivery]:
+        """Return the deliveries that were read. The rest waits for its repair, while the other consumers go on."""
+
+        def resume() -> None:
+            owner.is_waiting_for_repair = False
+            if owner in self._open:
+                self._sender.offer(owner, self._send_slice)
+
+        owner.is_waiting_for_repair, owner.repair_waits = True, owner.repair_waits + 1
+        asyncio.get_running_loop().call_later(REPAIR_POLL_S, resume)
+        ids = [row.position + row.count - 1 for rows in read for row in rows.rows]
+        return owner.put_back(deliveries, after=ids[-1] if ids else None)
 
     def _write(self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: Sequence[Rows]) -> int:
         client = self._client

@@ -3,7 +3,7 @@
 import asyncio
 import re
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, aclosing, suppress
 from typing import Final, NamedTuple
 
 from sybline import limits
@@ -135,9 +135,8 @@ class StreamFetch:
         self._held.close()  # The filter has left nothing of the messages that were read before.
         memory = MemoryRequest(self._services.api_context.holder(call.caller), call.wait_s(), self._held.callback)
         key = call.caller.key(self._request.queue)
-        read, *_ = [
-            each async for each in self._streams.bodies.read(key, deliveries, memory, within_s=call.remaining_s())
-        ]
+        async with aclosing(self._streams.bodies.read(key, deliveries, memory, within_s=call.remaining_s())) as parts:
+            read = await anext(parts)
         return read, read.rows[-1].position + read.rows[-1].count if read.rows else end
 
     async def _wait(self, cursor: _Cursor, until_s: float) -> None:

@@ -2,6 +2,7 @@
 
 import errno
 from bisect import bisect_right
+from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import accumulate
@@ -9,6 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from sybline.backup.manifest import BackedUpFile
+from sybline.storage.checkpoints.checkpoint_store import is_checkpoint_file
+from sybline.storage.cold.cold_file import SIDECAR_SUFFIX
 from sybline.storage.files import ReadableFile, ReadableFiles
 
 ROOT: Final = Path("backup")  # the directory that has the files
@@ -19,7 +22,10 @@ Fetch = Callable[[BackedUpFile, int], bytes]  # Takes a file and the number of a
 class ChunkedFiles(ReadableFiles):
     """Files whose chunks are fetched when they are read. It holds up to `ahead` + 3. One thread reads at a time."""
 
-    def __init__(self, fetch: Fetch, *, ahead: int = 0) -> None:
+    def __init__(self, fetch: Fetch, *, ahead: int = 0, kept_bytes: int = 0) -> None:
+        """It also keeps up to `kept_bytes` of the checkpoint and the sidecars, which are read in any order."""
+        self._kept: OrderedDict[str, bytes] = OrderedDict()
+        self._room = kept_bytes
         self._fetch = fetch
         self._ahead = ahead
         self._files: dict[str, BackedUpFile] = {}
@@ -48,6 +54,9 @@ class ChunkedFiles(ReadableFiles):
 
     def _read(self, file: BackedUpFile, number: int, start: int, end: int) -> bytes:
         name = file.chunks[number][0]
+        if name in self._kept:
+            self._kept.move_to_end(name)
+            return self._kept[name][start:end]
         is_head = number == 0 and end <= _HEAD_BYTES
         if is_head and name in self._heads:
             return self._heads[name][start:end]
@@ -61,6 +70,10 @@ class ChunkedFiles(ReadableFiles):
         data = held[name].result()
         if number == 0:
             self._heads[name] = data[:_HEAD_BYTES]
+        if is_checkpoint_file(file.name) or file.name.endswith(SIDECAR_SUFFIX):
+            self._kept[name], self._room = data, self._room - len(data)
+            while self._room < 0:
+                self._room += len(self._kept.popitem(last=False)[1])
         return data[start:end]
 
 

@@ -194,7 +194,7 @@ class BackupRun:
                 self._notify(f"reading member {found.member} at {source.address}, as of entry {found.index}")
                 files = await SnapshotCopy(reader, uploads, self._pacer, self._progress, self._needed.add).run(checked)
         except CorruptData as error:
-            text = f"member {source.member} has a damaged file and should be replaced: {describe_damage(error)}"
+            text = f"member {source.member} has a damaged file: {describe_damage(error)}"
             self._damaged[source.member] = text
             raise SourceLost(text) from error
         except SourceLost:

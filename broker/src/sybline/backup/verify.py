@@ -3,20 +3,23 @@
 import contextlib
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
+from sybline import limits
 from sybline.backup.chunked_files import ROOT, ChunkedFiles
 from sybline.backup.manifest import BackedUpFile, Manifest
 from sybline.backup.marks import BackupMarks
 from sybline.backup.repository import TRANSFERS_AT_ONCE, DamagedChunk, Progress, Repository, map_ahead
 from sybline.backup.store import BackupError
 from sybline.errors import FailStop
-from sybline.replication.calls.machine_state import check_stored_state
+from sybline.replication.calls.stored_bodies import check_stored_bodies
 from sybline.state_machine import versions
-from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
 from sybline.storage.cold.cold_file import verify_records
 from sybline.storage.errors import BadSnapshot, CorruptData
 from sybline.storage.identity import Identity
 from sybline.storage.snapshot import recover_snapshot
+
+_KEPT_BYTES: Final = 128 * limits.MIB
 
 
 class NotVerifiable(BackupError):
@@ -68,15 +71,19 @@ class Verifier:
     def _check_records(self, manifest: Manifest) -> str:
         owner = Identity(manifest.cluster_id, manifest.member).file_owner
         by_name = {each.name: each for each in manifest.files}
-        files = ChunkedFiles(lambda file, at: self._read(manifest, file.chunks[at][0]), ahead=TRANSFERS_AT_ONCE - 1)
+        files = ChunkedFiles(
+            lambda file, at: self._read(manifest, file.chunks[at][0]),
+            ahead=TRANSFERS_AT_ONCE - 1,
+            kept_bytes=_KEPT_BYTES,
+        )
         files.show(manifest.files)
         try:
             recovered = recover_snapshot(files, ROOT, owner, index=manifest.index, term=manifest.term)
             for cold in recovered.cold:
                 if by_name[cold.path.name] not in self._sound_files:
-                    verify_records(files, cold, cold.first_record, cold.length)
+                    verify_records(files, cold)
                     self._sound_files.add(by_name[cold.path.name])
-            check_stored_state(load_root(files, ROOT / checkpoint_name(manifest.index), owner)[1])
+            check_stored_bodies(files, ROOT, owner, recovered, reads_entries=False)
         except DamagedChunk:
             return ""  # It is in `_chunks`.
         except CorruptData as error:

@@ -8,14 +8,14 @@ import asyncio
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.delivery.consumer import LEASE_MS
 from sybline.delivery.in_flight import LARGE_BYTES, Holder, InFlight, body_bytes_of
 from sybline.delivery.rows import Row, Rows
-from sybline.errors import DeadlinePassed
+from sybline.errors import DataDamaged, DeadlinePassed
 from sybline.replication.calls.codec import decode_command, decode_header, thin
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, plain_runs
@@ -28,8 +28,11 @@ from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.sizes import has_own_sizes
 from sybline.util.binary import NUMBERS
+from sybline.util.ranges import parts_outside
 
 DISK_S: Final = LEASE_MS / 1000  # A consumer's timeout for reading the bodies of a lease; then they are requeued.
+REPAIR_S: Final = 5.0  # How long a call waits for the repair of a body. Its client then tries another member.
+REPAIR_POLL_S: Final = 0.1
 _ENTRY_OVERHEAD_BYTES: Final = 512
 _RUN_OVERHEAD_BYTES: Final = 12
 _SET_OVERHEAD_BYTES: Final = 40  # Per header set.
@@ -137,14 +140,16 @@ class BodyReader:
         machine: Callable[[], StateMachine],
         *,
         is_in_memory: Callable[[int], bool] = lambda _index: False,
+        report_missing: Callable[[int], None] = lambda _index: None,
         in_flight: InFlight | None = None,
         cache_bytes_max: int = limits.BODY_CACHE_BYTES_MAX,
     ) -> None:
-        """`payload`, `read_ahead` and `is_in_memory` are those of `ReplicatedLog`."""
+        """`payload`, `read_ahead`, `is_in_memory` and `report_missing` are those of `ReplicatedLog`."""
         self._machine = machine
         self._payload = payload
         self._read_ahead = read_ahead
         self._is_in_memory = is_in_memory
+        self._report_missing = report_missing
         self._memory = (in_flight or InFlight()).sending
         self._cache: OrderedDict[_CacheKey, EntryBodies] = OrderedDict()
         self._missed: OrderedDict[tuple[str, int], None] = OrderedDict()  # By queue and index.
@@ -157,24 +162,57 @@ class BodyReader:
         return self._cache_bytes
 
     async def read(
-        self, queue: QueueKey, deliveries: Sequence[Delivery], memory: MemoryRequest | None = None, *, within_s: float
-    ) -> AsyncIterator[Rows]:
+        self,
+        queue: QueueKey,
+        deliveries: Sequence[Delivery],
+        memory: MemoryRequest | None = None,
+        *,
+        within_s: float,
+        repair_s: float = REPAIR_S,
+    ) -> AsyncGenerator[Rows, None]:
         """Yield the messages that still exist, split at RESPONSE_BYTES. Without `memory`, the caller bounds the memory.
 
         Raises:
             Overloaded: the memory was not free in time. The bodies stay in the log while it waits.
             DeadlinePassed: the disk took longer than `within_s`, not counting time spent in the caller.
+            DataDamaged: a body was not repaired within `repair_s`. The messages before it were yielded.
         """
         if memory is not None and (size := body_bytes_of(deliveries)) > LARGE_BYTES:
             memory.on_sent((await self._memory.reserve(memory.holder, size, within_s=memory.within_s)).release)
         deliveries, dead_letter_info = self._describe(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
         async for part, entry in self._with_entries(self._locate(queue, deliveries), within_s, queue):
-            for row in entry.rows(part):
+            if (found := self._find_rows(part, entry)) is None:
+                if rows.rows:
+                    yield rows
+                    rows = Rows(name_of(queue), dead_letter_info)
+                found = await self._wait_for_repair(queue, part, min(repair_s, within_s * limits.SHARE_OF_DEADLINE))
+            for row in found:
                 while not rows.add(row):
                     yield rows
                     rows = Rows(name_of(queue), dead_letter_info)
         yield rows
+
+    def _find_rows(self, part: _Part, entry: EntryBodies | None) -> list[Row] | None:
+        """Return the messages of a part, or None if one is missing although it was neither acked nor trimmed."""
+        _, first_id, count, position = part
+        found = [] if entry is None else list(entry.rows(part))
+        if sum([row.count for row in found]) < count:
+            present = [(start := position + row.position - first_id, start + row.count) for row in found]
+            gaps = parts_outside(present, position, position + count)
+            if any(self._machine().live_bodies(*gap, 1).positions for gap in gaps):
+                return None
+        return found
+
+    async def _wait_for_repair(self, queue: QueueKey, part: _Part, timeout_s: float) -> list[Row]:
+        now_s = asyncio.get_running_loop().time
+        deadline_s = now_s() + timeout_s
+        while (found := self._find_rows(part, self._load(queue, part))) is None:
+            self._report_missing(part[3] // _PER_ENTRY)
+            if now_s() >= deadline_s:
+                raise DataDamaged(f"this member's copy of message {part[1]} in '{name_of(queue)}' is damaged")
+            await asyncio.sleep(REPAIR_POLL_S)
+        return found
 
     def read_now(self, queue: QueueKey, deliveries: Sequence[Delivery]) -> Rows | None:
         """Like `read`, for a callback. Return None if that needs a reservation, the disk or several responses."""
@@ -182,13 +220,15 @@ class BodyReader:
             return None
         deliveries, dead_letter_info = self._describe(queue, deliveries)
         rows = Rows(name_of(queue), dead_letter_info)
+        expected = 0
         for part in self._locate(queue, deliveries):
             entry = self._cached(queue, part)
             if entry is None and self._decoded_runs <= _RUNS_PER_TURN and self._is_in_memory(part[3] // _PER_ENTRY):
                 entry = self._load(queue, part)
             if entry is None or not all(map(rows.add, entry.rows(part))):
                 return None
-        return rows
+            expected += part[2]
+        return rows if rows.messages == expected else None  # `read` finds out why some are missing.
 
     def _describe(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
@@ -209,8 +249,8 @@ class BodyReader:
 
     async def _with_entries(
         self, parts: Sequence[_Part], within_s: float, queue: QueueKey = _NO_QUEUE
-    ) -> AsyncIterator[tuple[_Part, EntryBodies]]:
-        """Yield each part with its log entry, skipping messages that were acked or purged in the meantime.
+    ) -> AsyncIterator[tuple[_Part, EntryBodies | None]]:
+        """Yield each part with its log entry, or with None if that cannot be read.
 
         Other calls run during a disk read and may evict cache entries, so each entry is looked up just before use.
         With `queue`, an entry may be an excerpt that has only the next messages of that queue.
@@ -233,8 +273,7 @@ class BodyReader:
                         within_s -= now_s() - began_s
                     entry = self._cached(queue, part) or self._load(queue, part)
                 last = index
-            if entry is not None:
-                yield part, entry
+            yield part, entry
 
     async def _read_missing(self, parts: Sequence[_Part], within_s: float, queue: QueueKey) -> set[int]:
         """Read ahead the uncached entries of these parts, at least the first, and return their indexes."""
@@ -263,7 +302,7 @@ class BodyReader:
         return self._cache[key]
 
     def _load(self, queue: QueueKey, part: _Part) -> EntryBodies | None:
-        """Read and cache the entry of a part, or an excerpt of it. Return None if it is no longer stored."""
+        """Read and cache the entry of a part, or an excerpt of it. Return None if it is deleted or damaged."""
         index, number = divmod(part[3], _PER_ENTRY)
         try:
             payload = self._payload(index)

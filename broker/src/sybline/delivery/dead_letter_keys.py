@@ -40,7 +40,9 @@ async def supply_routing_keys(replicated: ReplicatedLog, machine: Callable[[], S
         if not machine().lacks_routing_keys() or replicated.status().role != "leader":
             continue
         queue, wanted = machine().unknown_routing_keys(KEYS_PER_COMMAND_MAX)
-        command = RouteDeadLetters(queue, await _read_keys(replicated, wanted, machine().version))
+        if not (keys := await _read_keys(replicated, wanted, machine().version)) and wanted:
+            continue
+        command = RouteDeadLetters(queue, keys)
         try:
             await replicated.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
             wait_s = _BUSY_S
@@ -58,7 +60,7 @@ async def _read_keys(
         await replicated.read_ahead([index])
         try:
             messages = messages_of(decode_command(replicated.payload(index)))
-        except KeyError:  # They were purged meanwhile, and compaction has removed the entry.
+        except KeyError:  # They were purged meanwhile, or they stay parked until the entry is repaired.
             continue
         assert messages is not None, "a position names an entry with messages"
         labels = LabelRows(messages)

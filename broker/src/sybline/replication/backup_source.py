@@ -3,12 +3,14 @@
 import asyncio
 from typing import Final
 
+from sybline.errors import DataDamaged
 from sybline.replication.engine import Engine
 from sybline.replication.interface import PinnedSnapshot
 from sybline.replication.pressure import Resource
 from sybline.storage.snapshot import Snapshot
 
 _POLL_S: Final = 0.05
+_DAMAGED: Final = "this member has damaged files"
 
 
 class BackupSnapshot(PinnedSnapshot):
@@ -25,8 +27,10 @@ class BackupSnapshot(PinnedSnapshot):
         return self._snapshot.read_file(name, offset, size)
 
     def why_lost(self) -> str:
+        if self._engine.journal.damage.count:
+            return _DAMAGED
         if not self._snapshot.is_open:
-            return "this member has replaced its files with the leader's snapshot"
+            return "this member has replaced its files, with the leader's snapshot or in a repair"
         # Until the next checkpoint the member needs these files itself, so a cluster with a disk alarm can be saved.
         holds_space = self._engine.journal.checkpoint_index > self.index
         if holds_space and Resource.DISK.value in self._engine.resources.use.alarms:
@@ -38,10 +42,16 @@ class BackupSnapshot(PinnedSnapshot):
 
 
 async def open_backup_snapshot(engine: Engine) -> BackupSnapshot:
-    """Wait for a checkpoint with all entries applied so far, and pin its files. The caller limits the time."""
-    index = engine.node.applied_index
+    """Wait for a checkpoint with all entries applied so far, and pin its files. The caller limits the time.
+
+    Raises:
+        DataDamaged: a file is damaged, or a needed body is missing.
+    """
+    index, journal = engine.node.applied_index, engine.journal
     engine.node.checkpointing.request(index)
-    while engine.journal.checkpoint_index < index:
+    while journal.checkpoint_index < index or (snapshot := journal.open_sound_snapshot()) is None:
+        if journal.damage.count:
+            raise DataDamaged(_DAMAGED)
         engine.turns.wake()
         await asyncio.sleep(_POLL_S)
-    return BackupSnapshot(engine, engine.journal.open_snapshot())
+    return BackupSnapshot(engine, snapshot)

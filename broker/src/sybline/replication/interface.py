@@ -5,7 +5,7 @@ through `ReplicatedState`; `MachineState` implements it.
 """
 
 from asyncio import Future
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
@@ -16,7 +16,19 @@ from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.replies import AnyReply
+from sybline.state_machine.streams.segments import IndexPage
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
+
+BodyRuns = list[tuple[int, int]]  # Messages of one entry: the number of the first one and the count of each run.
+
+
+class LostData(NamedTuple):
+    """The data of which no member has a good copy."""
+
+    bodies: tuple[tuple[int, int], ...] = ()  # Ranges of positions, start and end. All needed bodies in them are lost.
+    pages: tuple[IndexPage, ...] = ()
+    messages: int = 0
+    damaged_files: int = 0  # All that wait for a repair at this member, whether that is possible or not.
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,8 +196,14 @@ class ReplicatedLog(Protocol):
         """Return the command bytes of a log entry that is applied and still live.
 
         Raises:
-            KeyError: the entry is no longer stored.
+            KeyError: the entry is no longer stored, or is damaged. The state shows whether it is still needed.
         """
+
+    def report_missing(self, index: int) -> None:
+        """Report that a needed body of this entry cannot be read, so that it is repaired."""
+
+    def lost_data(self) -> LostData:
+        """Return what this member needs, and no member has."""
 
     def is_in_memory(self, index: int) -> bool:
         """Return whether `payload` needs no disk for an entry."""
@@ -298,6 +316,24 @@ class ReplicatedState(Protocol):
 
         Return None if the entry has no messages. This may be called from any thread.
         """
+
+    def lacking(self, payload: bytes, live: BodyRuns) -> BodyRuns:
+        """Return the parts of `live` that `thin` has removed from a payload. This may be called from any thread."""
+        return []
+
+    def forget_pages(self, *, but: Container[int]) -> None:
+        """Make the next capture write all other pages again, as far as they are in memory."""
+
+    def missing_pages(self, stored: Container[int]) -> list[IndexPage]:
+        """Return the pages of stream indexes that are neither in memory nor among these."""
+        return []
+
+    def export_page(self, page: IndexPage) -> bytes:
+        """Return a page for a peer, or b"" if this member has no good copy."""
+        return b""
+
+    def import_page(self, page: IndexPage, data: bytes) -> None:
+        """Keep a peer's page in memory until the next checkpoint."""
 
 
 NoteHook = Callable[[bytes], bytes]

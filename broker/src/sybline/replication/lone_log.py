@@ -10,7 +10,14 @@ from sybline.clock import Clock
 from sybline.errors import Unreachable
 from sybline.membership.configuration import ChangeReason, ChangeRejected, Configuration, MemberChange, MemberInfo
 from sybline.replication.calls import codec
-from sybline.replication.interface import CommandSource, MemberIdentity, Membership, MemberView, ReplicationStatus
+from sybline.replication.interface import (
+    CommandSource,
+    LostData,
+    MemberIdentity,
+    Membership,
+    MemberView,
+    ReplicationStatus,
+)
 from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
@@ -87,6 +94,12 @@ class LoneLog:
     def is_in_memory(self, index: int) -> bool:
         """Return True, because there is no disk."""
         return True
+
+    def report_missing(self, index: int) -> None:
+        """Do nothing, because there is no other copy."""
+
+    def lost_data(self) -> LostData:
+        return LostData()
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
         """Report all entries as read, because they are in memory."""

@@ -22,6 +22,7 @@ from sybline.replication.engine import Engine, MemberSettings
 from sybline.replication.interface import (
     AppliedHook,
     CommandSource,
+    LostData,
     MemberIdentity,
     Membership,
     NoteHook,
@@ -258,17 +259,26 @@ class Member(ReplicatedLog):
         """Return the command bytes of a log entry that is applied and still live.
 
         Raises:
-            KeyError: the entry is no longer stored.
+            KeyError: the entry is no longer stored, or is damaged.
         """
         engine = self._working()
         if index > engine.node.applied_index:
             raise KeyError(index)
         entry: Entry | None = None
-        with self._edge:  # an entry that cannot be read is damaged, so the member stops
+        with self._edge:  # damage is repaired, but any other error of the disk stops the member
             entry = engine.journal.stored(index)
         if entry is None or entry.kind != COMMAND:
             raise KeyError(index)
         return entry.payload
+
+    def report_missing(self, index: int) -> None:
+        """Have a needed body repaired; see `ReplicatedLog`."""
+        self._working().journal.report_hole(index)
+
+    def lost_data(self) -> LostData:
+        """Return what this member needs, and no member has."""
+        engine = self._working()
+        return engine.node.repairs.lost._replace(damaged_files=engine.journal.damage.count)
 
     def is_in_memory(self, index: int) -> bool:
         """Return whether `payload` needs no disk for an entry."""

@@ -11,6 +11,7 @@ from typing import Final
 from sybline import limits
 from sybline.errors import (
     Behind,
+    DataDamaged,
     DeadlinePassed,
     DiskFull,
     MembersTooOld,
@@ -485,6 +486,9 @@ def describe(error: SyblineError, remaining_s: float) -> CallError:
     """Map an exception of replication or hashing to a CallError. `remaining_s` is the time left for the call."""
     if isinstance(error, NoLeader):
         return no_leader()
+    if isinstance(error, DataDamaged):
+        text = f"{error}; retry after its repair, or ask another member"
+        return call_error(error.status, text, reason="DATA_DAMAGED", retry_after_s=_RETRY_AFTER_S)
     if isinstance(error, Behind):
         text = "this member is behind the leader, retry or ask another one"
         return call_error(error.status, text, reason="BEHIND", retry_after_s=_RETRY_AFTER_S)

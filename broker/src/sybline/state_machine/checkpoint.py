@@ -16,7 +16,7 @@ from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, PageReader, ReadPage
+from sybline.state_machine.pages import Capture, PageReader
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
@@ -86,9 +86,8 @@ _encoder = msgspec.msgpack.Encoder(order="deterministic")
 _decoder = msgspec.msgpack.Decoder(Root)
 
 
-def begin_capture(state: State, first_page: int, read_later: ReadPage | None = None) -> Capture:
-    """Return a capture of the state as of now. The state can go on changing."""
-    capture = Capture(first_page, read_later)
+def begin_capture(state: State, capture: Capture) -> Capture:
+    """Fill a new capture with the state as of now, and return it. The state can go on changing."""
     queues = [queue.include_in(capture) for queue in state.queues.values()]
     default = state.vhosts[DEFAULT_VHOST]
     root = Root(

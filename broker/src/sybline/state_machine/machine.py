@@ -4,7 +4,7 @@ The first phase decides and only reads; an exception there becomes the reply INT
 state; an exception there stops the member. A duplicate of a numbered command gets the cached reply.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Any, get_args
 
@@ -190,13 +190,15 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads):
         """Return the state as of the last applied entry as bytes to compare: equal states give equal bytes."""
         return checkpoint.dump(self._state)
 
-    def begin_capture(self, first_page: int, read_later: ReadPage | None = None) -> Capture:
+    def begin_capture(
+        self, first_page: int, read_later: ReadPage | None = None, stored: Container[int] | None = None
+    ) -> Capture:
         """Return the state as of the last applied entry as pages, to be collected while the state goes on changing.
 
         New pages get numbers from `first_page` on. End a capture before the next one begins. With `read_later`,
-        the old indexes of streams leave memory once they are saved.
+        the old indexes of streams leave memory once they are saved. With `stored`, only those old pages are reused.
         """
-        return checkpoint.begin_capture(self._state, first_page, read_later)
+        return checkpoint.begin_capture(self._state, Capture(first_page, read_later, stored))
 
     @classmethod
     def load_checkpoint(cls, root: bytes, reader: PageReader) -> "StateMachine":

@@ -10,7 +10,7 @@ A `Table` is a dict whose rows are divided into such parts.
 
 from array import array
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from sybline.util.binary import column_bytes, column_from
@@ -47,6 +47,11 @@ class Paged:
         """Return the bytes of the page, and add the parts that it references to the capture."""
         raise AssertionError(f"{type(self).__name__} has no page")
 
+    @property
+    def is_evicted(self) -> bool:
+        """Return whether only its page has its content."""
+        return False
+
     def on_saved(self, read_page: ReadPage) -> None:
         """Learn that its page is durable. A part that apply never reads may leave memory."""
 
@@ -59,8 +64,12 @@ def _cost(page: Page) -> int:
 class Capture:
     """The state as of one moment, while it is written to disk."""
 
-    def __init__(self, first_page: int, read_later: ReadPage | None = None) -> None:
+    def __init__(
+        self, first_page: int, read_later: ReadPage | None = None, stored: Container[int] | None = None
+    ) -> None:
+        """`stored` has the earlier pages that are intact, if some are not."""
         self._read_later = read_later
+        self._stored = stored
         self.next_page = first_page  # above the number of every page
         self._first_page = first_page
         self._root = b""
@@ -73,7 +82,7 @@ class Capture:
     # --- adding parts ---
     def include(self, part: Paged) -> int:
         """Return the number of a part's page. A part without a page gets a number and is encoded later."""
-        if not part.page:
+        if not part.page or (self._stored is not None and self.lacks((part.page,)) and not part.is_evicted):
             part.page = self.next_page
             part.capture = self
             self.next_page += 1
@@ -82,6 +91,11 @@ class Capture:
             self._left += 1
         self._needed.append(part.page)
         return part.page
+
+    def lacks(self, pages: Iterable[int]) -> bool:
+        """Return whether one of these pages is damaged."""
+        stored = self._stored
+        return stored is not None and any(each < self._first_page and each not in stored for each in pages)
 
     def include_known(self, pages: "array[int]") -> None:
         """Include the pages that an unchanged page references."""

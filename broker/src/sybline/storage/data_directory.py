@@ -232,9 +232,13 @@ def create_group_files(
 ) -> None:
     """Write VOTE, MEMBERS and CURRENT of a member that has never voted."""
     VoteFile.create(files, group / "VOTE", identity, first.cluster_uid, term)
-    members = msgspec.json.encode(first).decode()  # JSON, so that people can read it
-    save_fields(files, group / "MEMBERS", {"configuration": members})
+    save_first_configuration(files, group, first)
     _save_current(files, group / "CURRENT", current)
+
+
+def save_first_configuration(files: Files, group: Path, first: Configuration) -> None:
+    """Write MEMBERS, as JSON so that people can read it."""
+    save_fields(files, group / "MEMBERS", {"configuration": msgspec.json.encode(first).decode()})
 
 
 def is_initialised(root: Path) -> bool:

@@ -1,7 +1,12 @@
-"""Storage errors. After one of them a member stops, or does not start."""
+"""Storage errors."""
 
+import contextlib
+import errno
+from collections.abc import Iterator
 from pathlib import Path
 
+DAMAGE_ERRORS = frozenset({errno.EIO, errno.ENOENT, errno.EBADMSG})  # Unlike, for example, too many open files.
+REPAIR_ADVICE = "Start the member, which then fetches good copies from its peers (docs/operations/damaged-data.md)."
 REJOIN_ADVICE = (
     "Restore the disk, or remove this member from the cluster and add it again as a new one with an empty "
     "directory; never empty the directory of a member that stays, it would forget its votes."
@@ -9,7 +14,7 @@ REJOIN_ADVICE = (
 
 
 class CorruptData(Exception):
-    """Stored data is damaged or incomplete. The member must stop, or must not start (C-7, C-8)."""
+    """Stored data is damaged or incomplete. A member that cannot repair it stops, or does not start (C-7, C-8)."""
 
     def __init__(self, path: Path, offset: int, reason: str, advice: str = REJOIN_ADVICE) -> None:
         super().__init__(f"{path} at byte {offset}: {reason}. {advice}")
@@ -17,6 +22,26 @@ class CorruptData(Exception):
         self.offset = offset
         self.reason = reason
         self.advice = advice
+
+    @property
+    def is_failed_write(self) -> bool:
+        """Return whether a new file did not read back as it was written. No repair can work on such a disk."""
+        return self.path.suffix == ".tmp"
+
+
+class ForeignData(CorruptData):
+    """A file belongs to another cluster, or has a newer format. No repair may replace it."""
+
+
+@contextlib.contextmanager
+def reading(path: Path) -> Iterator[None]:
+    """Turn the errors of an unreadable or missing file into CorruptData."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in DAMAGE_ERRORS:
+            raise
+        raise CorruptData(path, 0, f"the file cannot be read: {error.strerror}") from error
 
 
 def check_format_version(path: Path, offset: int, version: object, *, known: int) -> None:
@@ -27,7 +52,7 @@ def check_format_version(path: Path, offset: int, version: object, *, known: int
     """
     if version != known:
         reason = f"format version {version}, this program knows {known}"
-        raise CorruptData(path, offset, reason, "Start it with the version of Sybline that wrote it, or a newer one.")
+        raise ForeignData(path, offset, reason, "Start it with the version of Sybline that wrote it, or a newer one.")
 
 
 class DirectoryInUse(Exception):

@@ -1,16 +1,33 @@
 """Verifies one file of a generation by itself, for the scrubber and for a backup that copies it."""
 
 import contextlib
+from collections import deque
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Final, NamedTuple
 
+from sybline import limits
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, load_root, parse_checkpoint_name
 from sybline.storage.checkpoints.page_files import PageFile, page_file_name
-from sybline.storage.cold.cold_file import COLD_HEADER_BYTES, load_cold_header, parse_cold_name, parse_sidecar_name
+from sybline.storage.cold.cold_file import (
+    SIDECAR_SUFFIX,
+    ColdName,
+    load_seed,
+    parse_sidecar_name,
+)
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import ReadableFiles
 from sybline.storage.identity import FileOwner
-from sybline.storage.log.records import scan_records
-from sybline.storage.log.segment import HEADER_BYTES, load_header
+from sybline.storage.log.records import RECORD_BYTES, payload_bytes_at, scan_records
+
+_READ_BYTES_MIN: Final = 4096  # A smaller page still takes one read of the device.
+
+
+class Checked(NamedTuple):
+    """What one step of a check has read."""
+
+    size_bytes: int
+    records: int
 
 
 def check_file(files: ReadableFiles, path: Path, length: int, owner: FileOwner, checkpoint: CheckpointInfo) -> None:
@@ -22,22 +39,52 @@ def check_file(files: ReadableFiles, path: Path, length: int, owner: FileOwner, 
         CorruptData: the file is damaged.
         OSError: it cannot be read.
     """
+    for _ in check_in_steps(files, path, length, owner, checkpoint):
+        pass
+
+
+def check_in_steps(
+    files: ReadableFiles, path: Path, length: int, owner: FileOwner, checkpoint: CheckpointInfo
+) -> Iterator[Checked]:
+    """Like `check_file`, in steps of about SCRUB_STEP_BYTES. No file is open between two steps."""
     pages = next((each for each in checkpoint.files if page_file_name(each.number) == path.name), None)
     if pages is not None:
-        with contextlib.closing(PageFile(files, path, owner, pages)) as page_file:
-            page_file.verify()
+        page_file = PageFile(files, path, owner, pages)
+        page_file.close()
+        yield from _check_pages(files, page_file)
     elif parse_checkpoint_name(path.name) is not None:
         load_root(files, path, owner)
-    elif parse_sidecar_name(path.name) is None:
-        _check_records(files, path, length, owner)
+    elif (name := parse_sidecar_name(path.name + SIDECAR_SUFFIX)) is not None:
+        yield from _check_records(files, path, length, owner, name)
 
 
-def _check_records(files: ReadableFiles, path: Path, length: int, owner: FileOwner) -> None:
+def _check_pages(files: ReadableFiles, page_file: PageFile) -> Iterator[Checked]:
+    left = deque(number for number, _ in page_file.sizes())
+    while left:
+        size = 0
+        with contextlib.closing(page_file.reopened(files)) as file:
+            while left and size < limits.SCRUB_STEP_BYTES:
+                size += max(len(file.read(left.popleft())), _READ_BYTES_MIN)
+        yield Checked(size, 0)
+
+
+def _check_records(
+    files: ReadableFiles, path: Path, length: int, owner: FileOwner, name: ColdName
+) -> Iterator[Checked]:
     with contextlib.closing(files.open(path)) as file:
-        if (name := parse_cold_name(path.name)) is not None:
-            start, seed = COLD_HEADER_BYTES, load_cold_header(file, path, owner, name)
-        else:
-            start, seed = HEADER_BYTES, load_header(file, path, cluster=owner.cluster, group=owner.group).seed
-        end = scan_records(file, seed=seed, start=start, end=length, visit=lambda *_: None)
-    if end != length:
-        raise CorruptData(path, end, "a record is damaged")
+        seed = load_seed(file, path, owner, name)
+    at, records = name.first_record, 0
+
+    def count(*_record: int) -> None:
+        nonlocal records
+        records += 1
+
+    while at < length:
+        with contextlib.closing(files.open(path)) as file:
+            first_bytes = RECORD_BYTES + payload_bytes_at(file.read_at(at, RECORD_BYTES).ljust(RECORD_BYTES), 0)
+            end = min(length, at + max(limits.SCRUB_STEP_BYTES, first_bytes))
+            sound = scan_records(file, seed=seed, start=at, end=end, visit=count)
+        if sound == at:
+            raise CorruptData(path, at, "a record is damaged")
+        yield Checked(sound - at, records)
+        at, records = sound, 0

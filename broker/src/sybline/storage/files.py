@@ -17,7 +17,7 @@ from zlib_ng.zlib_ng import crc32
 
 from sybline.storage import copy_on_write
 from sybline.storage.errors import CorruptData, DirectoryInUse, check_format_version
-from sybline.util.operating_system import allocate, sync_data
+from sybline.util.operating_system import allocate, read_uncached, sync_data
 
 BUFFERS_PER_WRITE = 1024  # the most that Linux takes in one call (IOV_MAX)
 # A full disk is the only error that a member survives.
@@ -110,6 +110,9 @@ class Files(ReadableFiles, Protocol):
         Raises:
             DirectoryInUse: another process has locked it.
         """
+
+    def uncached(self) -> ReadableFiles:
+        """Return these files as the device has them, because the page cache would hide damage."""
 
     def random32(self) -> int:
         """Return 32 random bits, for checksum seeds and snapshot ids."""
@@ -242,8 +245,22 @@ class RealFiles:
             raise DirectoryInUse(f"{path.parent} is in use by another process") from None
         return RealFile(descriptor)
 
+    def uncached(self) -> ReadableFiles:
+        return _UncachedFiles()
+
     def random32(self) -> int:
         return int.from_bytes(os.urandom(4), "little")
+
+
+class _UncachedFile(RealFile):
+    def read_at(self, offset: int, size: int) -> bytes:
+        data = read_uncached(self._descriptor, offset, size)
+        return data + super().read_at(offset + len(data), size - len(data))
+
+
+class _UncachedFiles(RealFiles):
+    def open(self, path: Path, *, writable: bool = False) -> RealFile:
+        return _UncachedFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
 
 
 def replace_file(files: Files, path: Path, parts: Sequence[bytes]) -> None:
@@ -289,7 +306,7 @@ def save_fields(files: Files, path: Path, fields: Fields) -> None:
     replace_file(files, path, [line.encode()])
 
 
-def load_fields(files: Files, path: Path) -> dict[str, int | str]:
+def load_fields(files: ReadableFiles, path: Path) -> dict[str, int | str]:
     """Return the fields that `save_fields` wrote.
 
     Raises:

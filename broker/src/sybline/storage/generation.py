@@ -1,14 +1,13 @@
 """Verifies a generation without changing it. A generation is a log with its checkpoint and cold files.
 
-Startup verifies the generation in use, and the receiver of a snapshot the one that it has written. Only one fault is
-accepted: the newest segment may end with a torn write, if no later record promises that it was durable. Everything else
-that is damaged, missing or unknown is `CorruptData`. Files that the newest checkpoint does not need may exist or not,
-because removed names may come back after a power loss.
+Startup verifies the generation in use, and the receiver of a snapshot the one that it has written. The newest segment
+may end with a torn write, if no later record promises that it was durable. Damage that a running member can repair is
+listed in the result. Everything else that is damaged, missing or unknown is `CorruptData`. Files that the newest
+checkpoint does not need may exist or not, because removed names may come back after a power loss.
 """
 
 import contextlib
 from array import array
-from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -20,13 +19,12 @@ from sybline.storage.cold.cold_file import (
     ColdFile,
     ColdName,
     load_cold_header,
-    load_sidecar,
     parse_cold_name,
     parse_sidecar_name,
     scan_rewritten,
     verify_records,
 )
-from sybline.storage.cold.cold_store import SegmentRanges
+from sybline.storage.cold.opening import choose_cold, cut_replaced, open_cold, open_tier
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
@@ -41,8 +39,6 @@ from sybline.storage.log.segment import (
     parse_segment_name,
     segment_name,
 )
-
-Rebuild = Callable[[int], ColdFile]  # verifies a segment that was not rewritten, and finds its records
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +64,7 @@ class Recovered:
     configurations: tuple[int, ...] = ()  # indexes of the CONFIGURATION entries in the log
     cold: tuple[ColdFile, ...] = ()
     stale: tuple[str, ...] = ()  # log files and sidecars that are not needed
+    damage: tuple[CorruptData, ...] = ()  # what a running member can repair (ADR-0034)
 
 
 def is_kept_name(name: str) -> bool:
@@ -126,13 +123,13 @@ def recover_generation(
         replay.load_segment(sequence)
     recovered = replace(replay.finish(), checkpoint=checkpoint)
     _check_together(path, recovered)
-    chosen = choose_cold(path, older, checkpoint.needed)
+    chosen, missing = choose_cold(path, older, checkpoint.needed)
     rebuild = partial(_rebuild, files, path, owner, complete)
-    cold = [open_cold(files, path, owner, name, rebuild) for name in chosen]
+    cold, damage = open_tier(files, path, owner, chosen, rebuild, checkpoint)
     cut_replaced(cold, recovered.index.first)
     stale = [str(name) for name in older if name not in chosen]
     stale += [f"{name}{SIDECAR_SUFFIX}" for name in names.sidecars if name not in chosen]
-    return replace(recovered, cold=tuple(cold), stale=tuple(stale))
+    return replace(recovered, cold=tuple(cold), stale=tuple(stale), damage=(*missing, *damage))
 
 
 def _divide(path: Path, names: GenerationNames, checkpoint: CheckpointInfo) -> tuple[list[int], list[ColdName]]:
@@ -173,7 +170,7 @@ def verify_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdNa
         CorruptData: the file is damaged, or does not match its name.
     """
     cold = open_cold(files, path, owner, name, partial(_rebuild, files, path, owner, True))
-    verify_records(files, cold, cold.first_record, cold.length)
+    verify_records(files, cold)
 
 
 def _rebuild(files: ReadableFiles, path: Path, owner: FileOwner, complete: bool, sequence: int) -> ColdFile:
@@ -331,60 +328,3 @@ class _Replay:
             )
         configurations = tuple(self._configurations)
         return Recovered(self._index, self._terms, self._promise, self._committed, configurations=configurations)
-
-
-def choose_cold(path: Path, names: Iterable[ColdName], needed: SegmentRanges) -> list[ColdName]:
-    """Return the files to use for the needed segments. The other files are leftovers.
-
-    Several files may have the same segment. The widest one was made from the narrower ones, so it is used. Of equally
-    wide ones it is the newest.
-
-    Raises:
-        CorruptData: no file has a needed segment.
-    """
-    ordered = sorted(names, key=lambda name: (name.first, -name.last, -name.number))
-    chosen: list[ColdName] = []
-    for first, last in needed[:-1]:
-        missing = first
-        for name in ordered:
-            if name.first <= missing <= name.last:
-                missing = name.last + 1
-                if name not in chosen:
-                    chosen.append(name)
-        if missing <= last:
-            raise CorruptData(path, 0, f"segment {missing} is missing, the state needs bodies in it")
-    return chosen
-
-
-def open_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, rebuild: Rebuild) -> ColdFile:
-    """Return a cold file as its sidecar describes it. Without a valid sidecar, read the whole file.
-
-    Raises:
-        CorruptData: the file is damaged, or does not match its name.
-    """
-    place = path / str(name)
-    with contextlib.closing(files.open(place)) as file:
-        if name.number:
-            seed = load_cold_header(file, place, owner, name)
-        else:
-            header = load_header(file, place, cluster=owner.cluster, group=owner.group)
-            if header.sequence != name.first:
-                raise CorruptData(place, 0, f"the file is segment {header.sequence}")
-            seed = header.seed
-        found = load_sidecar(files, place, owner, name, seed=seed, size=file.size())
-        if found is None and name.number:
-            found = scan_rewritten(file, place, name, seed)
-    return found or rebuild(name.first)
-
-
-def cut_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:
-    """Drop the entries that a later file has replaced.
-
-    A file does not record which of its entries were truncated later.
-    """
-    following = first_of_log
-    for file in reversed(cold):
-        if file.next_index > following:
-            file.cut_at(following)
-        if file.offsets:
-            following = file.base

@@ -219,7 +219,13 @@ class Installation:
             elif self.base != NO_ENTRY:
                 raise BadSnapshot(f"this member cannot build on entry {self.base.log_index}")
             self._verified = verify_received(
-                self._files, self.path, self._owner, index=self.index, term=self.term, verified=self._verified_cold
+                self._files,
+                self.path,
+                self._owner,
+                index=self.index,
+                term=self.term,
+                verified=self._verified_cold,
+                own={file.path.name for file in self._reused},
             )
         except CorruptData as error:
             raise BadSnapshot(str(error)) from error

@@ -2,8 +2,8 @@
 
 The event loop's thread owns a journal. Only the `run_` methods may run in another thread, one of each kind at a time. A
 write takes three steps, so that a slow disk never blocks the loop: `begin_sync` (loop) takes what was appended,
-`run_sync` (thread) writes and syncs it, and `end_sync` (loop) advances `durable`. After an OSError, or after
-CorruptData from a read, the member must stop, because nothing here is ever retried. The format is in
+`run_sync` (thread) writes and syncs it, and `end_sync` (loop) advances `durable`. After an OSError the member must
+stop, because no write is ever retried. Damage is recorded in `damage` until it is repaired. The format is in
 docs/internals/storage.md.
 """
 
@@ -19,18 +19,20 @@ from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, CheckpointStore
 from sybline.storage.cold.cold_file import ColdFile
 from sybline.storage.cold.cold_store import ColdStore, HasLive, Leftovers, TierPlan
+from sybline.storage.damage import Damage
 from sybline.storage.data_directory import (
     Contents,
     Current,
     DataDirectory,
     load_state_root,
     prepare_for_writing,
+    save_first_configuration,
     verify_contents,
 )
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse, LogRangeError
 from sybline.storage.files import File, Files, RealFiles
 from sybline.storage.generation import Recovered
-from sybline.storage.identity import ExpectedOwner, Identity
+from sybline.storage.identity import ExpectedOwner, Identity, save_identity
 from sybline.storage.installation import Announced, Installation
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
@@ -78,6 +80,7 @@ class Journal(SegmentedLog):
         # Indexes of the configurations in the log, as it was opened or installed.
         self.configuration_indexes = recovered.configurations
         self._options = options
+        self.damage = Damage(recovered.damage)
         self.checkpoints = self._checkpoints_of(recovered)
         self._checkpoint_job: CheckpointJob | None = None
         self._plan: TierPlan | None = None  # of the checkpoint that is being written
@@ -261,17 +264,19 @@ class Journal(SegmentedLog):
         return self.log_bytes + self.cold.tier.total_bytes
 
     def stored(self, index: int) -> Entry | None:
-        """Return an entry from the log or the cold files, for its message bodies, or None if no queue needs them.
+        """Return an entry from the log or the cold files, for its message bodies, or None if there is no good copy.
 
-        The record is verified. In an older entry, bodies that no queue needs may be missing.
-
-        Raises:
-            CorruptData: the record on disk is damaged; the member must stop.
+        The record is verified, and damage is reported. In an older entry, bodies that no queue needs may be missing.
         """
-        if self.first <= index <= self.last:
-            return self.entry(index)
-        cold = self.cold.tier.find(index)
-        return None if cold is None else self._reader.entry(cold, index)
+        try:
+            if self.first <= index <= self.last:
+                return self.entry(index)
+            if (cold := self.cold.tier.find(index)) is not None:
+                return self._reader.entry(cold, index)
+        except CorruptData as error:
+            self.damage.report(error)
+            return self._recent.get(index)
+        return None
 
     def span(self, index: int) -> Span | None:
         """Return which part of a file `stored` would read for an entry, or None if it would read nothing from disk."""
@@ -281,7 +286,7 @@ class Journal(SegmentedLog):
             cold = self.cold.tier.find(index)
             return None if cold is None else span_of(cold, index)
         except (CorruptData, OSError):
-            return None  # the sidecar is unreadable; `stored` raises the error where it stops the member
+            return None  # the sidecar is unreadable; `stored` reports that
 
     def read_through(self, spans: Sequence[Span]) -> None:
         """Read these parts of files into the page cache, so that the loop does not wait for them later.
@@ -308,6 +313,56 @@ class Journal(SegmentedLog):
         """Return the name of the file system if it copies on write, so that a full disk stops this member; else ""."""
         return self._files.copying_file_system(self._directory.vote_path)
 
+    # ------------------------------------------------------------------ damage
+
+    @property
+    def directory(self) -> DataDirectory:
+        """Return the data directory."""
+        return self._directory
+
+    @property
+    def first_segment(self) -> int:
+        """Return the sequence number of the log's first segment."""
+        return self._index.segments[0].header.sequence
+
+    @property
+    def intact_from(self) -> int:
+        """Return the first entry after the damaged segments of the log, or 0 if there are none."""
+        return max((each.next_index for each in self._index.segments if each.path in self.damage.files), default=0)
+
+    def report_hole(self, index: int) -> None:
+        """Report that a needed body of an entry is missing. In the log, that has been reported as damage."""
+        if index < self.first:
+            self.damage.report_hole(index, self.cold.tier.region(index, self.first)[1])
+
+    def keep_last_entry(self) -> None:
+        """Have the last entry in memory after a start, so that an idle member can leave a segment that it loses."""
+        if not self._recent.bytes and self.last >= self.first and (entry := self.stored(self.last)) is not None:
+            self._recent.add([entry])
+
+    def leave_segment(self, entries: Sequence[Entry]) -> None:
+        """Move the last entries of the log to a new segment, so that a checkpoint can make the earlier ones cold."""
+        with self.limit_sync():
+            self._repeat_in_new_segment(entries)
+
+    def control_files(self) -> dict[Path, Callable[[], None]]:
+        """Return the small files outside the generation, each with the function that writes it again."""
+        place, files = self._directory, self._files
+        return {
+            place.root / "IDENTITY": lambda: save_identity(files, place.root / "IDENTITY", place.identity),
+            place.group / "MEMBERS": lambda: save_first_configuration(files, place.group, self.first_configuration),
+            place.group / "CURRENT": self._rewrite_current,
+            place.vote_path: lambda: self._vote.rewrite(files),
+        }
+
+    def _rewrite_current(self) -> None:
+        self.sync()  # A write in progress may be starting a segment.
+        self._directory.save_current(Current(self._generation, self._index.tail.header.sequence))
+
+    def uses(self, path: Path) -> bool:
+        """Return whether a file of the generation is still needed."""
+        return path in self.hot_files() or any(path in (file.path, file.sidecar_path) for file in self.cold.tier)
+
     # ------------------------------------------------------------------ checkpoints
 
     def begin_checkpoint(
@@ -327,19 +382,24 @@ class Journal(SegmentedLog):
         checkpoint must never be ahead of the log, which has the message bodies.
 
         `live(first, end)` says whether the state, as of the entry, needs a body from the entries `first` to `end - 1`.
-        The log is kept from the entry `keep_from` on. By default, only the margin before the checkpoint is.
+        The log is kept from the entry `keep_from` on. By default, only the margin before the checkpoint is. Damaged
+        segments are never kept. A repair may write the newest checkpoint again.
 
         Raises:
             LogRangeError: the entry is not durable or not newer than the last checkpoint, or another checkpoint is
                 being written.
         """
         self._check_usable()
-        if not self.checkpoint_index < index <= self.durable or self._checkpoint_job is not None:
+        earliest = self.checkpoint_index if self.damage.count else self.checkpoint_index + 1
+        if not earliest <= index <= self.durable or self._checkpoint_job is not None:
             raise LogRangeError(
                 f"checkpoint at {index}, the last one is at {self.checkpoint_index}, durable is "
                 f"{self.durable}, another one under way: {self._checkpoint_job is not None}"
             )
-        leading = self._leading(self.margin_floor(index) if keep_from is None else keep_from)
+        if index == self.checkpoint_index:
+            self._close_snapshots()  # They read the root file that is replaced.
+        floor = self.margin_floor(index) if keep_from is None else keep_from
+        leading = self._leading(max(floor, min(index, self.intact_from)))
         first_of_log = self._index.segments[len(leading)].header.sequence
         self._plan = self.cold.plan(leading, first_of_log, live)
         self._checkpoint_job = self.checkpoints.begin(
@@ -401,6 +461,7 @@ class Journal(SegmentedLog):
             self._directory.identity.file_owner,
             recovered.checkpoint,
             file_bytes=self._options.segment_bytes // PAGE_FILES_PER_SEGMENT,
+            damage=self.damage,
         )
 
     def _cold_of(self, recovered: Recovered) -> ColdStore:
@@ -414,6 +475,7 @@ class Journal(SegmentedLog):
             is_pinned=lambda name: any(name in snapshot.names for snapshot in self._snapshots),
             forget=lambda path: self._reader.forget(path),
             leftovers=self._leftovers,
+            damage=self.damage,
         )
 
     def run_upkeep(self, store: ColdStore, run: Callable[[], None]) -> None:
@@ -440,6 +502,7 @@ class Journal(SegmentedLog):
 
         Raises:
             LogRangeError: there is no checkpoint yet.
+            CorruptData: a file is damaged.
         """
         checkpoint = self.checkpoints.newest
         if not checkpoint.index:
@@ -459,6 +522,14 @@ class Journal(SegmentedLog):
         )
         self._snapshots.add(snapshot)
         return snapshot
+
+    def open_sound_snapshot(self, base: EntryId = NO_ENTRY) -> Snapshot | None:
+        """Like `open_snapshot`, but return None while the files may be damaged or have a hole."""
+        try:
+            return self.open_snapshot(base) if self.damage.allows_snapshots else None
+        except CorruptData as error:
+            self.damage.report(error)
+            return None
 
     def _can_build_on(self, base: EntryId) -> bool:
         """Return whether another member's entry is part of this history, and has cold files before it.
@@ -516,9 +587,14 @@ class Journal(SegmentedLog):
         term, index = base
         if not self.checkpoint_index <= index <= min(self.committed, self.durable) or self.term(index) != term:
             return []
+        try:
+            segments = self._segments_up_to(index)
+        except CorruptData as error:
+            self.damage.report(error)
+            return []
         log = [
             replace(segment, length=length, offsets=segment.offsets[: index + 1 - segment.base])
-            for segment, length in self._segments_up_to(index)
+            for segment, length in segments
         ]
         return [*self.cold.tier, *(ColdFile.of_segment(segment) for segment in log if segment.offsets)]
 
@@ -552,6 +628,7 @@ class Journal(SegmentedLog):
         self._reader.close()
         self._leftovers.add(self._path)
         self._generation = self._newest_generation
+        self.damage = Damage(verified.recovered.damage)
         self.checkpoints = self._checkpoints_of(verified.recovered)
         self.cold = self._cold_of(verified.recovered)
         path = self._directory.generation(self._generation)

@@ -74,6 +74,8 @@ class StagedRestore:
         if source != identity.file_owner:
             # Verify the headers first, because their new checksums would hide damage.
             recovered = recover_generation(files, path, source, last_segment=1, complete=True)
+            if recovered.damage:
+                raise recovered.damage[0]
             for cold in recovered.cold:
                 if not cold.has_sidecar and files.exists(cold.sidecar_path):
                     files.remove(cold.sidecar_path)

@@ -12,7 +12,7 @@ import errno
 import struct
 from bisect import bisect_right
 from collections.abc import Callable, Container, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import accumulate
 from pathlib import Path
 from typing import Final
@@ -22,7 +22,7 @@ from zlib_ng.zlib_ng import crc32
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, SavedState
 from sybline.storage.checkpoints.checkpoint_store import load_saved
 from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
-from sybline.storage.errors import BadSnapshot, LogRangeError
+from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError, reading
 from sybline.storage.files import File, Files, ReadableFiles
 from sybline.storage.generation import Recovered, recover_generation
 from sybline.storage.identity import FileOwner
@@ -149,6 +149,7 @@ class Snapshot:
 
         Raises:
             LogRangeError: the snapshot was closed.
+            CorruptData: a file is unreadable, missing or too short.
         """
         if not self._is_open:
             raise LogRangeError("the snapshot is closed")
@@ -159,7 +160,10 @@ class Snapshot:
             if start >= offset + size:
                 break
             if begin < end:
-                parts.append(self._opened(part.path).read_at(part.start + begin - start, end - begin))
+                with reading(part.path):
+                    parts.append(self._opened(part.path).read_at(at := part.start + begin - start, end - begin))
+                if len(parts[-1]) != end - begin:
+                    raise CorruptData(part.path, at + len(parts[-1]), "the file is cut off")
         return b"".join(parts)
 
     @property
@@ -223,13 +227,20 @@ class Verified:
         self.state = state
 
 
-def recover_snapshot(files: ReadableFiles, path: Path, owner: FileOwner, *, index: int, term: int) -> Recovered:
+def recover_snapshot(
+    files: ReadableFiles, path: Path, owner: FileOwner, *, index: int, term: int, own: Container[str] = ()
+) -> Recovered:
     """Verify the files of a snapshot, except the records in cold files, and change nothing.
+
+    `own` names the files that the receiver has added. Their damage is listed in the result, because it is not new.
 
     Raises:
         CorruptData, BadSnapshot: they are damaged, or are not a snapshot as of this entry.
     """
     recovered = recover_generation(files, path, owner, last_segment=1, complete=True)
+    for error in recovered.damage:
+        if error.path.name not in own:
+            raise error
     found = recovered.checkpoint
     if (found.index, found.term, recovered.terms.last) != (index, term, index):
         raise BadSnapshot(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
@@ -237,11 +248,18 @@ def recover_snapshot(files: ReadableFiles, path: Path, owner: FileOwner, *, inde
 
 
 def verify_received(
-    files: Files, path: Path, owner: FileOwner, *, index: int, term: int, verified: Container[ColdName] = ()
+    files: Files,
+    path: Path,
+    owner: FileOwner,
+    *,
+    index: int,
+    term: int,
+    verified: Container[ColdName] = (),
+    own: Container[str] = (),
 ) -> Verified:
     """Make the files of a snapshot durable, verify every record, and open them as a generation.
 
-    `verified` names the files that have passed `verify_cold`.
+    `verified` names the files that have passed `verify_cold`. For `own`, see `recover_snapshot`.
 
     Raises:
         CorruptData, BadSnapshot: they are damaged, or are not a snapshot as of this entry.
@@ -251,10 +269,16 @@ def verify_received(
             file.sync()
     files.sync_directory(path)
     files.sync_directory(path.parent)
-    recovered = recover_snapshot(files, path, owner, index=index, term=term)
+    recovered = recover_snapshot(files, path, owner, index=index, term=term, own=own)
     for cold in recovered.cold:
         if cold.has_sidecar and cold.name not in verified:  # those without one were just read to find their records
-            verify_records(files, cold, cold.first_record, cold.length)
+            try:
+                with reading(cold.path):
+                    verify_records(files, cold)
+            except CorruptData as error:
+                if cold.path.name not in own:
+                    raise
+                recovered = replace(recovered, damage=(*recovered.damage, error))
     with contextlib.ExitStack() as undo:
         state = load_saved(files, path, owner, index)
         undo.callback(state.close)

@@ -12,7 +12,7 @@ from pathlib import Path
 from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.errors import CorruptData, check_format_version
-from sybline.storage.files import File, Files, replace_file
+from sybline.storage.files import File, Files, ReadableFile, ReadableFiles, replace_file
 from sybline.storage.identity import Identity
 
 MAGIC = b"SYBLVOTE"
@@ -80,6 +80,13 @@ class VoteFile:
         self._write(0)
         self._write(1)
 
+    def rewrite(self, files: Files) -> None:
+        """Replace a damaged or missing file."""
+        slot = _encode(self._identity, self._number, self.vote).ljust(SLOT_BYTES, b"\0")
+        replace_file(files, self._path, [slot, slot])
+        self._file.close()
+        self._file = files.open(self._path, writable=True)
+
     def _write(self, slot: int) -> None:
         data = _encode(self._identity, self._number, self.vote)
         self._file.write_at(slot * SLOT_BYTES, [data])
@@ -99,6 +106,14 @@ def load_vote(files: Files, path: Path, identity: Identity) -> TermAndVote:
     with contextlib.closing(files.open(path)) as file:
         slots = [_load_slot(file, path, identity, number) for number in (0, 1)]
     return _newest(slots, path)[1]
+
+
+def verify_vote(files: ReadableFiles, path: Path, identity: Identity) -> None:
+    """Raise CorruptData unless both slots are intact."""
+    with contextlib.closing(files.open(path)) as file:
+        for slot in (0, 1):
+            if _load_slot(file, path, identity, slot) is None:
+                raise CorruptData(path, slot * SLOT_BYTES, "a slot of term and vote is damaged")
 
 
 def _newest(slots: list[tuple[int, TermAndVote] | None], path: Path) -> tuple[int, TermAndVote]:
@@ -126,7 +141,7 @@ def _encode(identity: Identity, number: int, vote: TermAndVote) -> bytes:
     return data + _CRC.pack(crc32(data))
 
 
-def _load_slot(file: File, path: Path, identity: Identity, slot: int) -> tuple[int, TermAndVote] | None:
+def _load_slot(file: ReadableFile, path: Path, identity: Identity, slot: int) -> tuple[int, TermAndVote] | None:
     """Return the number and the content of a slot, or None if the slot is damaged."""
     offset = slot * SLOT_BYTES
     data = file.read_at(offset, _SLOT.size + _CRC.size)

@@ -3,7 +3,9 @@
 Every call that only Linux has is in this module, or is made only if `IS_LINUX` is true.
 """
 
+import errno
 import fcntl
+import mmap
 import os
 import resource
 import socket
@@ -40,6 +42,25 @@ def allocate(descriptor: int, size: int) -> None:
         os.posix_fallocate(descriptor, 0, size)
     elif os.fstat(descriptor).st_size < size:
         os.ftruncate(descriptor, size)
+
+
+def read_uncached(descriptor: int, offset: int, size: int) -> bytes:
+    """Read from the device with direct I/O. Return nothing where the system or the file system lacks that."""
+    if not hasattr(os, "O_DIRECT") or not size:
+        return b""
+    skipped, flags = offset % mmap.PAGESIZE, fcntl.fcntl(descriptor, fcntl.F_GETFL)
+    # Offset, length and memory must all be aligned.
+    with mmap.mmap(-1, -(-(skipped + size) // mmap.PAGESIZE) * mmap.PAGESIZE) as buffer:
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_SETFL, flags | os.O_DIRECT)
+            end = os.preadv(descriptor, [buffer], offset - skipped)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            return b""
+        finally:
+            fcntl.fcntl(descriptor, fcntl.F_SETFL, flags)
+        return buffer[skipped : min(end, skipped + size)]
 
 
 def highest_open_files_limit() -> int:

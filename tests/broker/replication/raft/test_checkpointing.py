@@ -7,6 +7,7 @@ from unittest import mock
 import pytest
 
 from sybline import limits
+from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.checkpointing import RETENTION_POLL_S, RETRY_S, CheckpointDistance, Checkpointing
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.progress import Progress
@@ -26,7 +27,7 @@ OPTIONS = JournalOptions(segment_bytes=16 * KIB, recent_bytes=0, margin_entries=
 DISTANCE = CheckpointDistance(entries=100_000, log_bytes=64 * KIB)
 
 
-class ConsumedState:
+class ConsumedState(ReplicatedState):
     """A state that needs no body any more."""
 
     def __init__(self, size: int) -> None:

@@ -46,6 +46,8 @@ class Member:
         while not job.is_done:
             job.collect()
             self.store.run(job)
+        if job.damage is not None:
+            raise job.damage
         assert self.store.end(job)
 
     def restart(self, *, power: bool) -> None:

@@ -1,7 +1,6 @@
 """Old messages: which part of the log is kept for them, how it shrinks, and how a start treats damaged cold files."""
 
 import random
-import re
 from array import array
 from collections.abc import Iterator
 from copy import copy
@@ -150,9 +149,8 @@ def open_and_scrub(disk: SimulatedDisk) -> Journal | CorruptData:
     """Open a journal and read all its cold files again."""
     try:
         journal = Journal.open(ROOT, cluster_id="test", member=1, files=disk, options=OPTIONS)
-        journal.cold.begin_scrub()
-        while (work := journal.cold.next_scrub()) is not None:
-            work.run()
+        for file in journal.cold.tier:
+            check_file(disk, file.path, file.length, journal.identity.file_owner, journal.checkpoints.newest)
     except CorruptData as error:
         return error
     return journal
@@ -196,20 +194,6 @@ def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file
             disk.poke(path, data[:at] + bytes([data[at] ^ 0x20]) + data[at + 1 :])
             with pytest.raises(CorruptData):
                 check_file(*arguments)
-
-
-def test_damage_of_a_cold_body_ends_the_member_with_file_and_advice_in_the_first_scrub() -> None:
-    broker = broker_on()
-    publish_and_settle_most(broker, 30, count=6)
-    settled_down(broker)
-    name = next(name for name in cold_names(broker) if name.startswith("cold-"))
-    data = bytearray(broker.disk.peek(GENERATION / name))
-    data[-20] ^= 1
-    broker.disk.crash(power=False)
-    broker.disk.poke(GENERATION / name, bytes(data))
-    ended = started_on(broker, broker.disk, turns=200)
-    assert isinstance(ended, FailStop)
-    assert re.search(rf"{name} at byte \d+: a record is damaged.*as a new one", str(ended))
 
 
 def test_a_lost_sidecar_is_made_again() -> None:

@@ -45,5 +45,5 @@ def test_entries_are_found_with_little_memory() -> None:
 def test_an_index_that_is_damaged_later_is_never_believed() -> None:
     disk, cold = written()
     disk.poke(cold.sidecar_path, bytes(cold.sidecar_bytes))
-    with pytest.raises(CorruptData, match="A restart rebuilds"):
+    with pytest.raises(CorruptData, match="the index is damaged"):
         cold.at(13)

@@ -56,7 +56,8 @@ class StreamAdministration:
         start = read_start(request.start or "first", "start")
         first = stream.seek(Start("offset", at) if (at := request.id or request.after) else start, self._now_ms())
         found = stream.read(first, int(first == request.id) if request.id else page_size, _READ_BYTES_MAX)
-        response, size = pb.PeekMessagesResponse(), 0
+        end = first + sum(each.count for each in found)  # The next page begins there if all of these were lost.
+        response, size = pb.PeekMessagesResponse(next=end if end < stream.next_offset and not request.id else 0), 0
         async for offset, row, run in self._read(call, request.name, found):
             message = self._show(request, offset, row, run)
             size += message.ByteSize()
@@ -93,16 +94,17 @@ class StreamAdministration:
             raise invalid("end", "end is at offset {}, before start at offset {}", end, first)
         found = stream.read(first, min(end - first, limits.MOVES_PER_COMMAND_MAX), _READ_BYTES_MAX)
         has_quota = self._machine().vhost(call.caller.vhost).settings.max_bytes is not None
-        messages = [
-            ReplayedMessage(
+        messages = {
+            offset: ReplayedMessage(
                 offset + run.shift, row.size, len(row.headers) if has_quota else 0, row.label.priority, row.label.group
             )
             async for offset, row, run in self._read(call, request.name, found)
-        ]
-        command = Replay(call.caller, request.name, stream.number, request.target, first, tuple(messages))
+        }
+        command = Replay(call.caller, request.name, stream.number, request.target, first, tuple(messages.values()))
         reply = await self._gate.execute(call, command)
         assert isinstance(reply, Moved)
-        response = pb.ReplayStreamResponse(replayed=reply.count, next_offset=first + reply.count, end_offset=end)
+        next_offset = [*messages, first + sum(each.count for each in found)][reply.count]  # Lost messages leave gaps.
+        response = pb.ReplayStreamResponse(replayed=reply.count, next_offset=next_offset, end_offset=end)
         return response.SerializeToString()
 
     # --- named readers ---

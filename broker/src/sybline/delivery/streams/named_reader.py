@@ -59,12 +59,13 @@ class StoringReader(StreamReader):
     def _take_nacked(self, stream: StreamView) -> list[Retained]:
         loop = asyncio.get_running_loop()
         while self._nacked and self._nacked[0][0] <= loop.time():
+            found = stream.read(self._nacked[0][1], 1, 1)  # First, because it fails while the index is damaged.
             offset = heappop(self._nacked)[1]
             self._waiting.remove(offset)
             if (failures := self._failures.get(offset)) is None:
                 continue  # It was acked after all.
             if offset >= stream.first_offset:
-                return [structs.replace(stream.read(offset, 1, 1)[0], failures=failures, acquired_count=failures + 1)]
+                return [structs.replace(found[0], failures=failures, acquired_count=failures + 1)]
             self._count_missed(1)
             self._pass(offset, offset + 1)
         if self._redelivery is not None:

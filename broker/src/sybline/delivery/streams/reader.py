@@ -6,12 +6,13 @@ from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.delivery.bodies import MemoryRequest
+from sybline.delivery.bodies import REPAIR_S, MemoryRequest
 from sybline.delivery.consumer import LEASE_BYTES, Consumer, ConsumerIdentity
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.bodies import apply_filter
 from sybline.delivery.streams.turns import ReaderTurns
+from sybline.errors import DataDamaged
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Discard, Nack, PositionRange
 from sybline.state_machine.declared.stream_starts import ReadOptions
@@ -54,7 +55,7 @@ class StreamReader(Consumer):
         self.start_offset = start.offset
         self.read_offset = start.offset  # Behind the messages that the adapter has got, or that were filtered out.
         self.has_filter = bool(start.options.filters)
-        self.missed = 0  # The messages that retention deleted before it had read them.
+        self.missed = 0  # The messages that retention deleted, or that were lost, before it had read them.
         self.is_catching_up = False
         self._least_lag = inf  # Since it left the tail.
 
@@ -72,7 +73,11 @@ class StreamReader(Consumer):
         if self._shared is not None and not (messages := self._shared.take(self, messages)):
             return 0
         missed = self.missed
-        deliveries = self._advance(stream, messages, min(body_bytes, self.credit_bytes or body_bytes))
+        try:
+            deliveries = self._advance(stream, messages, min(body_bytes, self.credit_bytes or body_bytes))
+        except DataDamaged:  # The index is being repaired.
+            deliveries = []
+            self._turns.retry(self)
         taken = sum([each.count for each in deliveries])
         self.credit -= taken
         self.unacked += taken
@@ -134,11 +139,17 @@ class StreamReader(Consumer):
         return self._select(read, deliveries[0].position, _end_of(deliveries))
 
     async def read(
-        self, queue: QueueKey, deliveries: Sequence[Delivery], memory: MemoryRequest, *, within_s: float
+        self,
+        queue: QueueKey,
+        deliveries: Sequence[Delivery],
+        memory: MemoryRequest,
+        *,
+        within_s: float,
+        repair_s: float = REPAIR_S,
     ) -> AsyncIterator[Rows]:
         """Like `BodyReader.read`."""
         offset = deliveries[0].position
-        async for read in self._turns.bodies.read(queue, deliveries, memory, within_s=within_s):
+        async for read in self._turns.bodies.read(queue, deliveries, memory, within_s=within_s, repair_s=repair_s):
             if read.rows:
                 start, offset = offset, read.rows[-1].position + read.rows[-1].count
                 yield self._select(read, start, offset)

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from sybline.delivery.bodies import REPAIR_POLL_S
 from sybline.delivery.streams.bodies import StreamBodies
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.machine import StateMachine
@@ -37,6 +38,7 @@ class ReaderTurns:
         self._machine = machine
         self._is_listening = False
         self._due: dict[TurnTaker, None] = {}
+        self._retrying: dict[TurnTaker, None] = {}
         self._resting: dict[TurnTaker, None] = {}
         self._waiting: dict[tuple[int, int], dict[TurnTaker, None]] = {}  # By stream and awaited offset.
         self._awaited: dict[TurnTaker, tuple[int, int]] = {}
@@ -59,6 +61,16 @@ class ReaderTurns:
         self._stop_waiting(reader)
         key = self._awaited[reader] = reader.number, offset
         self._waiting.setdefault(key, {})[reader] = None
+
+    def retry(self, reader: TurnTaker) -> None:
+        """Give a reader that waits for a repair another turn later."""
+        if not self._retrying:
+            asyncio.get_running_loop().call_later(REPAIR_POLL_S, self._end_retries)
+        self._retrying[reader] = None
+
+    def _end_retries(self) -> None:
+        while self._retrying:
+            self.offer(self._retrying.popitem()[0])
 
     def withdraw(self, reader: TurnTaker) -> None:
         """Forget a reader, and the counters of deleted streams."""

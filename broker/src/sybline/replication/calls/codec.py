@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from sybline import limits
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import (
     NO_DELIVERY_OPTIONS,
@@ -27,6 +28,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.headers import HeaderRows, join_headers
 from sybline.state_machine.labels import REMOVED, Label, LabelRows, split_destinations
 from sybline.state_machine.versions import trimmed
+from sybline.util.ranges import parts_inside
 
 FORMAT_VERSION = 1
 _HEADER = struct.Struct("<BQQQQ")
@@ -141,6 +143,20 @@ def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
             delivery_options=tuple(delivery_options) if command.delivery_options else (),
         )
     return payload[: _HEADER.size] + _encoder.encode(trimmed(kept))
+
+
+def lacking(payload: bytes, live: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Return the parts of the runs in `live` that a payload does not have. For `live`, see `thin`."""
+    command = messages_of(decode_command(payload))
+    gaps, end = [], 0
+    for run in () if command is None else command.runs:
+        if run.key_number == REMOVED:
+            gaps.append((end, end + run.count))
+        end += run.count
+    gaps.append((end, limits.BATCH_MESSAGES_MAX))
+    return [
+        (start, stop - start) for number, count in live for start, stop in parts_inside(gaps, number, number + count)
+    ]
 
 
 def _count_present(runs: Iterable[EnqueueRun]) -> int:

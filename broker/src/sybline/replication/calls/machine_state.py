@@ -4,13 +4,13 @@ An entry of an unknown format stops the member with the entry's index, and so do
 because the state cannot be trusted afterwards (C-9).
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager
 
-from sybline.errors import FailStop
-from sybline.replication.calls.codec import UnknownFormat, decode_command, decode_header, thin
+from sybline.errors import DataDamaged, FailStop
+from sybline.replication.calls.codec import UnknownFormat, decode_command, decode_header, lacking, thin
 from sybline.replication.counters import Counters
-from sybline.replication.interface import ReplicatedState
+from sybline.replication.interface import BodyRuns, ReplicatedState
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoint import UnknownCheckpoint, check_readable
 from sybline.state_machine.commands import RaiseVersion
@@ -19,6 +19,7 @@ from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import PageReader, ReadPage
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.replies import AnyReply
+from sybline.state_machine.streams.segments import IndexPage
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
 
 Replied = Callable[[int, int, AnyReply], None]  # (origin, sequence, reply)
@@ -54,6 +55,7 @@ class MachineState(ReplicatedState):
         Without `read_page`, the indexes of streams stay in memory.
         """
         self._read_page = read_page
+        self._stored_pages: Container[int] | None = None
         self._factory = factory
         self._replied = replied
         self._counters = counters
@@ -97,7 +99,8 @@ class MachineState(ReplicatedState):
     def begin_capture(self, first_page: int) -> StateCapture:
         """Return the state as of the last applied entry, as a capture for a checkpoint."""
         self._saved_version = self.machine.version
-        return self.machine.begin_capture(first_page, self._read_page)
+        stored, self._stored_pages = self._stored_pages, None
+        return self.machine.begin_capture(first_page, self._read_page, stored)
 
     def restore(self, saved: SavedState) -> None:
         """Replace the state by the one in a checkpoint.
@@ -122,3 +125,22 @@ class MachineState(ReplicatedState):
     def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
         """Return an entry's payload with the bodies of these messages only, as `codec.thin` does."""
         return thin(payload, live)
+
+    def lacking(self, payload: bytes, live: BodyRuns) -> BodyRuns:
+        return lacking(payload, live)
+
+    def forget_pages(self, *, but: Container[int]) -> None:
+        self._stored_pages = but
+
+    def missing_pages(self, stored: Container[int]) -> list[IndexPage]:
+        return self.machine.missing_index_pages(stored)
+
+    def export_page(self, page: IndexPage) -> bytes:
+        segment = self.machine.index_segment(page)
+        try:
+            return b"" if segment is None else segment.dump()
+        except DataDamaged:
+            return b""
+
+    def import_page(self, page: IndexPage, data: bytes) -> None:
+        self.machine.restore_index_page(page, data)

@@ -5,10 +5,12 @@ consists of and when it takes effect.
 """
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from sybline import limits
+from sybline.errors import DataDamaged
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import NodeListener, RaftCore
 from sybline.replication.raft.progress import Progress
@@ -51,6 +53,7 @@ class Checkpointing:
         self._job: CheckpointJob | None = None
         self._not_before_s = -math.inf
         self._requested_index = 0
+        self._begun = self._written = self._forced = 0  # Checkpoints are numbered as they begin.
         self._retention_due_s = -math.inf
         self.disk_low_mark_bytes = 0  # retained log must not raise the disk alarm
         self.reset()
@@ -58,6 +61,15 @@ class Checkpointing:
     def request(self, index: int) -> None:
         """Ask for a checkpoint that includes an applied entry, however close the last one is."""
         self._requested_index = max(self._requested_index, index)
+
+    def force(self) -> Callable[[], bool | None]:
+        """Ask for a checkpoint even if nothing was applied since the last one.
+
+        The result returns whether it was written, or None until that is known.
+        """
+        self._forced = number = self._begun + 1
+        self._not_before_s = -math.inf
+        return lambda: None if self._begun - (self._job is not None) < number else self._written >= number
 
     def reset(self) -> None:
         """Reset the progress towards the next checkpoint."""
@@ -77,7 +89,8 @@ class Checkpointing:
             self._retention_due_s = now_s + RETENTION_POLL_S
             if self._job is None and journal.exceeds_margin and self._first_retained(index) is None:
                 self.request(index)
-        if (
+        is_forced = self._forced > self._begun and journal.damage.count > 0
+        if not is_forced and (
             index - journal.checkpoint_index < distance.entries
             and self._log_bytes < distance.log_bytes
             and self._work_s < distance.work_s
@@ -85,7 +98,8 @@ class Checkpointing:
             and not (self._upkeep.wants_checkpoint or self._state.wants_checkpoint)
         ):
             return
-        is_free = self._job is None and journal.checkpoint_index < index <= journal.durable
+        earliest = max(journal.first, journal.checkpoint_index) if is_forced else journal.checkpoint_index + 1
+        is_free = self._job is None and earliest <= index <= journal.durable
         if is_free and now_s >= self._not_before_s:
             self.begin(index)
 
@@ -113,6 +127,9 @@ class Checkpointing:
         self.reset()
         self._begun_after = begun_after
         journal = self._core.journal
+        self._begun += 1
+        if journal.checkpoints.intact:
+            self._state.forget_pages(but=journal.checkpoints.stored_pages())
         capture = self._state.begin_capture(journal.checkpoints.next_page)
         configuration = self._core.configuration_at(index)
         job = self._job = journal.begin_checkpoint(
@@ -135,6 +152,7 @@ class Checkpointing:
     def _end(self, job: CheckpointJob) -> None:
         self._job = None
         if self._core.journal.end_checkpoint(job):
+            self._written = self._begun
             self._upkeep.checkpointed()
             self._core.configurations.drop_before(job.index)
             self._listener.checkpointed(job.index)
@@ -144,4 +162,7 @@ class Checkpointing:
 
     def _has_live(self, first: int, end: int) -> bool:
         """Return whether the state needs a body of the entries `first` to before `end`."""
-        return self._state.needs_body(first * limits.BATCH_MESSAGES_MAX, end * limits.BATCH_MESSAGES_MAX)
+        try:
+            return self._state.needs_body(first * limits.BATCH_MESSAGES_MAX, end * limits.BATCH_MESSAGES_MAX)
+        except DataDamaged:  # In doubt, the segment stays.
+            return True

@@ -22,7 +22,7 @@ from sybline.replication.raft.messages import (
     SnapshotReply,
 )
 from sybline.storage.files import NO_SPACE
-from sybline.storage.journal import BadSnapshot, Entry, Installation
+from sybline.storage.journal import BadSnapshot, CorruptData, Entry, Installation
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 
 log = structlog.get_logger(__name__)
@@ -60,6 +60,7 @@ class Follower:
         self.is_verifying = False
         self._no_room_until_s = -math.inf  # no snapshot is accepted before this time, because the disk is full
         self.last_installed = (0, NO_ENTRY)  # the size and the base of the newest installed snapshot
+        self._retried_base = NO_ENTRY  # an incremental snapshot on this entry had a damaged file
         self._failed_base = NO_ENTRY  # an incremental snapshot on this entry could not be installed
         self.leader_commit = 0  # the highest index that is known to be committed; used for readiness only
 
@@ -182,10 +183,8 @@ class Follower:
         if isinstance(snapshot.error, OSError):
             self._abandon_snapshot(snapshot.error)
             return False
-        if snapshot.error is not None and snapshot.installation.base != NO_ENTRY:
-            log.warning("incremental_snapshot_failed", error=str(snapshot.error))
-            self._failed_base = snapshot.installation.base
-            self._offer_base(snapshot.peer, 0)
+        if snapshot.error is not None:
+            self._reject_snapshot(snapshot)
         if snapshot.error is not None or self._installation is not snapshot.installation:
             self._drop_installation()
             return False
@@ -194,6 +193,16 @@ class Follower:
         chunk = structs.replace(snapshot.last_chunk, round=0)
         self._core.send_when_synced(snapshot.peer, self._chunk_reply(chunk, chunk.total, chunk.index))
         return has_replaced
+
+    def _reject_snapshot(self, snapshot: ReceivedSnapshot) -> None:
+        """Withdraw the base if it may be the cause. After damage, the leader first gets the chance to repair it."""
+        base, error = snapshot.installation.base, snapshot.error
+        log.warning("snapshot_failed" if base == NO_ENTRY else "incremental_snapshot_failed", error=str(error))
+        if error is not None and isinstance(error.__cause__, CorruptData) and base != self._retried_base:
+            self._retried_base = base
+        elif base != NO_ENTRY:
+            self._failed_base = base
+            self._offer_base(snapshot.peer, 0)
 
     def _chunk_reply(self, message: SnapshotChunk, offset: int, match: int) -> SnapshotReply:
         pause_ms = math.ceil(max(0.0, self._no_room_until_s - self._core.now_s()) * 1000)
@@ -249,7 +258,8 @@ class Follower:
         if not self.is_verifying and message.offset == installation.received and message.data:
             try:
                 installation.write(message.offset, message.data)
-            except BadSnapshot:
+            except BadSnapshot as error:
+                log.warning("snapshot_failed", error=str(error))
                 self._drop_installation()
                 return 0
             if installation.base != NO_ENTRY and self._core.journal.is_full:  # the switch would free no segment

@@ -13,6 +13,7 @@ from msgspec import DecodeError, Struct, msgpack, structs
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
+from sybline.state_machine.streams.segments import IndexPage
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, ChecksummedEntry, Entry, payload_checksum
 
 
@@ -113,6 +114,22 @@ class SnapshotDemand(Struct, frozen=True):
     term: int
 
 
+class RepairRequest(Struct, frozen=True, array_like=True):
+    """Asks any peer for its copies of entries, or of a page (ADR-0034). Releases up to 0.5.0 cannot read it."""
+
+    request: int
+    indexes: tuple[int, ...]
+    page: IndexPage | None
+
+
+class RepairReply(Struct, frozen=True, array_like=True):
+    request: int
+    committed: int
+    is_final: bool  # The sender will not find a copy that it lacks now.
+    entries: tuple[tuple[int, bytes] | None, ...]  # Term and payload of the first requested entries.
+    page: bytes
+
+
 class TimeoutNow(Struct, frozen=True):
     """Transfers leadership: the receiver campaigns immediately."""
 
@@ -207,6 +224,8 @@ RaftMessage: TypeAlias = (
     | BaseReply
     | SnapshotReply
     | SnapshotDemand
+    | RepairRequest
+    | RepairReply
     | TimeoutNow
     | HealthReport
 )
@@ -222,7 +241,9 @@ ClientMessage: TypeAlias = (
     | LeaderResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
-CHECKED_MESSAGES: Final = frozenset((Append, Propose))  # Those for `encode_checked`, if the peer can read that.
+CHECKED_MESSAGES: Final = frozenset(
+    (RepairRequest, RepairReply, Append, Propose)
+)  # Those for `encode_checked`, if the peer can read that.
 
 NOTE_BYTES_MAX: Final = 4 * limits.KIB
 _APPEND = struct.Struct("<QQQQQI?")
@@ -259,10 +280,12 @@ _CHECKED_KIND: Final = 79  # Another message, behind its checksum and its kind.
 _CHECKED = struct.Struct("<IB")
 _CHUNK_KIND: Final = 22
 _PROPOSE_KIND: Final = 32
-_HEALTH_KIND: Final = 50
 _READ_KIND: Final = 34
 _READ_REPLY_KIND: Final = 35
 _LEADER_KINDS: Final[dict[int, type[LeaderCall] | type[LeaderResponse]]] = {37: LeaderCall, 38: LeaderResponse}
+# Messages whose bodies are msgpack.
+_PACKED: Final[dict[int, type[Message]]] = {50: HealthReport, 90: RepairRequest, 91: RepairReply}
+_KIND_OF_PACKED: Final = {cls: kind for kind, cls in _PACKED.items()}
 _KIND_OF_LEADER: Final = {cls: kind for kind, cls in _LEADER_KINDS.items()}
 _BY_TYPE: Final = {cls: (kind, layout) for kind, layout, cls in _FIXED}
 _BY_KIND: Final = {kind: (layout, cls) for kind, layout, cls in _FIXED}
@@ -301,8 +324,6 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
     match message:
         case Propose():
             return _PROPOSE_KIND, message.payload
-        case HealthReport():
-            return _HEALTH_KIND, msgpack.encode(message)
         case ReadIndexRequest():
             return _READ_KIND, _READ.pack(message.request) + message.note
         case LeaderCall() | LeaderResponse():
@@ -310,6 +331,8 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
         case ReadIndexReply():
             head = _READ_REPLY.pack(message.request, message.index)
             return _READ_REPLY_KIND, head + message.response
+        case _ if type(message) in _KIND_OF_PACKED:
+            return _KIND_OF_PACKED[type(message)], msgpack.encode(message)
         case _:
             kind, layout = _BY_TYPE[type(message)]
             return kind, layout.pack(*structs.astuple(message))
@@ -333,8 +356,6 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
             return cls(*layout.unpack(body))  # type: ignore[return-value]  # the table holds messages only
         if kind == _CHUNK_KIND:
             return _decode_chunk(body)
-        if kind == _HEALTH_KIND:
-            return msgpack.decode(_note(body, 0), type=HealthReport)
         if kind == _READ_KIND:
             return ReadIndexRequest(_READ.unpack_from(body)[0], _note(body, _READ.size))
         if kind in _LEADER_KINDS:
@@ -344,6 +365,8 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
         if kind == _READ_REPLY_KIND:
             request, index = _READ_REPLY.unpack_from(body)
             return ReadIndexReply(request, index, _note(body, _READ_REPLY.size))
+        if kind in _PACKED:
+            return msgpack.decode(body, type=_PACKED[kind])
     except (struct.error, DecodeError, UnicodeDecodeError) as error:
         raise BadFrame(f"a frame of kind {kind} and {len(body)} bytes: {error}") from error
     raise BadFrame(f"a frame of unknown kind {kind}")

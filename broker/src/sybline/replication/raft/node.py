@@ -36,6 +36,8 @@ from sybline.replication.raft.messages import (
     PreVote,
     PreVoteReply,
     RaftMessage,
+    RepairReply,
+    RepairRequest,
     RequestVote,
     SnapshotChunk,
     SnapshotDemand,
@@ -44,6 +46,7 @@ from sybline.replication.raft.messages import (
     VoteReply,
 )
 from sybline.replication.raft.quirks import FOLLOWER, LEADER, NOT_LEADER, QUEUE_FULL, ROLE_NAMES
+from sybline.replication.raft.repair.repairs import Repairs
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.snapshot_demand import SnapshotDemands
 from sybline.replication.raft.timing import Timing
@@ -96,6 +99,8 @@ class RaftNode(RaftCore):
         awaits_commit: Callable[[], bool] = lambda: True,
         supports_health: Callable[[int], bool] = lambda _peer: False,
         window_bytes: int = limits.WINDOW_BYTES_MAX,
+        scrub_interval_s: float = limits.SCRUB_INTERVAL_S_DEFAULT,
+        supports_repairs: Callable[[int], bool] = lambda _peer: True,
         supports_incremental: Callable[[int], bool] = lambda _peer: True,
         supports_demands: Callable[[int], bool] = lambda _peer: True,
     ) -> None:
@@ -143,6 +148,9 @@ class RaftNode(RaftCore):
             distance=checkpoint or CheckpointDistance(),
         )
         self._demands = SnapshotDemands(self, self.replicator, self.leadership, self.checkpointing, supports_demands)
+        self.repairs = Repairs(
+            self, state, self.checkpointing, supports_repairs=supports_repairs, scrub_interval_s=scrub_interval_s
+        )
         self.group_commit = GroupCommit(linger_s, work_s or self.now_s, cpu_s)
         self._notified_leader: tuple[int | None, int] = (None, 0)
         self._notified_membership: tuple[object, ...] = ()
@@ -204,11 +212,13 @@ class RaftNode(RaftCore):
         self.health.connected(peer)
         self.elections.meet(peer)
         self.replicator.connected(peer)
+        self.repairs.copies.connected.add(peer)
 
     def peer_disconnected(self, peer: int) -> None:
         """A peer's connection closed; the messages in flight are lost."""
         self.health.disconnected(peer)
         self.replicator.disconnected(peer)
+        self.repairs.copies.connected.discard(peer)
         if self.role_number == FOLLOWER and peer == self.leader:
             self.elections.leader_disconnected()
 
@@ -236,6 +246,7 @@ class RaftNode(RaftCore):
             self._demands.step(now_s)
         self.checkpointing.begin_if_due()
         if not self.follower.is_verifying:  # otherwise a snapshot is about to reuse or replace all files
+            self.repairs.step()
             self.upkeep.step()
         self._notify_leader_change()
         self._notify_membership_change()
@@ -280,6 +291,8 @@ class RaftNode(RaftCore):
                 self.elections.on_request_vote(peer, message, now_s)
             case VoteReply():
                 self.elections.on_vote_reply(peer, message, now_s)
+            case RepairRequest() | RepairReply():
+                self.repairs.copies.on_message(peer, message)
             case TimeoutNow():
                 self.elections.on_timeout_now(peer, message, now_s)
             case BaseRequest() | BaseReply() | SnapshotChunk() | SnapshotReply():

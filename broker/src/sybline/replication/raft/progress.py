@@ -149,6 +149,8 @@ class Progress:
 
     def install(self, transfer: SnapshotTransfer | None, now_s: float) -> None:
         """Send a snapshot from its beginning. With None, ask for its base first."""
+        if self.mode is Mode.INSTALL and self.transfer is transfer:
+            return  # The next heartbeat asks again.
         self.close_snapshot()
         self.mode = Mode.INSTALL
         self.transfer = transfer

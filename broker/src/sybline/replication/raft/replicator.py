@@ -26,7 +26,7 @@ from sybline.replication.raft.messages import (
 from sybline.replication.raft.progress import Mode, Progress
 from sybline.replication.raft.quirks import LEADER
 from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
-from sybline.storage.journal import Entry
+from sybline.storage.journal import CorruptData, Entry
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 
 log = structlog.get_logger(__name__)
@@ -172,7 +172,7 @@ class Replicator:
             if now_s - max(progress.acked_s, progress.sent_s) > timeout_s:
                 progress.probe(now_s)  # a message was lost
         if progress.mode is not Mode.INSTALL and progress.next < journal.first:
-            progress.install(None if self._supports_incremental(peer) else self._open_transfer(NO_ENTRY), now_s)
+            progress.install(None, now_s)
         if progress.mode is Mode.REPLICATE:
             self._fill_window(peer, progress, now_s, is_round=is_round)
         elif progress.mode is Mode.INSTALL:
@@ -198,6 +198,8 @@ class Replicator:
         sent = False
         while progress.next <= last and progress.has_room(self._window_bytes):
             self._send_entries(peer, progress, now_s, commit=announced)
+            if progress.mode is not Mode.REPLICATE:
+                return
             sent = True
         if not sent and (is_round or progress.commit_sent < announced):
             self._send_append(peer, progress, (), commit=announced, is_silent=not is_round)
@@ -208,7 +210,15 @@ class Replicator:
         last = min(journal.last, first + limits.APPEND_ENTRIES_MAX - 1)
         entries: tuple[Entry, ...] = ()
         if first <= last:
-            entries = tuple(journal.slice(first, last, limits.APPEND_BYTES_MAX))
+            try:
+                entries = tuple(journal.slice(first, last, limits.APPEND_BYTES_MAX))
+            except CorruptData as error:  # The repair takes the segment out of the log, and then a snapshot follows.
+                journal.damage.report(error)
+                entries = (entry,) if (entry := journal.stored(first)) else ()
+                if not entries and first > self._core.applied_index:
+                    raise  # This member cannot apply the entry either. Its next start recovers the log.
+                if not entries:
+                    progress.probe(now_s + self._core.timing.retry_s, at=first)
         self._send_append(peer, progress, entries, commit=commit)
         if not entries:
             return
@@ -226,22 +236,35 @@ class Replicator:
         prev_term = core.journal.term(prev)
         core.post(peer, Append(core.term, prev, prev_term, commit, self.round, entries, is_silent))
 
-    def _open_transfer(self, base: EntryId) -> SnapshotTransfer:
-        return SnapshotTransfer(self._core.journal.open_snapshot(base), self._window_bytes)
+    def _open_transfer(self, base: EntryId) -> SnapshotTransfer | None:
+        """Return None while this member's files may be damaged. Each heartbeat leads to another try."""
+        snapshot = self._core.journal.open_sound_snapshot(base)
+        return None if snapshot is None else SnapshotTransfer(snapshot, self._window_bytes)
 
     def _send_snapshot(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send the chunks that fit into the window, or else a heartbeat if one is due."""
-        core, transfer = self._core, progress.transfer
+        core, journal = self._core, self._core.journal
+        if progress.transfer is not None and (journal.damage.count or not progress.transfer.snapshot.is_open):
+            progress.install(None, now_s)
+        can_ask = progress.demanded_index or self._supports_incremental(peer)
+        if progress.transfer is None and not can_ask:
+            progress.transfer = self._open_transfer(NO_ENTRY)
+        transfer = progress.transfer
         is_due = is_round or now_s >= progress.due_s
         progress.due_s = math.inf
         if transfer is None:
-            if is_due:
+            if is_due and can_ask:
                 core.post(peer, BaseRequest(core.term, core.commit_index, self.round))
+            elif is_due:
+                core.post(peer, Append(core.term, *core.last_entry(), core.commit_index, self.round, ()))
             return
         if now_s >= progress.paused_until_s and not core.is_state_diverged:
-            for chunk in transfer.next_chunks(core.term, self.round):
-                core.post(peer, chunk)
-                is_due = False
+            try:
+                for chunk in transfer.next_chunks(core.term, self.round):
+                    core.post(peer, chunk)
+                    is_due = False
+            except CorruptData as error:
+                journal.damage.report(error)
         if is_due:
             core.post(peer, transfer.chunk(core.term, self.round))
 
@@ -309,6 +332,11 @@ class Replicator:
             return
         acked = transfer.acked
         transfer.on_reply(message)
+        if is_rejected := acked == transfer.snapshot.total_bytes and not (
+            transfer.acked or message.match or message.pause_ms
+        ):
+            log.warning("snapshot_rejected", member=peer, index=transfer.snapshot.index)
+            journal.damage.is_suspected = True
         if progress.demanded_index:
             if message.match >= transfer.snapshot.index:
                 progress.probe(now_s)
@@ -316,6 +344,8 @@ class Replicator:
                 progress.abort_demand(now_s, f"member {peer} has no room for the snapshot, or has discarded it")
         elif progress.match >= transfer.snapshot.index or progress.match + 1 >= journal.first:
             progress.probe(now_s)
+        elif is_rejected:
+            progress.install(None, now_s)
         elif message.pause_ms:
             progress.paused_until_s = now_s + message.pause_ms / 1000
             if transfer.snapshot.index < journal.checkpoint_index:  # an older snapshot pins unneeded files

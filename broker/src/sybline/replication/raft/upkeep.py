@@ -1,4 +1,4 @@
-"""Schedules the removal, compaction and scrubbing of cold files, and surveys which of their bodies are live.
+"""Schedules the removal and compaction of cold files, and surveys which of their bodies are live.
 
 It runs on the loop in small steps: one slice of the survey per turn, and one job at a time in the file thread.
 `storage/cold/cold_store.py` decides what is done with a file.
@@ -9,6 +9,7 @@ from array import array
 from typing import Final
 
 from sybline import limits
+from sybline.errors import DataDamaged
 from sybline.replication.interface import ReplicatedState
 from sybline.replication.raft.core import RaftCore
 from sybline.storage.cold.cold_file import ColdFile, Needs
@@ -19,8 +20,6 @@ SURVEY_STEP_S: Final = 0.1  # the shortest pause between slices, which take some
 SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; pause at least this many times as long
 SURVEY_AGAIN_S: Final = 30.0  # a new round begins after this time, even without a new checkpoint
 WORK_POLL_S: Final = 0.1  # poll interval while there is no work
-SCRUB_STEP_S: Final = 0.1  # with SCRUB_STEP_BYTES: 10 MiB a second
-SCRUB_AGAIN_S: Final = 6 * 3600.0  # from the end of a round to the next one
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 
 
@@ -51,8 +50,7 @@ class Upkeep:
         self._survey: _Survey | None = None
         self._surveyed_index = 0  # applied when the last round began
         self._survey_due_s = self._survey_again_s = -math.inf
-        self._work_due_s = self._scrub_due_s = -math.inf
-        self._is_scrubbing = False
+        self._work_due_s = -math.inf
         self.wants_checkpoint = False  # whether dead files alone justify a checkpoint
 
     def checkpointed(self) -> None:
@@ -120,7 +118,11 @@ class Upkeep:
         """Survey one slice of the current file. Return how many runs it had, or how many queues if they were more."""
         survey = self._survey
         assert survey is not None
-        live = self._state.live_bodies(survey.position, survey.end, runs_max)
+        try:
+            live = self._state.live_bodies(survey.position, survey.end, runs_max)
+        except DataDamaged:  # The file stays as it is until the stream's index is repaired.
+            self._survey = None
+            return runs_max
         retained_bytes = survey.record_bytes + live.retained[0] * RECORD_COST_BYTES + live.retained[1]
         # A file that a stream fills stays as it is, so its other runs need not be listed.
         is_filled = live.retained[0] and live.positions and not self._store.is_movable(survey.file, retained_bytes)
@@ -150,12 +152,6 @@ class Upkeep:
         """Start the next file job, if there is one."""
         store = self._store
         work = store.next_work(self._core.journal.checkpoint_index, self._state.thin)
-        if work is None and now_s >= self._scrub_due_s:
-            if not self._is_scrubbing:
-                store.begin_scrub()
-            work = store.next_scrub()
-            self._is_scrubbing = work is not None
-            self._scrub_due_s = now_s + (SCRUB_STEP_S if self._is_scrubbing else SCRUB_AGAIN_S)
         if work is None:
             self._work_due_s = now_s + WORK_POLL_S
             return

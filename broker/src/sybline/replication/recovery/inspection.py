@@ -12,8 +12,10 @@ from typing import Any
 
 from msgspec import Struct
 
+from sybline.errors import FailStop
 from sybline.membership.configuration import Configuration, MemberInfo, UnknownConfiguration, decode_configuration
-from sybline.storage.cold.cold_file import ColdFile, ColdName
+from sybline.replication.calls.stored_bodies import check_stored_bodies
+from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
 from sybline.storage.data_directory import Contents, DataDirectory, verify_contents
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import Files
@@ -228,9 +230,22 @@ def _run(check: _Check) -> Finding | None:
 
 def _whole(files: Files, place: DataDirectory) -> Iterator[_Check]:
     """Yield the startup checks, which verify that all files are consistent."""
-    yield lambda: verify_contents(place)  # it ends at the first fault, so the small files have checks of their own
+    yield partial(_verify_generation, place)  # it ends at the first fault, so the small files have checks of their own
     yield lambda: load_vote(files, place.vote_path, place.identity)
     yield place.load_first_configuration
+
+
+def _verify_generation(place: DataDirectory) -> None:
+    found = verify_contents(place)
+    if found.recovered.damage:
+        raise found.recovered.damage[0]
+    path = place.generation(found.current.generation)
+    try:
+        check_stored_bodies(place.files, path, place.identity.file_owner, found.recovered, reads_entries=True)
+    except FailStop as error:
+        raise CorruptData(path, 0, str(error), "Verify it with the version of Sybline that wrote it.") from error
+    for cold in found.recovered.cold:
+        verify_records(place.files, cold)  # Only the sidecar shows that a segment ends too early.
 
 
 def _each_file(files: Files, place: DataDirectory) -> Iterator[_Check]:

@@ -4,6 +4,7 @@ Call `changes` before modifying one of its fields directly.
 """
 
 from array import array
+from itertools import chain
 from typing import Any, ClassVar, TypeAlias
 
 from msgspec import Raw, Struct, msgpack, structs, to_builtins
@@ -278,6 +279,8 @@ class Queue(QueueMessages):
     # --- checkpoints ---
     def include_in(self, capture: Capture) -> int:
         """Include the queue with all its messages and return the number of its page."""
+        if capture.lacks(chain((self.page,), self._pages)):
+            self.changes()
         if self.page:
             capture.include_known(self._pages)
         return capture.include(self)

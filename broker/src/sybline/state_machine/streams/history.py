@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.policy import QueueConfig, QueuePolicy
-from sybline.state_machine.streams.segments import IndexSegment, Retained, Run, Summary
+from sybline.state_machine.streams.segments import IndexPage, IndexSegment, Retained, Run, Summary
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import column_bytes, column_from
 
@@ -117,6 +117,12 @@ class StreamHistory:
         """Return the first retained offset that entered at this timer time or later, or else the next one."""
         at = bisect_left(self.segments, time_ms, key=_last_ms)
         return self.segments[at].offset_at(time_ms) if at < len(self.segments) else self.next_offset
+
+    def segment_of(self, page: IndexPage) -> IndexSegment | None:
+        """Return the segment with exactly these offsets, if there is one."""
+        at = bisect_left(self.segments, page.offset, key=_offset)
+        found = (each for each in self.segments[at : at + 1] if each.summary.offset == page.offset)
+        return next((each for each in found if each.summary.messages == page.messages), None)
 
     def overlapping(self, start: int, end: int) -> Iterator[IndexSegment]:
         """Yield the segments that may have a body with a position in [start, end)."""

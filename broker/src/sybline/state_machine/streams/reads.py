@@ -1,10 +1,11 @@
 """Read-only queries of streams, for other packages."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from msgspec import structs
 
+from sybline.errors import DataDamaged
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.stream_starts import Start
@@ -13,7 +14,7 @@ from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules
 from sybline.state_machine.streams.history import NamedReader, StreamHistory
-from sybline.state_machine.streams.segments import Retained
+from sybline.state_machine.streams.segments import IndexPage, IndexSegment, Retained
 
 
 class ReaderStats(NamedTuple):
@@ -48,15 +49,23 @@ class StreamView:
         return min(max(offsets[start.kind], self.first_offset), self.next_offset)
 
     def read(self, offset: int, messages: int, body_bytes: int) -> list[Retained]:
-        """Return up to so many retained messages from an offset on, of about so many bytes, or one larger message."""
+        """Return up to so many retained messages from an offset on, of about so many bytes, or one larger message.
+
+        Raises:
+            DataDamaged: the index of the first one waits for its repair.
+        """
         found: list[Retained] = []
-        for each in self._history.read(offset):
-            size = average_size(each.size_bytes) or 1
-            count = min(each.count, messages, max(body_bytes // size, 0 if found else 1))
-            if count < each.count:
-                return [*found, structs.replace(each, count=count)] if count > 0 else found
-            found.append(each)
-            messages, body_bytes = messages - count, body_bytes - count * size
+        try:
+            for each in self._history.read(offset):
+                size = average_size(each.size_bytes) or 1
+                count = min(each.count, messages, max(body_bytes // size, 0 if found else 1))
+                if count < each.count:
+                    return [*found, structs.replace(each, count=count)] if count > 0 else found
+                found.append(each)
+                messages, body_bytes = messages - count, body_bytes - count * size
+        except DataDamaged:
+            if not found:
+                raise
         return found
 
     def reader(self, name: str) -> NamedReader | None:
@@ -97,3 +106,25 @@ class StreamReads:
     def has_streams_to_hold(self, *, is_held: bool) -> bool:
         """Return whether `HoldStreams` would change anything."""
         return bool(rules.list_to_hold(self._state, is_held=is_held))
+
+    # --- repairs ---
+    def missing_index_pages(self, stored: Container[int]) -> list[IndexPage]:
+        """Return the segments that have left memory, and whose pages are not among these."""
+        return [
+            IndexPage(number, each.summary.offset, each.summary.messages)
+            for number, stream in self._state.streams.items()
+            if stream.history is not None
+            for each in stream.history.segments
+            if each.is_evicted and each.page not in stored
+        ]
+
+    def index_segment(self, page: IndexPage) -> IndexSegment | None:
+        """Return the segment of a page, unless it is deleted or not complete yet."""
+        stream = self._state.streams.get(page.stream)
+        return None if stream is None or stream.history is None else stream.history.segment_of(page)
+
+    def restore_index_page(self, page: IndexPage, data: bytes) -> None:
+        """Bring a segment back into memory from a peer's copy. The replicated state stays the same."""
+        if (segment := self.index_segment(page)) is not None and segment.is_evicted:
+            self._state.streams[page.stream].changes()
+            segment.replace_runs(data)

@@ -56,6 +56,14 @@ class Summary(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
     header_bytes: int = 0
 
 
+class IndexPage(NamedTuple):
+    """The name of a closed segment's page, which is the same on all members."""
+
+    stream: int  # Its number.
+    offset: int
+    messages: int
+
+
 class _Runs(NamedTuple):
     firsts: "array[int]"  # The offset of each run within the segment.
     positions: "array[int]"
@@ -66,7 +74,7 @@ class _Runs(NamedTuple):
 
     @classmethod
     def decode(cls, page: bytes) -> "_Runs":
-        columns, dead_letters = _decoder.decode(page)
+        columns, dead_letters = _decoder.decode(page) if page else ([b""] * len(_CODES), {})
         return cls._make((*map(column_from, _CODES, columns), dead_letters))
 
 
@@ -79,9 +87,7 @@ class IndexSegment(Paged):
         super().__init__()
         self.summary = summary
         self.is_closed = False
-        self._runs: _Runs | None = (
-            _Runs.decode(page) if page else _Runs._make((*(column_from(code, b"") for code in _CODES), {}))
-        )
+        self._runs: _Runs | None = _Runs.decode(page)
         self._read_page: ReadPage | None = None
 
     def append(self, run: Run, now_ms: int) -> None:
@@ -110,7 +116,16 @@ class IndexSegment(Paged):
         self.changes()
         self.is_closed = True
 
-    # --- queries, which may read the disk ---
+    def replace_runs(self, page: bytes) -> None:
+        """Take the runs from a peer's page. With b"", the runs are lost, and the offsets stay without bodies."""
+        self.changes()
+        self._runs = _Runs.decode(page)
+
+    @property
+    def is_evicted(self) -> bool:
+        return self._runs is None
+
+    # --- queries, which may read the disk and raise DataDamaged ---
     def _load(self) -> _Runs:
         if self._runs is not None:
             return self._runs
@@ -121,6 +136,9 @@ class IndexSegment(Paged):
         """Yield the messages from one of its offsets on."""
         firsts, positions, counts, sizes, times_ms, dead_letters = self._load()
         base = self.summary.offset
+        if not firsts:  # No entry has the index 0, so readers find these bodies missing.
+            yield Retained(offset, base + self.summary.messages - offset, 0, 0, 1, -offset, self.summary.last_ms, None)
+            return
         for at in range(bisect_right(firsts, offset - base) - 1, len(firsts)):
             first = base + firsts[at]
             end = first + counts[at]
@@ -131,7 +149,7 @@ class IndexSegment(Paged):
     def offset_at(self, time_ms: int) -> int:
         """Return the first offset that entered at this time or later. The segment must have one."""
         runs = self._load()
-        return self.summary.offset + runs.firsts[bisect_left(runs.times_ms, time_ms)]
+        return self.summary.offset + (runs.firsts[bisect_left(runs.times_ms, time_ms)] if runs.firsts else 0)
 
     def bodies_between(self, start: int, end: int) -> list[tuple[int, int, int]]:
         """Return position, count and size of the runs that overlap the positions [start, end)."""

@@ -11,7 +11,8 @@ checksums. One checksum covers all of it.
 import contextlib
 import struct
 from array import array
-from collections.abc import Callable
+from bisect import bisect_left
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -57,11 +58,16 @@ class SavedState:
     """The state in a checkpoint. Close it after reading."""
 
     def __init__(
-        self, root: bytes, page: Callable[[int], bytes] | None = None, close: Callable[[], None] | None = None
+        self,
+        root: bytes,
+        page: Callable[[int], bytes] | None = None,
+        close: Callable[[], None] | None = None,
+        pages: Container[int] = (),
     ) -> None:
         """`page` returns a page by its number, or raises CorruptData. It is None if the state has no pages."""
         self.root = root
         self.page = page or _no_page
+        self.pages = pages  # the numbers that the page files have
         self.close = close or _nothing
         self.is_kept = True  # the pages stay on disk, so the next capture may refer to their numbers
 
@@ -104,6 +110,16 @@ class CheckpointInfo:
     def total_bytes(self) -> int:
         """Return the size of the root file and of all page files."""
         return self.root_bytes + sum(file.total_bytes for file in self.files)
+
+    def has_in_history(self, index: int, term: int) -> bool | None:
+        """Return whether this entry is among those that the checkpoint covers, or None if its term is too old to tell.
+
+        A leader appends only one entry at each index, and what was committed of its term is a prefix of them.
+        """
+        at = bisect_left(self.term_ends, (term, index))
+        if at < len(self.term_ends) and self.term_ends[at].term == term:
+            return True
+        return None if at == 0 and index <= self.index and term <= self.term else False
 
     def names(self) -> list[tuple[str, int]]:
         """Return the names and sizes of all files of the checkpoint, the root file first."""

@@ -15,6 +15,7 @@ from typing import Final
 import structlog
 
 from sybline import limits
+from sybline.errors import DataDamaged
 from sybline.storage.checkpoints.checkpoint import (
     NO_CHECKPOINT,
     CheckpointInfo,
@@ -35,6 +36,7 @@ from sybline.storage.checkpoints.page_files import (
     page_file_name,
     parse_page_file_name,
 )
+from sybline.storage.damage import Damage
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import NO_SPACE, Files, ReadableFiles
 from sybline.storage.identity import FileOwner
@@ -77,7 +79,7 @@ def stale_files(info: CheckpointInfo, names: Iterable[str]) -> list[str]:
     return [name for name in names if is_checkpoint_file(name) and name not in needed]
 
 
-def load_saved(files: Files, path: Path, owner: FileOwner, index: int) -> SavedState:
+def load_saved(files: ReadableFiles, path: Path, owner: FileOwner, index: int) -> SavedState:
     """Return the state in the checkpoint at an index. Its pages are read and verified when they are asked for.
 
     Raises:
@@ -97,10 +99,10 @@ def load_saved(files: Files, path: Path, owner: FileOwner, index: int) -> SavedS
         for file in opened:
             file.close()
 
-    return SavedState(root, page, close)
+    return SavedState(root, page, close, file_of)
 
 
-def _open_all(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo) -> list[PageFile]:
+def _open_all(files: ReadableFiles, path: Path, owner: FileOwner, info: CheckpointInfo) -> list[PageFile]:
     with contextlib.ExitStack() as undo:
         opened = []
         for file in info.files:
@@ -121,13 +123,15 @@ class CheckpointJob:
     capture: StateCapture
     slice_bytes: int
     term_ends: tuple[EntryId, ...]
+    intact: dict[int, set[int]]  # `CheckpointStore.intact` when it began
+    damage: CorruptData | None = None  # what made it give up
     batch: list[Page] = field(default_factory=list)  # collected, but not written yet
     written: list[PageFileInfo] = field(default_factory=list)
     names: list[str] = field(default_factory=list)  # of the page files that this job wrote
     writer: PageFileWriter | None = None
     info: CheckpointInfo | None = None  # set when the checkpoint is durable
     is_whole: bool = False  # `batch` has the last pages
-    given_up: bool = False  # because the disk is full, or another generation is in use now
+    given_up: bool = False  # because the disk is full, a file is damaged, or another generation is in use now
 
     @property
     def is_done(self) -> bool:
@@ -143,7 +147,16 @@ class CheckpointJob:
 class CheckpointStore:
     """The newest checkpoint of a generation, and the writing of the next one."""
 
-    def __init__(self, files: Files, path: Path, owner: FileOwner, newest: CheckpointInfo, *, file_bytes: int) -> None:
+    def __init__(
+        self,
+        files: Files,
+        path: Path,
+        owner: FileOwner,
+        newest: CheckpointInfo,
+        *,
+        file_bytes: int,
+        damage: Damage | None = None,
+    ) -> None:
         """`path` is the directory of the generation. `newest` is the checkpoint that the start found in it.
 
         `file_bytes`: a page file of this size gets no more pages.
@@ -155,8 +168,9 @@ class CheckpointStore:
         self.newest = newest
         self.next_page = newest.next_page  # for new pages of the next capture
         self._next_file = 1 + max((file.number for file in newest.files), default=0)
-        self._sizes: dict[int, dict[int, int]] = {}  # sizes of the pages by page file, once they were read
-        self._indexed: dict[int, PageFile] = {}  # the page files that `read_page` has searched, closed
+        self._damage = damage or Damage()
+        self._indexed: dict[int, PageFile] = {}  # the page files whose index was read, closed
+        self.intact: dict[int, set[int]] = {}  # What is left of each damaged page file. A checkpoint replaces these.
         self._pins: list[frozenset[str]] = []  # names of files that an open snapshot needs
         self._stale: list[str] = []  # files to remove as soon as no snapshot needs them
 
@@ -174,17 +188,53 @@ class CheckpointStore:
         """Return a page of the newest checkpoint.
 
         Raises:
-            OSError, CorruptData: the member must stop.
+            DataDamaged: the page waits for its repair.
         """
+        is_missing = True
         for info in self.newest.files:
-            if (file := self._indexed.get(info.number)) is None:
-                file = self._indexed[info.number] = self._open(info)
-                file.close()
-            if number in file:
-                file.reopen(self._files)
-                with contextlib.closing(file):
-                    return file.read(number)
-        raise CorruptData(self._path / checkpoint_name(self.newest.index), 0, f"page {number} is in no page file")
+            try:
+                if number in self._index_of(info):
+                    with contextlib.closing(self._index_of(info).reopened(self._files)) as file:
+                        return file.read(number)
+            except CorruptData as error:
+                self._damage.report(error)
+                is_missing = False
+        if is_missing:
+            self._damage.report_missing_page()
+        raise DataDamaged("a page of the stream's index is damaged")
+
+    def _index_of(self, info: PageFileInfo) -> PageFile:
+        if (file := self._indexed.get(info.number)) is None:
+            file = PageFile(self._files, self._path / page_file_name(info.number), self._owner, info)
+            file.close()
+            self._indexed[info.number] = file
+        return file
+
+    # ------------------------------------------------------------------ damage
+
+    def damaged_page_files(self) -> list[PageFileInfo]:
+        """Return the page files of the newest checkpoint that wait for a repair."""
+        return [info for info in self.newest.files if self._path / page_file_name(info.number) in self._damage.files]
+
+    def find_intact(self, info: PageFileInfo) -> set[int]:
+        """Return the pages of a damaged file that can be read. Any thread may call this."""
+        found: set[int] = set()
+        with contextlib.suppress(CorruptData), contextlib.closing(self._index_of(info).reopened(self._files)) as file:
+            for number, _ in file.sizes():
+                with contextlib.suppress(CorruptData):
+                    file.read(number)
+                    found.add(number)
+        return found
+
+    def stored_pages(self) -> set[int]:
+        """Return the pages of the newest checkpoint that are not known to be damaged."""
+        found: set[int] = set()
+        for info in self.newest.files:
+            try:
+                found.update(self._sizes_of(info, self.intact))
+            except CorruptData as error:
+                self._damage.report(error)
+        return found
 
     # ------------------------------------------------------------------ writing
 
@@ -200,14 +250,14 @@ class CheckpointStore:
     ) -> CheckpointJob:
         """Begin a checkpoint, and collect the first slice of the state."""
         slice_bytes = min(limits.CHECKPOINT_SLICE_BYTES, self._file_bytes)
-        job = CheckpointJob(index, term, configuration, needed, capture, slice_bytes, term_ends)
+        job = CheckpointJob(index, term, configuration, needed, capture, slice_bytes, term_ends, dict(self.intact))
         job.collect()
         return job
 
     def run(self, job: CheckpointJob) -> None:
         """Write the collected pages, and finish the checkpoint after the last ones. Any thread, one call at a time.
 
-        On a full disk, remove what was written and abandon the job.
+        On a full disk or after damage, remove what was written and abandon the job.
 
         Raises:
             OSError, CorruptData: the member must stop.
@@ -219,6 +269,11 @@ class CheckpointStore:
             job.batch = []
             if job.is_whole:
                 self._finish(job)
+        except CorruptData as error:
+            if error.is_failed_write:
+                raise
+            job.damage = error
+            self._take_back(job)
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
@@ -239,9 +294,8 @@ class CheckpointStore:
         writer, job.writer = job.writer, None
         if writer is not None:
             job.names.append(page_file_name(writer.number))
-            info, sizes = writer.finish()
-            job.written.append(info)
-            self._sizes[writer.number] = sizes
+            file = self._indexed[writer.number] = writer.finish()
+            job.written.append(file.info)
 
     def _finish(self, job: CheckpointJob) -> None:
         kept = self._rewrite_emptiest(job)
@@ -262,7 +316,9 @@ class CheckpointStore:
         before = {file.number: file for file in self.newest.files}
         uses = [
             PageFileUse(
-                file.number, file.total_bytes, sum(size for page, size in self._sizes_of(file).items() if page in live)
+                file.number,
+                file.total_bytes,
+                sum(size for page, size in self._sizes_of(file, job.intact).items() if page in live),
             )
             for file in before.values()
         ]
@@ -271,24 +327,23 @@ class CheckpointStore:
         chosen = files_to_rewrite(
             uses, new_bytes=new_bytes, usual_bytes=self._file_bytes, loose_bytes=self._file_bytes // LOOSE_SHARE
         )
+        chosen += [use.number for use in uses if use.live_bytes and use.number in job.intact.keys() - chosen]
         for number in chosen:
             self._copy(job, before[number], live)
         return [before[use.number] for use in uses if use.live_bytes and use.number not in chosen]
 
-    def _sizes_of(self, info: PageFileInfo) -> dict[int, int]:
-        if info.number not in self._sizes:
-            with contextlib.closing(self._open(info)) as file:
-                self._sizes[info.number] = dict(file.sizes())
-        return self._sizes[info.number]
+    def _sizes_of(self, info: PageFileInfo, intact: dict[int, set[int]]) -> dict[int, int]:
+        """Return the size of each usable page of a file."""
+        left = intact.get(info.number)
+        if left is not None and not left:
+            return {}
+        return {page: size for page, size in self._index_of(info).sizes() if left is None or page in left}
 
     def _copy(self, job: CheckpointJob, info: PageFileInfo, live: set[int]) -> None:
-        with contextlib.closing(self._open(info)) as file:
-            for number, _ in file.sizes():
+        with contextlib.closing(self._index_of(info).reopened(self._files)) as file:
+            for number in self._sizes_of(info, job.intact):
                 if number in live:
                     self._write(job, [Page(number, file.read(number))])
-
-    def _open(self, info: PageFileInfo) -> PageFile:
-        return PageFile(self._files, self._path / page_file_name(info.number), self._owner, info)
 
     def _take_back(self, job: CheckpointJob) -> None:
         job.given_up = True
@@ -299,21 +354,23 @@ class CheckpointStore:
         # Remove the root first. Otherwise a start after a kill could find a root without its pages.
         names = [checkpoint_name(job.index), *job.names]
         for name in [*names, *(f"{name}.tmp" for name in names)]:
-            if self._files.exists(self._path / name):
+            if name != checkpoint_name(self.newest.index) and self._files.exists(self._path / name):
                 self._files.remove(self._path / name)
 
     def end(self, job: CheckpointJob) -> bool:
         """Make the checkpoint the newest and remove files that it does not need. Return False if it was not written."""
         job.capture.end(saved=job.info is not None)
         self.next_page = max(self.next_page, job.capture.next_page)
+        if job.damage is not None:
+            self._damage.report(job.damage)
         if job.info is None:
             return False
         before, self.newest = self.newest, job.info
         needed = {name for name, _ in self.newest.names()}
         self._stale += [name for name, _ in before.names() if name not in needed]
         known = {file.number for file in self.newest.files}
-        self._sizes = {number: sizes for number, sizes in self._sizes.items() if number in known}
-        self._indexed = {number: file for number, file in self._indexed.items() if number in known}
+        self.intact = {number: pages for number, pages in self.intact.items() if number in known}
+        self._indexed = {number: self._indexed[number] for number in known if number in self._indexed}
         self._sweep()
         return True
 
@@ -340,6 +397,6 @@ class CheckpointStore:
     def _sweep(self) -> None:
         pinned = frozenset[str]().union(*self._pins)
         for name in self._stale:
-            if name not in pinned:
+            if name not in pinned and self._files.exists(self._path / name):
                 self._files.remove(self._path / name)
         self._stale = [name for name in self._stale if name in pinned]

@@ -5,6 +5,7 @@ of a checkpoint has the size of each page file and the checksum of its header an
 """
 
 import contextlib
+import copy
 import struct
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,7 +16,7 @@ from typing import Final
 from zlib_ng.zlib_ng import crc32
 
 from sybline.state_machine.pages import Page
-from sybline.storage.errors import CorruptData, check_format_version
+from sybline.storage.errors import CorruptData, check_format_version, reading
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, number_in
 from sybline.storage.identity import FileOwner
 
@@ -77,10 +78,10 @@ class PageFileWriter:
         self._file.write_at(self.total_bytes, parts)
         self.total_bytes += sum(map(len, parts))
 
-    def finish(self) -> tuple[PageFileInfo, dict[int, int]]:
+    def finish(self) -> "PageFile":
         """Write the index, sync, read everything back, and rename the file. The caller makes the name durable.
 
-        Return its description for the root file, and the size of each page.
+        Return the file, closed.
 
         Raises:
             OSError, CorruptData: the file did not get its name.
@@ -94,9 +95,9 @@ class PageFileWriter:
         info = PageFileInfo(self.number, self.total_bytes + len(index), checksum)
         with contextlib.closing(PageFile(self._files, self._temporary, self._owner, info)) as written:
             written.verify()
-            sizes = dict(written.sizes())
         self._files.rename(self._temporary, self._path)
-        return info, sizes
+        written.path = self._path
+        return written
 
     def close(self) -> None:
         """Close the file. It keeps its temporary name."""
@@ -122,7 +123,8 @@ class PageFile:
             raise CorruptData(path, 0, "the file is missing, and the checkpoint needs it")
         self._file = files.open(path)
         try:
-            self._load_index(self._file, owner)
+            with reading(path):
+                self._load_index(self._file, owner)
         except CorruptData:
             self._file.close()
             raise
@@ -174,14 +176,18 @@ class PageFile:
             CorruptData: the page was damaged since it was written.
         """
         row = self._row_of[page]
-        data = self._file.read_at(self._offsets[row], self._sizes[row])
+        with reading(self.path):
+            data = self._file.read_at(self._offsets[row], self._sizes[row])
         if len(data) != self._sizes[row] or crc32(data) != self._sums[row]:
             raise CorruptData(self.path, self._offsets[row], f"page {page} fails its checksum")
         return data
 
-    def reopen(self, files: ReadableFiles) -> None:
-        """Open a closed file again, without reading its index."""
-        self._file = files.open(self.path)
+    def reopened(self, files: ReadableFiles) -> "PageFile":
+        """Return an open copy of a closed file, without reading its index again."""
+        opened = copy.copy(self)
+        with reading(self.path):
+            opened._file = files.open(self.path)
+        return opened
 
     def verify(self) -> None:
         """Read and verify every page.

@@ -9,6 +9,7 @@ import contextlib
 import struct
 from array import array
 from bisect import bisect_left
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -16,11 +17,11 @@ from typing import Final
 from zlib_ng.zlib_ng import crc32
 
 from sybline.storage.cold.stored_column import BLOCK_NUMBERS, NUMBER_BYTES, StoredColumn
-from sybline.storage.errors import CorruptData, check_format_version
+from sybline.storage.errors import CorruptData, ForeignData, check_format_version
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, replace_file
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.records import ENTRY, PACKED, scan_records
-from sybline.storage.log.segment import HEADER_BYTES, Segment, parse_segment_name, segment_name
+from sybline.storage.log.segment import HEADER_BYTES, Segment, load_header, parse_segment_name, segment_name
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 MAGIC: Final = b"SYBLCOLD"
@@ -42,6 +43,11 @@ class ColdName:
     first: int
     last: int
     number: int = 0  # 0 for a segment that was not rewritten
+
+    @property
+    def first_record(self) -> int:
+        """Return the offset of the file's first record."""
+        return COLD_HEADER_BYTES if self.number else HEADER_BYTES
 
     def __str__(self) -> str:
         if not self.number:
@@ -98,6 +104,7 @@ class ColdFile:
     allocated: int  # size on disk
     weight: int  # `record_bytes` when it was rewritten; the size of the file if it never was
     needs: Needs | None = None  # as of the last survey
+    is_complete: bool = False  # The scrubber has found every needed body in its entries.
 
     @property
     def sidecar_path(self) -> Path:
@@ -117,16 +124,6 @@ class ColdFile:
             return self.base
         return self.base + (self.indexes[-1] + 1 if self.indexes is not None else len(self.offsets))
 
-    @property
-    def first_record(self) -> int:
-        """Return the offset of the first record."""
-        return COLD_HEADER_BYTES if self.name.number else HEADER_BYTES
-
-    def record_after(self, offset: int) -> int:
-        """Return the offset of the first record at or after an offset; the length of the file if there is none."""
-        at = bisect_left(self.offsets, offset)
-        return self.offsets[at] if at < len(self.offsets) else self.length
-
     def at(self, index: int) -> int | None:
         """Return which record has an entry, as a position in `offsets`, or None if the entry is not here."""
         number = index - self.base
@@ -140,6 +137,13 @@ class ColdFile:
         """Return how many of its entries are before an index."""
         number = max(0, index - self.base)
         return min(number, len(self.offsets)) if self.indexes is None else bisect_left(self.indexes, number)
+
+    def entries_between(self, first: int, end: int) -> Sequence[int]:
+        """Return the indexes of its entries from `first` to before `end`."""
+        start, stop, base, indexes = self.count_before(first), self.count_before(end), self.base, self.indexes
+        return (
+            range(base + start, base + stop) if indexes is None else [base + indexes[at] for at in range(start, stop)]
+        )
 
     def cut_at(self, index: int) -> None:
         """Remove the entries from `index` on, because later files have the ones that replaced them."""
@@ -199,10 +203,20 @@ def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: Col
     _, version, cluster, group, first, last, seed = _HEADER.unpack_from(data)
     check_format_version(path, len(MAGIC), version, known=FORMAT_VERSION)
     if (cluster, group) != (owner.cluster, owner.group):
-        raise CorruptData(path, len(MAGIC), "the file belongs to another cluster or group")
+        raise ForeignData(path, len(MAGIC), "the file belongs to another cluster or group")
     if (first, last) != (name.first, name.last):
         raise CorruptData(path, len(MAGIC), f"the file is for segments {first} to {last}")
     return int(seed)
+
+
+def load_seed(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) -> int:
+    """Like `load_cold_header`, for a segment too."""
+    if name.number:
+        return load_cold_header(file, path, owner, name)
+    header = load_header(file, path, cluster=owner.cluster, group=owner.group)
+    if header.sequence != name.first:
+        raise CorruptData(path, 0, f"the file is segment {header.sequence}")
+    return header.seed
 
 
 def scan_rewritten(file: ReadableFile, path: Path, name: ColdName, seed: int) -> ColdFile:
@@ -260,11 +274,11 @@ def write_sidecar(files: Files, owner: FileOwner, cold: ColdFile) -> None:
 
 
 def load_sidecar(
-    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, *, seed: int, size: int
+    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, *, seed: int | None, size: int
 ) -> ColdFile | None:
     """Return a cold file as its sidecar describes it, or None if there is no valid sidecar of this file.
 
-    `seed` and `size` are those of the file at `path`.
+    `seed` and `size` are those of the file at `path`. The seed is None if its header is damaged.
     """
     sidecar = path.with_name(path.name + SIDECAR_SUFFIX)
     if not files.exists(sidecar):
@@ -280,15 +294,15 @@ def load_sidecar(
     row_bytes = NUMBER_BYTES * (1 if consecutive else 2)
     if (
         (magic, version, *whose) != (SIDECAR_MAGIC, FORMAT_VERSION, owner.cluster, owner.group)
-        or (first, last, its_seed) != (name.first, name.last, seed)
-        or length > size
+        or (first, last) != (name.first, name.last)
+        or seed not in (None, its_seed)
         or end != _SIDECAR.size + entries * row_bytes
     ):
         return None
     numbers = column_from(NUMBERS, data[_SIDECAR.size : end])
     indexes = None if consecutive else numbers[entries:]
     cold = ColdFile(
-        path, name, seed, length, base, numbers[:entries], indexes, has_sidecar=True, allocated=size, weight=weight
+        path, name, its_seed, length, base, numbers[:entries], indexes, has_sidecar=True, allocated=size, weight=weight
     )
     cold.use_sidecar(files)
     return cold
@@ -297,13 +311,13 @@ def load_sidecar(
 # ---------------------------------------------------------------------- verifying
 
 
-def verify_records(files: ReadableFiles, cold: ColdFile, start: int, end: int) -> None:
-    """Read and verify the records between two offsets. Each must be the beginning of a record or the end of the file.
+def verify_records(files: ReadableFiles, cold: ColdFile) -> None:
+    """Read and verify all records of a file.
 
     Raises:
-        CorruptData: a record is damaged; the member must stop.
+        CorruptData: a record is damaged.
     """
     with contextlib.closing(files.open(cold.path)) as file:
-        sound = scan_records(file, seed=cold.seed, start=start, end=end, visit=lambda *_: None)
-    if sound != end:
+        sound = scan_records(file, seed=cold.seed, start=cold.name.first_record, end=cold.length, visit=lambda *_: None)
+    if sound != cold.length:
         raise CorruptData(cold.path, sound, "a record is damaged")

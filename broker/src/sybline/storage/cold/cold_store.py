@@ -9,17 +9,22 @@ out as jobs, one at a time: `run` in a thread, then `done` on the loop.
 from array import array
 from bisect import bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from sybline import limits
-from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, Needs, verify_records
-from sybline.storage.cold.rewrite import Rewrite, Thin, write_sidecar_if_room
+import structlog
+
+from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, Needs
+from sybline.storage.cold.rewrite import Rewrite, Thin, write_cold, write_sidecar_if_room
+from sybline.storage.damage import Damage
 from sybline.storage.files import Files
 from sybline.storage.identity import FileOwner
+from sybline.storage.log.records import Entry
 from sybline.storage.log.segment import Segment
 from sybline.util.binary import KEYS, NUMBERS
+
+log = structlog.get_logger(__name__)
 
 NO_END: Final = (1 << 64) - 1
 SegmentRanges = tuple[tuple[int, int], ...]
@@ -59,6 +64,12 @@ class ColdTier:
         if at < 0 or self.files[at].at(index) is None:
             return None
         return self.files[at]
+
+    def region(self, index: int, first_of_log: int) -> tuple[ColdFile | None, range]:
+        """Return the last file that begins at or before an entry, and the entries from there up to the next file."""
+        at = bisect_right(self.files, index, key=lambda file: file.base)
+        end = self.files[at].base if at < len(self.files) else first_of_log
+        return (self.files[at - 1], range(self.files[at - 1].base, end)) if at else (None, range(end))
 
     def add(self, file: ColdFile) -> None:
         """Add a file after the others."""
@@ -141,15 +152,6 @@ class TierPlan:
     needed: SegmentRanges
 
 
-@dataclass(slots=True)
-class ScrubPosition:
-    """The progress of the current scrub, which re-reads and verifies all cold files."""
-
-    file: ColdFile | None = None
-    offset: int = 0
-    left: list[ColdFile] = field(default_factory=list)  # files still to be read, the next one last
-
-
 class ColdStore:
     """The cold files of a generation, and the work on them."""
 
@@ -165,6 +167,7 @@ class ColdStore:
         is_pinned: Callable[[str], bool],
         forget: Callable[[Path], None],
         leftovers: Leftovers,
+        damage: Damage,
     ) -> None:
         """`is_pinned` says whether an open snapshot needs a file. `forget` closes a file that is about to be removed.
 
@@ -174,15 +177,16 @@ class ColdStore:
         self._files = files
         self._path = path
         self._owner = owner
-        self._segment_bytes = segment_bytes
+        self.segment_bytes = segment_bytes
         self._compress = compress
         self._is_pinned = is_pinned
         self._forget = forget
         self._leftovers = leftovers
+        self._damage = damage
         self._to_remove = [file.path for file in cold if not file.offsets]
         self._next_number = 1 + max((file.name.number for file in cold), default=0)
-        self._is_full = False  # the last rewrite or sidecar found no space; the next checkpoint allows another try
-        self._scrub = ScrubPosition()
+        self._is_full = False  # the last rewrite or sidecar failed; the next checkpoint allows another try
+        self.is_repairing = False  # A repair is choosing and replacing files, so compaction waits.
         self.rewrites = 0  # number of finished rewrites
 
     # ------------------------------------------------------------------ with a checkpoint
@@ -241,12 +245,14 @@ class ColdStore:
                     self._files.remove(each)
 
     def _sidecar(self) -> Work | None:
-        missing = next((file for file in self.tier if not file.has_sidecar), None)
+        missing = next((file for file in self.tier if not file.has_sidecar and not self.is_damaged(file)), None)
         if missing is None or self._is_full:
             return None
 
         def done() -> None:
             self._is_full = not missing.has_sidecar
+            if self._is_full:
+                log.warning("compaction_postponed", reason="the disk is full")
 
         return Work(lambda: write_sidecar_if_room(self._files, self._owner, missing), done)
 
@@ -262,7 +268,7 @@ class ColdStore:
 
     def has_rewrites(self, checkpoint_index: int) -> bool:
         """Return whether files should be rewritten now."""
-        return not self._is_full and next(self._groups(checkpoint_index), None) is not None
+        return not (self._is_full or self.is_repairing) and next(self._groups(checkpoint_index), None) is not None
 
     def _groups(self, checkpoint_index: int) -> Iterator[list[ColdFile]]:
         """Yield adjacent files that are worth rewriting as one."""
@@ -284,12 +290,15 @@ class ColdStore:
             and needs.as_of <= checkpoint_index
             and not needs.is_counted_only
             and not self._is_pinned(file.path.name)
+            and not self.is_damaged(file)
+            # Joining the files around a hole would take the names that its repair needs.
+            and not any(each.start <= file.base <= each.stop for each in self._damage.holes)
         )
 
     def _fits(self, group: list[ColdFile], file: ColdFile) -> bool:
         together = sum(needs.record_bytes for each in (*group, file) if (needs := each.needs))
         span = file.next_index - group[0].base
-        return together <= self._segment_bytes and span < INDEX_SPAN_MAX
+        return together <= self.segment_bytes and span < INDEX_SPAN_MAX
 
     def _is_worth(self, group: list[ColdFile]) -> bool:
         """Return whether a rewrite saves something.
@@ -302,12 +311,15 @@ class ColdStore:
 
     def is_movable(self, file: ColdFile, record_bytes: int) -> bool:
         """Return whether a file may be rewritten when `record_bytes` of it are needed. Only then are its runs kept."""
-        is_small = file.allocated <= self._segment_bytes * SMALL_SHARE
+        is_small = file.allocated <= self.segment_bytes * SMALL_SHARE
         return is_small or record_bytes < file.weight * REWRITE_SHARE
 
     def _rewritten(self, rewrite: Rewrite) -> None:
         result = rewrite.result
+        if rewrite.damage is not None:
+            self._damage.report(rewrite.damage)
         if result is None:
+            log.warning("compaction_postponed", reason="a file is damaged" if rewrite.damage else "the disk is full")
             self._is_full = True
             return
         self.rewrites += 1
@@ -335,30 +347,47 @@ class ColdStore:
                 found += file.allocated - needs.record_bytes
         return found
 
-    # ------------------------------------------------------------------ scrubbing
+    # ------------------------------------------------------------------ repairs
 
-    def next_scrub(self) -> Work | None:
-        """Return the next scrub job, or None if the round is finished.
+    def is_damaged(self, file: ColdFile) -> bool:
+        """Return whether a file or its sidecar waits for a repair."""
+        damaged = self._damage.files
+        return bool(damaged) and (file.path in damaged or file.sidecar_path in damaged)
 
-        If a record is damaged, `run` raises CorruptData.
-        """
-        place = self._scrub
-        while place.file is None or place.file not in self.tier.files:
-            if not place.left:
-                place.file = None
-                return None
-            place.file = place.left.pop()
-            place.offset = place.file.first_record
-        file, start = place.file, place.offset
-        end = file.record_after(start + limits.SCRUB_STEP_BYTES)
-        place.offset = end
-        if end == file.length:
-            place.file = None
-        return Work(lambda: verify_records(self._files, file, start, end), _nothing)
+    @property
+    def is_tidy(self) -> bool:
+        """Return whether the removal of replaced files has begun, and the new ones have their sidecars."""
+        return not self._to_remove and (
+            self._is_full or all(file.has_sidecar or self.is_damaged(file) for file in self.tier)
+        )
 
-    def begin_scrub(self) -> None:
-        """Begin a scrub of all current files."""
-        self._scrub = ScrubPosition(left=list(reversed(self.tier.files)))
+    def choose_target(self, index: int, first_segment_of_log: int) -> ColdFile | ColdName:
+        """Return the file that takes a fetched entry, or the name of a new one between two files."""
+        files = self.tier.files
+        at = bisect_right(files, index, key=lambda file: file.base)
+        before = files[at - 1] if at else None
+        free = before.name.last + 1 if before else 1
+        is_free = free < (files[at].name.first if at < len(files) else first_segment_of_log)
+        if before is None:
+            return ColdName(free, free) if is_free else files[at]
+        is_full = before.length >= self.segment_bytes or index - before.base >= INDEX_SPAN_MAX // 2
+        return ColdName(free, free) if is_free and is_full and index >= before.next_index else before
+
+    def prepare_repaired(self, name: ColdName, entries: Iterable[Entry]) -> Callable[[], ColdFile]:
+        """Return the job that writes a new file for these segments. `use_repaired` takes its result."""
+        name, seed = ColdName(name.first, name.last, self._next_number), self._files.random32()
+        self._next_number += 1
+        return lambda: write_cold(self._files, self._path, self._owner, name, seed, entries, compress=self._compress)
+
+    def use_repaired(self, new: ColdFile, old: ColdFile | None) -> None:
+        """Read from a repaired file from now on."""
+        if old is not None:
+            self.tier.remove([old])
+            self._remove_later(old.path)
+        if new.offsets:
+            self.tier.replace([], new)
+        else:
+            self._remove_later(new.path)
 
 
 def _is_mostly_dead(file: ColdFile) -> bool:

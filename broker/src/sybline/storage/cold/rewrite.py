@@ -1,4 +1,4 @@
-"""Rewriting adjacent cold files as one file that has only the needed messages.
+"""Writes a new cold file: adjacent files with only their needed messages, or a repaired file.
 
 This runs in a thread. It removes nothing, so after a crash the old files are unchanged, until the new file has its name
 durably. The needed messages are passed in, because the loop may change `ColdFile.needs` meanwhile.
@@ -35,7 +35,7 @@ Thin = Callable[[bytes, _Runs], bytes | None]
 
 @dataclass(slots=True)
 class Rewrite:
-    """One rewrite. `result` is set when the new file is durable. It stays None if the disk was full."""
+    """One compaction. `result` is set when the new file is durable. It stays None after damage or on a full disk."""
 
     name: ColdName
     seed: int
@@ -43,53 +43,33 @@ class Rewrite:
     thin: Thin
     compress: bool
     result: ColdFile | None = None
+    damage: CorruptData | None = None
 
     def run(self, files: Files, path: Path, owner: FileOwner) -> None:
-        """Write the new file, read it back, rename it, and write its sidecar. `path` is the directory.
+        """Write the new file and its sidecar. `path` is the directory.
 
         Raises:
-            CorruptData: an old file is damaged; the member must stop.
-            OSError: the disk failed. A full disk raises nothing, and changes nothing.
+            CorruptData, OSError: the disk failed. A full disk raises nothing, and changes nothing.
         """
-        target = path / str(self.name)
-        temporary = path / f"{self.name}.tmp"
         try:
-            written = self._write(files, temporary, owner)
+            written = write_cold(files, path, owner, self.name, self.seed, self._entries(files), compress=self.compress)
+        except CorruptData as error:
+            if error.is_failed_write:
+                raise
+            self.damage = error
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
-            if files.exists(temporary):
-                files.remove(temporary)
-            return
-        files.rename(temporary, target)
-        files.sync_directory(path)
-        written.path = target
-        written.weight = sum(needs.record_bytes for _, needs in self.sources)
-        write_sidecar_if_room(files, owner, written)
-        self.result = written
-
-    def _write(self, files: Files, temporary: Path, owner: FileOwner) -> ColdFile:
-        packer = Packer() if self.compress else None
-        with contextlib.closing(files.create(temporary)) as file:
-            file.write_at(0, [encode_cold_header(owner, self.name, self.seed)])
-            parts: list[bytes] = []
-            at = size = COLD_HEADER_BYTES
-            for entry in self._entries(files):
-                packed = packer.pack(entry.payload) if packer is not None else None
-                record = encode_entry(self.seed, entry, packed)
-                parts += record
-                size += sum(map(len, record))
-                if size - at >= WRITE_BYTES:
-                    at = _flush(file, at, parts)
-            _flush(file, at, parts)
-            file.sync()
-            return scan_rewritten(file, temporary, self.name, self.seed)
+        else:
+            written.weight = sum(needs.record_bytes for _, needs in self.sources)
+            write_sidecar_if_room(files, owner, written)
+            self.result = written
 
     def _entries(self, files: Files) -> Iterator[Entry]:
         """Yield the needed entries with their needed bodies."""
         with contextlib.closing(SegmentReader(files)) as reader:
             for source, needs in self.sources:
-                for index, runs in _by_entry(needs):
+                for index, runs in by_entry(needs.positions, needs.counts):
                     if source.at(index) is None:
                         raise CorruptData(source.path, 0, f"entry {index} is missing, a queue needs it")
                     entry = reader.entry(source, index)
@@ -99,9 +79,46 @@ class Rewrite:
                     yield Entry(index, entry.term, entry.kind, payload)
 
 
-def _by_entry(needs: Needs) -> Iterator[tuple[int, list[tuple[int, int]]]]:
+def write_cold(
+    files: Files, path: Path, owner: FileOwner, name: ColdName, seed: int, entries: Iterable[Entry], *, compress: bool
+) -> ColdFile:
+    """Write a cold file into the directory `path`, read it back, and give it its name durably.
+
+    Raises:
+        CorruptData, OSError: the file did not get its name.
+    """
+    temporary = path / f"{name}.tmp"
+    try:
+        with contextlib.closing(files.create(temporary)) as file:
+            file.write_at(0, [encode_cold_header(owner, name, seed)])
+            _write_entries(file, seed, entries, Packer() if compress else None)
+            file.sync()
+            written = scan_rewritten(file, temporary, name, seed)
+    except (CorruptData, OSError):
+        if files.exists(temporary):
+            files.remove(temporary)
+        raise
+    written.path = path / str(name)
+    files.rename(temporary, written.path)
+    files.sync_directory(path)
+    return written
+
+
+def _write_entries(file: File, seed: int, entries: Iterable[Entry], packer: Packer | None) -> None:
+    parts: list[bytes] = []
+    at = size = COLD_HEADER_BYTES
+    for entry in entries:
+        record = encode_entry(seed, entry, packer.pack(entry.payload) if packer is not None else None)
+        parts += record
+        size += sum(map(len, record))
+        if size - at >= WRITE_BYTES:
+            at = _flush(file, at, parts)
+    _flush(file, at, parts)
+
+
+def by_entry(positions: Iterable[int], counts: Iterable[int]) -> Iterator[tuple[int, list[tuple[int, int]]]]:
     """Yield the index of each needed entry, with the numbers and counts of its needed messages."""
-    runs = zip(needs.positions, needs.counts, strict=True)
+    runs = zip(positions, counts, strict=True)
     for index, group in groupby(runs, lambda run: run[0] // limits.BATCH_MESSAGES_MAX):
         yield index, [(position % limits.BATCH_MESSAGES_MAX, count) for position, count in group]
 

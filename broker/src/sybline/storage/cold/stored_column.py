@@ -11,7 +11,7 @@ from typing import Final
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.storage.errors import CorruptData
+from sybline.storage.errors import CorruptData, reading
 from sybline.storage.files import ReadableFiles
 from sybline.util.binary import NUMBERS, column_bytes, column_from
 
@@ -40,7 +40,7 @@ class StoredColumn:
         """Return the number at a position, or the last one for -1.
 
         Raises:
-            CorruptData, OSError: the file was damaged after it was loaded.
+            CorruptData: the file was damaged after it was loaded.
         """
         if not -1 <= at < self._length:
             raise IndexError(at)
@@ -55,12 +55,10 @@ class StoredColumn:
         """Read and verify one block."""
         first = number * BLOCK_NUMBERS
         offset = self._offset + first * NUMBER_BYTES
-        with contextlib.closing(self._files.open(self._path)) as file:
+        with reading(self._path), contextlib.closing(self._files.open(self._path)) as file:
             data = file.read_at(offset, min(BLOCK_NUMBERS, self._stored - first) * NUMBER_BYTES)
         if crc32(data) != self._checksums[number]:
-            raise CorruptData(
-                self._path, offset, "the index is damaged", "Check the disk. A restart rebuilds the file."
-            )
+            raise CorruptData(self._path, offset, "the index is damaged")
         return column_from(NUMBERS, data)
 
 

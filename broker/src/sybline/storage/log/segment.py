@@ -10,7 +10,7 @@ from pathlib import Path
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.storage.errors import CorruptData, check_format_version
+from sybline.storage.errors import CorruptData, ForeignData, check_format_version
 from sybline.storage.files import ReadableFile, number_in
 
 MAGIC = b"SYBLLOG\n"
@@ -111,7 +111,7 @@ def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -
     check_format_version(path, len(MAGIC), version, known=FORMAT_VERSION)
     header = SegmentHeader(*fields)
     if (header.cluster, header.group) != (cluster, group):
-        raise CorruptData(path, len(MAGIC), "the segment belongs to another cluster or group")
+        raise ForeignData(path, len(MAGIC), "the segment belongs to another cluster or group")
     return header
 
 

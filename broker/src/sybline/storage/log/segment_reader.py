@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
-from sybline.storage.errors import CorruptData, LogRangeError
-from sybline.storage.files import File, Files
+from sybline.storage.errors import CorruptData, LogRangeError, reading
+from sybline.storage.files import Files, ReadableFile, ReadableFiles
 from sybline.storage.log.records import RECORD_BYTES, Entry, decode_entry, payload_bytes_at
 from sybline.storage.log.segment import Segment
 
@@ -102,9 +102,9 @@ def span_of(segment: RecordFile, index: int) -> Span:
 class SegmentReader:
     """Reads entries, and keeps a limited number of files open."""
 
-    def __init__(self, files: Files) -> None:
+    def __init__(self, files: ReadableFiles) -> None:
         self._files = files
-        self._open: OrderedDict[Path, File] = OrderedDict()
+        self._open: OrderedDict[Path, ReadableFile] = OrderedDict()
 
     def entry(self, segment: RecordFile, index: int) -> Entry:
         """Return an entry. The file must have it.
@@ -113,7 +113,7 @@ class SegmentReader:
             CorruptData: the record is damaged.
         """
         _, offset, end = span_of(segment, index)
-        data = self._file(segment.path).read_at(offset, min(end - offset, GUESS_BYTES))
+        data = self._read(segment.path, offset, min(end - offset, GUESS_BYTES))
         return self._decode(segment, index, data, 0, offset)
 
     def record_end(self, segment: Segment, index: int) -> int:
@@ -127,7 +127,6 @@ class SegmentReader:
         Raises:
             CorruptData: a record is damaged.
         """
-        file = self._file(segment.path)
         window, start = b"", 0
         for index in range(first, last + 1):
             offset = segment.offsets[index - segment.base]
@@ -136,20 +135,27 @@ class SegmentReader:
                 at + RECORD_BYTES + payload_bytes_at(window, at) > len(window)
             ):
                 size = min(WINDOW_BYTES, segment.length - offset)
-                window, start, at = file.read_at(offset, size), offset, 0
+                window, start, at = self._read(segment.path, offset, size), offset, 0
             yield self._decode(segment, index, window, at, offset)
 
     def _decode(self, segment: RecordFile, index: int, data: bytes, at: int, offset: int) -> Entry:
         entry = decode_entry(data, at, segment.seed)
         if entry is None and at + RECORD_BYTES <= len(data):
             size = min(RECORD_BYTES + payload_bytes_at(data, at), segment.length - offset)
-            data = self._file(segment.path).read_at(offset, size)
+            data = self._read(segment.path, offset, size)
             entry = decode_entry(data, 0, segment.seed)
         if entry is None or entry.index != index:
             raise CorruptData(segment.path, offset, f"the record of entry {index} is damaged")
         return entry
 
-    def _file(self, path: Path) -> File:
+    def _read(self, path: Path, offset: int, size: int) -> bytes:
+        try:
+            return self._file(path).read_at(offset, size)
+        except OSError:
+            with reading(path):  # It is not around the read, where it would cost time for each message.
+                raise
+
+    def _file(self, path: Path) -> ReadableFile:
         file = self._open.get(path)
         if file is None:
             file = self._open[path] = self._files.open(path)

@@ -204,7 +204,7 @@ class SegmentedLog(ABC):
 
         Raises:
             LogRangeError: the index is outside `first` to `last`.
-            CorruptData: the record on disk is damaged; the member must stop.
+            CorruptData: the record on disk is damaged.
         """
         entry = self._recent.get(index)
         if entry is not None:
@@ -302,15 +302,18 @@ class SegmentedLog(ABC):
 
     # ------------------------------------------------------------------ making it durable
 
-    def begin_sync(self) -> SyncBatch | None:
-        """Return the next batch to write, or None if nothing is pending or another write is in progress."""
+    def begin_sync(self, *, starts: bool = False) -> SyncBatch | None:
+        """Return the next batch to write, or None if nothing is pending or another write is in progress.
+
+        With `starts`, it starts a segment even if the tail has room.
+        """
         if self._batch is not None or not self._pending:
             return None
         records, self._pending = self._pending, []
         size = RECORD_BYTES + self.pending_bytes
         self.pending_bytes = 0
         tail = self._index.tail
-        starts = tail.length > HEADER_BYTES and tail.length + size > tail.header.allocated and self._writer.has_reserve
+        starts |= tail.length > HEADER_BYTES and tail.length + size > tail.header.allocated and self._writer.has_reserve
         if starts:
             tail = self._next_segment()
         batch = SyncBatch(records, tail, tail.length, starts, self.last, min(self.committed, self.durable))
@@ -404,6 +407,24 @@ class SegmentedLog(ABC):
             self.end_sync(batch)
 
     # ------------------------------------------------------------------ whole segments
+
+    def _repeat_in_new_segment(self, entries: Sequence[Entry]) -> None:
+        """Write the last entries of the log again, durably, as the first ones of a new segment.
+
+        This is atomic, because a segment gets its name after its first write is synced.
+
+        Raises:
+            OSError: as `run_sync`. On a full disk, nothing has changed.
+        """
+        self.sync()
+        if not self._writer.has_reserve:
+            raise OSError(errno.ENOSPC, "there is no room for a new segment")
+        first = entries[0].index
+        self._index.truncate_from(first)
+        self._pending = [Truncation(first, self.term(first - 1)), *entries]
+        self.pending_bytes = sum(map(record_bytes, self._pending))
+        self.begin_sync(starts=True)
+        self.sync()
 
     def _leading(self, floor: int) -> list[Segment]:
         """Return the segments at the beginning of the log that have only entries below `floor`.

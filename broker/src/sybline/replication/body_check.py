@@ -1,0 +1,77 @@
+"""Checks that every message body that the state needs exists (ADR-0034). Checksums cannot show what is not there.
+
+The log has no gaps, so only the cold entries are checked. The check works in slices, and between two of them the state
+and the files may change.
+"""
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.replication.interface import BodyRuns, ReplicatedState
+from sybline.storage.cold.cold_file import ColdFile
+from sybline.storage.cold.cold_store import ColdTier
+from sybline.storage.cold.rewrite import by_entry
+from sybline.storage.log.segment_reader import SegmentReader
+
+PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
+Bodies = dict[int, BodyRuns]  # By the index of their entry, in order.
+
+
+class Slice(NamedTuple):
+    """Needed bodies, and the only file that can have them."""
+
+    file: ColdFile | None
+    needed: Bodies
+
+
+def list_needed(state: ReplicatedState, entries: range) -> Iterator[Bodies]:
+    """Yield the needed bodies of these entries, in slices.
+
+    Raises:
+        DataDamaged: the index of a stream cannot be read.
+    """
+    position, end = entries.start * PER_ENTRY, entries.stop * PER_ENTRY
+    while position < end:
+        live = state.live_bodies(position, end, limits.SURVEY_RUNS)
+        position = live.end
+        yield dict(by_entry(live.positions, live.counts))
+
+
+def list_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Iterator[Slice]:
+    """Like `list_needed`, for cold entries. It skips the segments that were never rewritten, which have no gaps."""
+    position = entries.start * PER_ENTRY
+    while position < entries.stop * PER_ENTRY:
+        file, region = tier.region(position // PER_ENTRY, entries.stop)
+        if file is not None and file.indexes is None:
+            position = max(position, file.next_index * PER_ENTRY)
+        if position < (end := min(region.stop, entries.stop) * PER_ENTRY):
+            live = state.live_bodies(position, end, limits.SURVEY_RUNS)
+            position = live.end
+            yield Slice(file, dict(by_entry(live.positions, live.counts)))
+
+
+def find_missing(state: ReplicatedState, part: Slice, reader: SegmentReader | None = None) -> Bodies:
+    """Return the needed bodies that a file lacks. Any thread may call this.
+
+    Without `reader` it uses only the file's index, and does not notice an entry that compaction has thinned too much.
+
+    Raises:
+        CorruptData: the sidecar or a record is damaged.
+    """
+    file, needed = part
+    if file is None or not needed:
+        return needed
+    stored = set(file.entries_between(min(needed), max(needed) + 1))
+    missing: Bodies = {}
+    for index, runs in needed.items():
+        if index not in stored:
+            missing[index] = runs
+        elif reader and file.name.number and (lacking := state.lacking(reader.entry(file, index).payload, runs)):
+            missing[index] = lacking
+    return missing
+
+
+def count_messages(bodies: Bodies) -> int:
+    """Return how many bodies these are."""
+    return sum(count for runs in bodies.values() for _, count in runs)

@@ -1,0 +1,46 @@
+"""Runs the check of `body_check.py` on files that no member is using: a stopped member's, or a backup."""
+
+import contextlib
+from pathlib import Path
+
+from sybline.replication.body_check import count_messages, find_missing, list_slices
+from sybline.replication.calls.machine_state import MachineState
+from sybline.replication.counters import Counters
+from sybline.state_machine.machine import StateMachine
+from sybline.storage.checkpoints.checkpoint_store import load_saved
+from sybline.storage.cold.cold_store import ColdTier
+from sybline.storage.errors import REPAIR_ADVICE, CorruptData
+from sybline.storage.files import ReadableFiles
+from sybline.storage.generation import Recovered
+from sybline.storage.identity import FileOwner
+from sybline.storage.log.segment_reader import SegmentReader
+
+
+def check_stored_bodies(
+    files: ReadableFiles, path: Path, owner: FileOwner, recovered: Recovered, *, reads_entries: bool
+) -> None:
+    """Check that a generation has every body that its checkpoint needs. This loads the state into memory.
+
+    Raises:
+        CorruptData: bodies are missing, or a file is damaged.
+        FailStop: this version cannot read the state.
+    """
+    if not recovered.checkpoint.index:
+        return
+    tier = ColdTier(file for file in recovered.cold if file.offsets)
+    first = last = messages = 0
+    with (
+        contextlib.closing(load_saved(files, path, owner, recovered.checkpoint.index)) as saved,
+        contextlib.closing(SegmentReader(files)) as reader,
+    ):
+        state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=saved.page)
+        state.restore(saved)
+        if pages := state.missing_pages(saved.pages):
+            reason = f"the index of {sum(each.messages for each in pages):,} messages of streams is missing"
+            raise CorruptData(path, 0, reason, REPAIR_ADVICE)
+        for part in list_slices(state, tier, range(1, recovered.index.first)):
+            if missing := find_missing(state, part, reader if reads_entries else None):
+                first, last, messages = first or min(missing), max(missing), messages + count_messages(missing)
+    if messages:
+        reason = f"the bodies of {messages:,} messages are missing, between entries {first} and {last}"
+        raise CorruptData(path, 0, reason, REPAIR_ADVICE)

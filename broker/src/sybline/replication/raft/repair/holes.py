@@ -1,0 +1,110 @@
+"""Fills the holes of cold files with the peers' entries. Each repaired file is a new one, with every intact record."""
+
+import contextlib
+from functools import partial
+from typing import Final
+
+from sybline import limits
+from sybline.replication.body_check import PER_ENTRY, Bodies, Slice, find_missing, list_needed
+from sybline.replication.interface import ReplicatedState
+from sybline.replication.raft.repair.peer_copies import PeerCopies
+from sybline.replication.raft.repair.routine import Steps, in_thread
+from sybline.storage.cold.cold_file import ColdFile
+from sybline.storage.cold.salvage import TolerantFiles, find_intact, merge_entries
+from sybline.storage.journal import Entry, Journal
+from sybline.storage.log.log_index import ENTRY_COST_BYTES
+from sybline.storage.log.segment_reader import SegmentReader
+
+FETCHED_BYTES_MAX: Final = 16 * limits.MIB  # With more in memory, they are written before the repair goes on.
+UNFILLED_RANGES_MAX: Final = 2_000  # Further ones are listed once these are repaired or discarded.
+
+
+class HoleFiller:
+    """One attempt at the holes of a generation. Compaction must wait meanwhile."""
+
+    def __init__(self, journal: Journal, state: ReplicatedState, copies: PeerCopies) -> None:
+        self._journal = journal
+        self._state = state
+        self._copies = copies
+        self._files = TolerantFiles(journal.directory.files)
+        self.unfilled: list[tuple[int, int]] = []  # Ranges of positions. No peer has sent any needed body in them.
+        self._failures = 0
+
+    def fill(self, hole: range) -> Steps[bool]:
+        """Repair the files of these entries, and return whether they have all needed bodies now.
+
+        Raises:
+            CorruptData, DataDamaged, OSError: further damage or a full disk has interrupted it.
+        """
+        journal, first, failures = self._journal, hole.start, self._failures
+        while first < hole.stop:
+            file, region = journal.cold.tier.region(first, journal.first)
+            intact = None if file is None else (yield from self._find_intact(file))
+            fetched, first = yield from self._fetch_missing(intact, range(first, min(region.stop, hole.stop)))
+            if fetched:
+                yield from self._store(fetched, intact)
+            # A damaged file is kept as evidence while nothing can replace its bad records.
+            if file and self._failures == failures and journal.cold.is_damaged(file) and journal.uses(file.path):
+                yield from self._rewrite(file, intact, {})
+        return self._failures == failures
+
+    def _find_intact(self, file: ColdFile) -> Steps[ColdFile]:
+        journal, within = self._journal, range(file.base, file.next_index)
+        intact = yield from in_thread(partial(find_intact, self._files, file, within, journal.checkpoints.newest))
+        file.needs = None  # A survey from before the damage would make compaction look for the missing bodies.
+        if (
+            file.sidecar_path in journal.damage.files and intact.offsets
+        ):  # Readers and peers need not wait for the rest.
+            file.base, file.offsets, file.indexes = intact.base, intact.offsets, intact.indexes
+        return intact
+
+    def _fetch_missing(self, intact: ColdFile | None, entries: range) -> Steps[tuple[dict[int, Entry], int]]:
+        """Return the fetched entries, and the entry with which to go on."""
+        fetched: dict[int, Entry] = {}
+        size, size_max = 0, min(FETCHED_BYTES_MAX, self._journal.cold.segment_bytes)
+        for needed in list_needed(self._state, entries):
+            with contextlib.closing(SegmentReader(self._files)) as reader:
+                missing = yield from in_thread(partial(find_missing, self._state, Slice(intact, needed), reader))
+            wanted = {index: needed[index] for index in missing}
+            while wanted and size < size_max:
+                for index, entry in (yield from self._copies.fetch_entries(wanted)).items():
+                    del wanted[index]
+                    if entry is not None:
+                        fetched[index], size = entry, size + len(entry.payload) + ENTRY_COST_BYTES
+                        del missing[index]
+            end = min(wanted, default=entries.stop)
+            self._note_unfilled(needed, {index: runs for index, runs in missing.items() if index < end})
+            if wanted:
+                return fetched, end
+        return fetched, entries.stop
+
+    def _note_unfilled(self, needed: Bodies, missing: Bodies) -> None:
+        """Join the missing bodies into ranges that contain no intact one."""
+        self._failures += len(missing)
+        continues = False  # The previous needed body is missing too.
+        for index, runs in needed.items():
+            is_whole = missing.get(index) == runs
+            for number, count in missing.get(index, ()):
+                position = index * PER_ENTRY + number
+                start = self.unfilled.pop()[0] if continues and is_whole else position
+                if len(self.unfilled) >= UNFILLED_RANGES_MAX:
+                    return
+                self.unfilled.append((start, position + count))
+                continues = is_whole
+            continues = is_whole
+
+    def _store(self, fetched: dict[int, Entry], intact: ColdFile | None) -> Steps[None]:
+        store = self._journal.cold
+        target = store.choose_target(min(fetched), self._journal.first_segment)
+        if isinstance(target, ColdFile):
+            if intact is None or intact.path != target.path:
+                intact = yield from self._find_intact(target)
+            yield from self._rewrite(target, intact, fetched)
+        else:
+            write = store.prepare_repaired(target, merge_entries(self._files, None, fetched))
+            store.use_repaired((yield from in_thread(write)), None)
+
+    def _rewrite(self, file: ColdFile, intact: ColdFile | None, fetched: dict[int, Entry]) -> Steps[None]:
+        store = self._journal.cold
+        write = store.prepare_repaired(file.name, merge_entries(self._files, intact, fetched))
+        store.use_repaired((yield from in_thread(write)), file)

@@ -1,0 +1,115 @@
+"""Fetches entries and pages of stream indexes from the peers, and serves theirs. It needs no leader."""
+
+from collections.abc import Callable
+from typing import Final
+
+from sybline import limits
+from sybline.replication.body_check import Bodies
+from sybline.replication.interface import ReplicatedState
+from sybline.replication.raft.core import RaftCore
+from sybline.replication.raft.messages import RepairReply, RepairRequest
+from sybline.replication.raft.repair.routine import Steps, wait
+from sybline.state_machine.streams.segments import IndexPage
+from sybline.storage.journal import COMMAND, Entry
+
+ENTRIES_PER_REQUEST: Final = 256  # The peer reads them on its event loop.
+RESPONSE_S: Final = 5.0
+
+
+class PeerCopies:
+    """One request is in flight at a time."""
+
+    def __init__(self, core: RaftCore, state: ReplicatedState, supports_repairs: Callable[[int], bool]) -> None:
+        self._core = core
+        self._state = state
+        self._supports_repairs = supports_repairs
+        self.connected: set[int] = set()
+        self._request = core.clock.wall_ms()  # So that no response to an earlier process fits.
+        self._reply: RepairReply | None = None
+        self.received_bytes = 0
+        self.begin_round()
+
+    def begin_round(self) -> None:
+        """Forget what the peers have responded."""
+        self._silent: set[int] = set()  # They are not asked again in this round.
+        self.undecided: set[int] = set()  # The voters that may have a copy, although they have sent none.
+        self.unsent_pages: set[IndexPage] = set()
+        self.newest_commit = 0  # A peer that is this far ahead may have deleted what this member still needs.
+
+    # --- fetching ---
+    def fetch_entries(self, needed: Bodies) -> Steps[dict[int, Entry | None]]:
+        """Return the first of these entries, at least one. An entry is None if no peer has all its needed bodies."""
+        found: dict[int, Entry | None] = dict.fromkeys(list(needed)[:ENTRIES_PER_REQUEST])
+        for peer in self._peers():
+            wanted = tuple(index for index, entry in found.items() if entry is None)
+            if wanted and (reply := (yield from self._ask(peer, indexes=wanted))) is not None:
+                for index, copy in zip(wanted, reply.entries, strict=False):
+                    entry = None if copy is None else Entry(index, copy[0], COMMAND, copy[1])
+                    if (
+                        entry
+                        and self._is_in_history(entry, reply)
+                        and not self._state.lacking(entry.payload, needed[index])
+                    ):
+                        found[index] = entry
+                for index in wanted[max(1, len(reply.entries)) :]:  # They did not fit into the response.
+                    del found[index]
+        return found
+
+    def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
+        """A peer may still have an entry that a later leader has replaced."""
+        is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
+        return entry.index <= reply.committed if is_known is None else is_known
+
+    def fetch_page(self, page: IndexPage) -> Steps[bytes]:
+        """Return a page of a stream's index, or b"" if no peer has it."""
+        for peer in self._peers():
+            if (reply := (yield from self._ask(peer, page=page))) is not None and reply.page:
+                return reply.page
+        self.unsent_pages.add(page)
+        return b""
+
+    def _peers(self) -> list[int]:
+        """Return the other members, the leader last because it has the most work."""
+        return sorted(self._core.others, key=lambda peer: peer == self._core.leader)
+
+    def _ask(
+        self, peer: int, *, indexes: tuple[int, ...] = (), page: IndexPage | None = None
+    ) -> Steps[RepairReply | None]:
+        core = self._core
+        self._request, self._reply = self._request + 1, None
+        if peer in self.connected and peer not in self._silent and self._supports_repairs(peer):
+            core.post(peer, RepairRequest(self._request, indexes, page))
+            if not (yield from wait(core, RESPONSE_S, lambda: self._reply or peer not in self.connected)):
+                self._silent.add(peer)
+        return self._take_reply(peer)
+
+    def _take_reply(self, peer: int) -> RepairReply | None:
+        reply, self._reply = self._reply, None
+        if (reply is None or not reply.is_final) and peer in self._core.voters:
+            self.undecided.add(peer)
+        if reply is not None:
+            self.newest_commit = max(self.newest_commit, reply.committed)
+            self.received_bytes += len(reply.page) + sum(len(each[1]) for each in reply.entries if each)
+        return reply
+
+    def on_message(self, peer: int, message: RepairRequest | RepairReply) -> None:
+        """Serve a request, or take a response unless it comes too late."""
+        if isinstance(message, RepairRequest):
+            self._serve(peer, message)
+        elif message.request == self._request:
+            self._reply = message
+
+    def _serve(self, peer: int, request: RepairRequest) -> None:
+        core, journal = self._core, self._core.journal
+        entries: list[tuple[int, bytes] | None] = []
+        size = 0
+        for index in request.indexes[:ENTRIES_PER_REQUEST]:
+            entry = journal.stored(index)
+            size += len(entry.payload) if entry else 0
+            if entries and size > limits.APPEND_BYTES_MAX:
+                break
+            entries.append((entry.term, entry.payload) if entry and entry.kind == COMMAND else None)
+        page = b"" if request.page is None else self._state.export_page(request.page)
+        # Its own repair may yet find intact records, and its replay may yet build the page.
+        is_final = journal.damage.examined == journal.damage.reports and core.applied_index >= journal.committed
+        core.post(peer, RepairReply(request.request, journal.committed, is_final, tuple(entries), page))

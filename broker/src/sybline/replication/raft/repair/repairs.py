@@ -1,0 +1,243 @@
+"""Repairs what `Journal.damage` lists, in rounds, until nothing is left.
+
+A round first reduces all damage to holes, with what is in memory. Then it fills those from the peers. Each step keeps
+what it has achieved, so a later round only needs to do the rest.
+"""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+
+import structlog
+
+from sybline import limits
+from sybline.errors import DataDamaged
+from sybline.replication.body_check import find_missing, list_slices
+from sybline.replication.interface import LostData, ReplicatedState
+from sybline.replication.raft.checkpointing import Checkpointing
+from sybline.replication.raft.core import RaftCore
+from sybline.replication.raft.repair.holes import HoleFiller
+from sybline.replication.raft.repair.peer_copies import PeerCopies
+from sybline.replication.raft.repair.routine import Routine, Steps, in_thread, next_turn, wait
+from sybline.replication.raft.repair.scrubber import Scrubber
+from sybline.state_machine.streams.segments import IndexPage
+from sybline.storage.checkpoints.checkpoint import checkpoint_name
+from sybline.storage.errors import CorruptData
+from sybline.storage.files import NO_SPACE
+from sybline.util.ranges import join_ranges
+
+log = structlog.get_logger(__name__)
+
+RETRY_S_MIN: Final = 0.25
+RETRY_S_MAX: Final = 60.0  # A round reads the damaged files. New findings and new connections end the pause early.
+CHECKPOINT_WAIT_S: Final = 60.0
+TIDY_WAIT_S: Final = 5.0  # A backup may pin a replaced file for longer.
+CATCH_UP_WAIT_S: Final = 1.0
+PAGES_PER_CHECKPOINT: Final = 256  # Fetched pages stay in memory until a checkpoint has them.
+
+
+class Repairs:
+    """The part of a Raft node that finds and repairs damage."""
+
+    def __init__(
+        self,
+        core: RaftCore,
+        state: ReplicatedState,
+        checkpointing: Checkpointing,
+        *,
+        supports_repairs: Callable[[int], bool],
+        scrub_interval_s: float,
+    ) -> None:
+        self._core = core
+        self._state = state
+        self._journal = core.journal
+        self._checkpointing = checkpointing
+        self.copies = PeerCopies(core, state, supports_repairs)
+        self.scrubber = Scrubber(core, state, scrub_interval_s)
+        self._routines = Routine(core, self._run), Routine(core, self.scrubber.run)
+        self.completed = 0
+        self.lost = LostData()
+        self._unfilled = LostData()  # What the last round could not fetch, although a copy may exist.
+
+    def step(self) -> None:
+        """Take the next step of the repair and of the scrub."""
+        for routine in self._routines:
+            routine.step()
+
+    def _run(self) -> Steps[None]:
+        damage, store, pause_s = self._journal.damage, self._journal.cold, RETRY_S_MIN
+        self.lost = LostData()
+        self._journal.keep_last_entry()
+        with self._attempt():
+            yield from self._audit()
+        while True:
+            while not damage.count and damage.is_audited:
+                pause_s = RETRY_S_MIN
+                yield None
+            reports, peers, store.is_repairing = damage.reports, set(self.copies.connected), True
+            yield from self.scrubber.save()  # This also waits for a compaction that has begun.
+            yield from self._make_round()
+            damage.examined, store.is_repairing = reports, False
+            yield from self.scrubber.save()
+            if damage.count or not damage.is_audited:
+                yield from self._pause(pause_s, reports, peers)
+                pause_s = min(2 * pause_s, RETRY_S_MAX)
+
+    def _pause(self, seconds: float, reports: int, peers: set[int]) -> Steps[None]:
+        """Wait until another round may achieve more."""
+        damage, core = self._journal.damage, self._core
+        log.warning(
+            "repair_incomplete",
+            files=[path.name for path in damage.files][:10],
+            lost_messages=self.lost.messages,
+            awaited_members=sorted(self.copies.undecided),
+            retry_s=seconds,
+        )
+        deadline_s = core.now_s() + seconds
+        while core.now_s() < deadline_s:
+            yield from wait(core, RETRY_S_MIN)
+            peers &= self.copies.connected
+            if damage.reports != reports or self.copies.connected != peers or self._needs_less():
+                return
+
+    def _needs_less(self) -> bool:
+        """Return whether messages without a copy were acked, purged or discarded since the last round."""
+        bodies, pages, *_ = self._unfilled
+        if pages:
+            return len(self._missing_pages()) < len(pages)
+        with self._attempt():
+            return bool(bodies) and not self._state.live_bodies(*bodies[0], 1).positions
+        return False
+
+    @contextlib.contextmanager
+    def _attempt(self) -> Iterator[None]:
+        """Leave a step to the next round if it meets further damage or a full disk."""
+        try:
+            yield
+        except CorruptData as error:
+            if error.is_failed_write:
+                raise
+            self._journal.damage.report(error)
+        except (DataDamaged, OSError) as error:
+            if isinstance(error, OSError) and error.errno not in NO_SPACE:
+                raise
+            log.warning("repair_step_failed", reason=str(error))
+
+    def _audit(self) -> Steps[None]:
+        """Find the holes that the indexes show. This reads no body, and is needed only once for a generation."""
+        journal = self._journal
+        if self._missing_pages():
+            journal.damage.report_missing_page()
+        for part in list_slices(self._state, journal.cold.tier, range(1, journal.first)):
+            if missing := find_missing(self._state, part):
+                journal.report_hole(min(missing))
+            yield from next_turn()
+        journal.damage.is_audited = True
+
+    def _missing_pages(self) -> list[IndexPage]:
+        return self._state.missing_pages(self._journal.checkpoints.stored_pages())
+
+    # --- one round ---
+    def _make_round(self) -> Steps[None]:
+        journal, damage = self._journal, self._journal.damage
+        self.copies.begin_round()
+        filler = HoleFiller(journal, self._state, self.copies)
+        for step in (self._rewrite_control_files, self._replace_hot_files, self._fetch_pages):
+            with self._attempt():
+                yield from step()
+        if not damage.is_audited:
+            with self._attempt():
+                yield from self._audit()
+        for file in filter(journal.cold.is_damaged, journal.cold.tier):
+            damage.add_hole(journal.cold.tier.region(file.base, journal.first)[1])
+        filled = []
+        for hole in list(damage.holes):
+            with self._attempt():
+                if (yield from filler.fill(hole)):
+                    filled.append(hole)
+        self._unfilled = LostData(join_ranges(filler.unfilled), tuple(self._missing_pages()))
+        with self._attempt():
+            yield from self._count_lost()
+        with self._attempt():
+            yield from self._complete(filled)
+
+    def _rewrite_control_files(self) -> Steps[None]:
+        journal = self._journal
+        for path, rewrite in journal.control_files().items():
+            if path in journal.damage.files:
+                with journal.limit_sync():  # On the loop, because a vote must not come in between.
+                    rewrite()
+                del journal.damage.files[path]
+                self._count_repairs(1, [path.name])
+                yield None
+
+    def _replace_hot_files(self) -> Steps[None]:
+        """Write a checkpoint that has no damaged page file, and that makes the damaged segments cold."""
+        journal, applied, checkpoints = self._journal, self._core.applied_index, self._journal.checkpoints
+        if journal.first <= applied < journal.intact_from:  # The log must keep the entry of the checkpoint.
+            with self._attempt():
+                entries = journal.slice(applied, journal.last, journal.cold.segment_bytes)
+                if entries[-1].index == journal.last:
+                    journal.leave_segment(entries)
+        for info in checkpoints.damaged_page_files():
+            checkpoints.intact[info.number] = yield from in_thread(partial(checkpoints.find_intact, info))
+        if 0 < journal.intact_from <= applied or checkpoints.intact:
+            yield from self._write_checkpoint()
+
+    def _fetch_pages(self) -> Steps[None]:
+        fetched = 0
+        for page in self._missing_pages():
+            self._journal.damage.report_missing_page()
+            if data := (yield from self.copies.fetch_page(page)):
+                self._state.import_page(page, data)
+                if (fetched := fetched + 1) % PAGES_PER_CHECKPOINT == 0:
+                    yield from self._write_checkpoint()
+
+    def _write_checkpoint(self) -> Steps[None]:
+        if self._core.applied_index >= self._journal.first:
+            is_written = self._checkpointing.force()
+            yield from next_turn()
+            yield from wait(self._core, CHECKPOINT_WAIT_S, lambda: is_written() is not None)
+            if is_written():
+                return
+        raise DataDamaged("no checkpoint can be written now")
+
+    def _count_lost(self) -> Steps[None]:
+        """What no voter has is lost, if this member still needs it once it is as far as they were."""
+        core, copies, (bodies, pages, *_) = self._core, self.copies, self._unfilled
+        if not (bodies or pages) or copies.undecided:
+            self.lost = LostData()
+        elif (yield from wait(core, CATCH_UP_WAIT_S, lambda: core.applied_index >= copies.newest_commit)):
+            pages = tuple(sorted(set(pages).intersection(copies.unsent_pages, self._missing_pages())))
+            messages = sum(each.messages for each in pages)
+            for start, end in bodies:
+                position = start
+                while position < end:
+                    live = self._state.live_bodies(position, end, limits.SURVEY_RUNS)
+                    position, messages = live.end, messages + sum(live.counts)
+                    yield from next_turn()
+            if messages > self.lost.messages:
+                log.error("messages_lost", messages=messages, advice="run `sybline lost-messages`")
+            self.lost = LostData(bodies, pages, messages)
+
+    def _complete(self, filled: list[range]) -> Steps[None]:
+        """Clear what is repaired, after a checkpoint that needs nothing of what is gone."""
+        journal, damage = self._journal, self._journal.damage
+        root, control = checkpoint_name(journal.checkpoint_index), journal.control_files()
+        paths = [each for each in damage.files if each.name == root or not (journal.uses(each) or each in control)]
+        has_pages = damage.lacks_pages and not self._missing_pages()
+        if not (paths or filled or has_pages):
+            return
+        yield from wait(self._core, TIDY_WAIT_S, lambda: journal.cold.is_tidy)
+        yield from self._write_checkpoint()
+        before = damage.count
+        damage.files = {path: reason for path, reason in damage.files.items() if path not in paths}
+        damage.holes = [each for each in damage.holes if each not in filled]
+        damage.lacks_pages = bool(self._missing_pages())
+        if before > damage.count:
+            self._count_repairs(before - damage.count, [path.name for path in paths])
+
+    def _count_repairs(self, repairs: int, names: list[str]) -> None:
+        self.completed += repairs
+        log.info("damage_repaired", files=names[:10], damaged_files=self._journal.damage.count)

@@ -1,0 +1,67 @@
+"""Runs long background work as a generator, one step in each tick. It needs no asyncio, so the simulator can run it."""
+
+from collections.abc import Callable, Generator
+from typing import TypeAlias, TypeVar
+
+from sybline.replication.raft.core import RaftCore
+from sybline.storage.errors import CorruptData
+
+T = TypeVar("T")
+# A step yields a job for the file thread, or None to wait for the next tick, which comes at least with each heartbeat.
+Steps: TypeAlias = Generator[Callable[[], None] | None, None, T]
+
+
+def in_thread(work: Callable[[], T]) -> Steps[T]:
+    """Return the result of a job in the file thread, or raise its storage error."""
+    results: list[T] = []
+    errors: list[Exception] = []
+
+    def run() -> None:
+        try:
+            results.append(work())
+        except (CorruptData, OSError) as error:
+            errors.append(error)
+
+    yield run
+    if errors:
+        raise errors.pop()
+    return results.pop()
+
+
+def next_turn() -> Steps[None]:
+    """Give the event loop a turn, and wait for the jobs that the file thread has."""
+    yield lambda: None
+
+
+class Routine:
+    """Endless work on the generation in use. It starts over when that is replaced."""
+
+    def __init__(self, core: RaftCore, run: Callable[[], Steps[None]]) -> None:
+        self._core = core
+        self._run = run
+        self._store, self._steps = core.journal.cold, run()
+        self._is_working = False
+
+    def step(self) -> None:
+        """Take the next step, unless the last one's job is still running."""
+        if self._is_working:
+            return
+        journal = self._core.journal
+        if self._store is not journal.cold:
+            self._store, self._steps = journal.cold, self._run()
+        if (job := next(self._steps)) is not None:
+            self._is_working, store = True, self._store
+            self._core.start_file_work(lambda: journal.run_upkeep(store, job), self._end_job)
+
+    def _end_job(self) -> None:
+        self._is_working = False
+
+
+def wait(core: RaftCore, timeout_s: float, until: Callable[[], object] = lambda: False) -> Steps[bool]:
+    """Return True once a condition holds, or False after the timeout."""
+    deadline_s = core.now_s() + timeout_s
+    while not until():
+        if core.now_s() >= deadline_s:
+            return False
+        yield None
+    return True

@@ -1,0 +1,128 @@
+"""Opens the cold files of a generation by their headers and sidecars, which shows those that are short or missing."""
+
+import contextlib
+from array import array
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+from sybline.storage.checkpoints.checkpoint import CheckpointInfo
+from sybline.storage.cold.cold_file import ColdFile, ColdName, load_seed, load_sidecar, scan_rewritten
+from sybline.storage.cold.cold_store import SegmentRanges
+from sybline.storage.cold.salvage import find_intact
+from sybline.storage.errors import CorruptData, ForeignData, reading
+from sybline.storage.files import ReadableFiles
+from sybline.storage.identity import FileOwner
+from sybline.storage.log.segment import segment_name
+from sybline.storage.log.segment_reader import SegmentReader
+from sybline.util.binary import NUMBERS
+
+Rebuild = Callable[[int], ColdFile]  # verifies a segment that was not rewritten, and finds its records
+
+
+def choose_cold(
+    path: Path, names: Iterable[ColdName], needed: SegmentRanges
+) -> tuple[list[ColdName], list[CorruptData]]:
+    """Return the files to use for the needed segments, and an error for each gap. The other files are leftovers.
+
+    Several files may have the same segment. The widest one was made from the narrower ones, so it is used. Of equally
+    wide ones it is the newest.
+    """
+    ordered = sorted(names, key=lambda name: (name.first, -name.last, -name.number))
+    chosen: list[ColdName] = []
+    gaps: list[int] = []
+    for first, last in needed[:-1]:
+        wanted = first
+        for name in ordered:
+            if wanted < name.first <= last:
+                gaps.append(wanted)
+                wanted = name.first
+            if name.first <= wanted <= name.last:
+                wanted = name.last + 1
+                if name not in chosen:
+                    chosen.append(name)
+        if wanted <= last:
+            gaps.append(wanted)
+    reason = "segment {} is missing, the state needs bodies in it"
+    return chosen, [CorruptData(path / segment_name(each), 0, reason.format(each)) for each in gaps]
+
+
+def open_tier(
+    files: ReadableFiles,
+    path: Path,
+    owner: FileOwner,
+    names: Iterable[ColdName],
+    rebuild: Rebuild,
+    checkpoint: CheckpointInfo,
+) -> tuple[list[ColdFile], list[CorruptData]]:
+    """Return the cold files, including the damaged ones, and the damage.
+
+    Raises:
+        ForeignData: a file belongs to another cluster, or has a newer format.
+    """
+    cold, damage = [], []
+    for name in names:
+        try:
+            with reading(path / str(name)):
+                cold.append(open_cold(files, path, owner, name, rebuild))
+        except ForeignData:
+            raise
+        except CorruptData as error:
+            damage.append(CorruptData(path / str(name), error.offset, error.reason))
+            cold.append(_open_damaged(files, path / str(name), owner, name, checkpoint))
+        if not (name.number or cold[-1].has_sidecar) and cold[-1].offsets:
+            _cut_uncommitted(files, cold[-1], checkpoint)
+    return cold, damage
+
+
+def _cut_uncommitted(files: ReadableFiles, cold: ColdFile, checkpoint: CheckpointInfo) -> None:
+    """Drop the last entries of a segment if a leader has replaced them. The file with the replacements may be gone."""
+    with contextlib.closing(SegmentReader(files)) as reader:
+        while cold.offsets:
+            last = reader.entry(cold, cold.next_index - 1)
+            if checkpoint.has_in_history(last.index, last.term) is not False:
+                return
+            cold.cut_at(last.index)
+
+
+def open_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, rebuild: Rebuild) -> ColdFile:
+    """Return a cold file as its sidecar describes it. Without a valid sidecar, read the whole file.
+
+    Raises:
+        CorruptData: the file is damaged, or does not match its name.
+    """
+    place = path / str(name)
+    with contextlib.closing(files.open(place)) as file:
+        seed, size = load_seed(file, place, owner, name), file.size()
+        found = load_sidecar(files, place, owner, name, seed=seed, size=size)
+        if found is None:
+            return scan_rewritten(file, place, name, seed) if name.number else rebuild(name.first)
+    if size < found.length:
+        raise CorruptData(place, size, f"the file is cut off, it had {found.length} bytes")
+    return found
+
+
+def _open_damaged(
+    files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName, checkpoint: CheckpointInfo
+) -> ColdFile:
+    with contextlib.closing(files.open(path)) as file:
+        size = file.size()
+        with contextlib.suppress(CorruptData), reading(path):  # The scan below needs no sidecar.
+            if (found := load_sidecar(files, path, owner, name, seed=None, size=size)) is not None:
+                return found
+        # Both kinds of header end with the seed and a checksum. The records show whether that seed is right.
+        seed = int.from_bytes(file.read_at(name.first_record - 8, 4), "little")
+    unread = ColdFile(path, name, seed, size, 0, array(NUMBERS), None, has_sidecar=False, allocated=size, weight=size)
+    return find_intact(files, unread, range(checkpoint.index + 1), checkpoint)
+
+
+def cut_replaced(cold: Sequence[ColdFile], first_of_log: int) -> None:
+    """Drop the entries that a later file has replaced.
+
+    A file does not record which of its entries were truncated later.
+    """
+    following = first_of_log
+    for file in reversed(cold):
+        if file.next_index > following:
+            file.cut_at(following)
+        if file.offsets:
+            following = file.base

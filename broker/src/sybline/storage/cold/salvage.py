@@ -1,0 +1,114 @@
+"""Finds the intact records of a damaged cold file. They may be the last good copies, so a repair keeps them all."""
+
+import contextlib
+import re
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from sybline.storage.checkpoints.checkpoint import CheckpointInfo
+from sybline.storage.cold.cold_file import ColdFile
+from sybline.storage.errors import DAMAGE_ERRORS
+from sybline.storage.files import ReadableFile, ReadableFiles
+from sybline.storage.log.records import ENTRY, PACKED, RECORD, RECORD_BYTES, Entry, decode_entry, scan_records
+from sybline.storage.log.segment_reader import READ_BYTES, SegmentReader
+from sybline.util.binary import KEYS, NUMBERS
+
+_BLOCK_BYTES: Final = 4096
+_KIND_AT: Final = 8
+_ENTRY_HEAD: Final = re.compile(rb"[\x01\x04](?=[\x00-\x02].{6}\0\0.{8})", re.DOTALL)  # From the record's kind on.
+
+
+def find_intact(files: ReadableFiles, cold: ColdFile, within: range, checkpoint: CheckpointInfo) -> ColdFile:
+    """Return a file with only its intact entries. Of `cold`, it needs neither the header nor the index."""
+    offsets, indexes = array(NUMBERS), array(KEYS)
+
+    def belongs(index: int, term: int) -> bool:
+        # A segment also has entries that a later leader replaced, and the record that says so may be damaged.
+        return index in within and checkpoint.has_in_history(index, term) is not False
+
+    def visit(kind: int, _entry_kind: int, index: int, term: int, offset: int) -> None:
+        if kind in (ENTRY, PACKED) and belongs(index, term):
+            kept = bisect_left(indexes, index)
+            del offsets[kept:], indexes[kept:]
+            offsets.append(offset)
+            indexes.append(index)
+
+    if files.exists(cold.path):
+        with contextlib.closing(files.open(cold.path)) as file:
+            at, end = cold.name.first_record, min(cold.length, file.size())
+            while at < end:
+                bad = scan_records(file, seed=cold.seed, start=at, end=end, visit=visit)
+                at = _find_entry(file, cold.seed, bad + 1, end, belongs)
+    base = indexes[0] if indexes else cold.base
+    return replace(cold, base=base, offsets=offsets, indexes=array(NUMBERS, (index - base for index in indexes)))
+
+
+def _find_entry(file: ReadableFile, seed: int, start: int, end: int, belongs: Callable[[int, int], bool]) -> int:
+    """Return the offset of the next intact entry, or `end`."""
+    for offset in range(start, end, READ_BYTES):
+        window = file.read_at(offset, READ_BYTES + RECORD_BYTES)
+        for head in _ENTRY_HEAD.finditer(window, _KIND_AT):
+            _, size, _, _, index, term = RECORD.unpack_from(window, head.start() - _KIND_AT)
+            at, size = offset + head.start() - _KIND_AT, size + RECORD_BYTES
+            if belongs(index, term) and at + size <= end and decode_entry(file.read_at(at, size), 0, seed):
+                return at
+    return end
+
+
+def merge_entries(files: ReadableFiles, intact: ColdFile | None, fetched: Mapping[int, Entry]) -> Iterator[Entry]:
+    """Yield the entries of a repaired file in order. A fetched entry replaces an intact one, which lacks bodies."""
+    if intact is None:
+        yield from (fetched[index] for index in sorted(fetched))
+        return
+    with contextlib.closing(SegmentReader(files)) as reader:
+        for index in sorted({*intact.entries_between(0, intact.next_index), *fetched}):
+            yield fetched.get(index) or reader.entry(intact, index)
+
+
+class TolerantFiles(ReadableFiles):
+    """Files whose unreadable blocks read as zeros. Reads are buffered, because each makes a thread wait for the GIL."""
+
+    def __init__(self, files: ReadableFiles) -> None:
+        self._files = files
+
+    def open(self, path: Path) -> ReadableFile:
+        return _TolerantFile(self._files.open(path))
+
+    def exists(self, path: Path) -> bool:
+        return self._files.exists(path)
+
+    def names(self, path: Path) -> list[str]:
+        return self._files.names(path)
+
+
+class _TolerantFile(ReadableFile):
+    def __init__(self, file: ReadableFile) -> None:
+        self._file = file
+        self._start, self._window = 0, b""
+
+    def size(self) -> int:
+        return self._file.size()
+
+    def read_at(self, offset: int, size: int) -> bytes:
+        if not self._start <= offset <= self._start + len(self._window) - size:
+            self._start = offset - offset % _BLOCK_BYTES
+            self._window = self._read(self._start, max(size + _BLOCK_BYTES, READ_BYTES))
+        return self._window[offset - self._start : offset - self._start + size]
+
+    def _read(self, offset: int, size: int) -> bytes:
+        try:
+            return self._file.read_at(offset, size)
+        except OSError as error:
+            if error.errno not in DAMAGE_ERRORS:
+                raise
+        if size <= _BLOCK_BYTES:
+            return bytes(size)
+        blocks = range(offset, min(offset + size, self.size()), _BLOCK_BYTES)
+        return b"".join(self._read(at, _BLOCK_BYTES) for at in blocks)
+
+    def close(self) -> None:
+        self._file.close()

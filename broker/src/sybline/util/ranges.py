@@ -1,0 +1,32 @@
+"""Sets of numbers as sorted, disjoint ranges. A range is its start and its end, which it does not include."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from operator import itemgetter
+
+Range = tuple[int, int]
+
+
+def join_ranges(ranges: Iterable[Range]) -> tuple[Range, ...]:
+    """Return the union of any ranges."""
+    joined: list[Range] = []
+    for start, end in sorted(ranges):
+        if joined and start <= joined[-1][1]:
+            joined[-1] = joined[-1][0], max(end, joined[-1][1])
+        else:
+            joined.append((start, end))
+    return tuple(joined)
+
+
+def parts_inside(ranges: Sequence[Range], start: int, end: int) -> Iterator[Range]:
+    """Yield the parts of [start, end) that are in the set."""
+    for first, stop in ranges[bisect_right(ranges, start, key=itemgetter(1)) : bisect_left(ranges, (end, 0))]:
+        yield max(first, start), min(stop, end)
+
+
+def parts_outside(ranges: Sequence[Range], start: int, end: int) -> Iterator[Range]:
+    """Yield the parts of [start, end) that are not in the set."""
+    for first, stop in (*parts_inside(ranges, start, end), (end, end)):
+        if start < first:
+            yield start, first
+        start = stop

@@ -1,0 +1,321 @@
+"""Damage heals from the good copies. The measure is what was published, and not what a file says about itself."""
+
+import errno
+import random
+
+import pytest
+
+from sybline.replication.calls import codec
+from sybline.state_machine import commands as c
+from sybline.storage.journal import Entry
+from tests.simulation.disk import SimulatedFile
+from tests.support.journal_model import ROOT
+from tests.support.lone_broker import CALLER, PER_ENTRY
+from tests.support.queue_definitions import stream_declaration
+from tests.support.replicas import ranges_of
+from tests.support.stepped_cluster import OPTIONS, SteppedCluster
+
+pytestmark = pytest.mark.slow
+SIZE = 100
+HARMS = ("flip", "zero", "truncate", "delete")
+
+
+class Scene(SteppedCluster):
+    """A queue whose old files are compacted, and then a stream whose old segments are whole."""
+
+    def __init__(self, size=3, seed=1):
+        super().__init__(size, seed)
+        self.apply(c.DeclareQueue(CALLER, "q", "q", 10_000, -1, False))
+        self.apply(stream_declaration(CALLER, "s", retention_bytes=16 * 3000 * 2))
+        self.queued, self.retained, self.published = {}, {}, 0
+        for _ in range(20):
+            sent = self.send("q", 10)
+            self.apply(c.LeaseMessages(CALLER, "q", 10, 1 << 20, 3_600_000))
+            self.ack(list(sent)[2:])
+            self.queued |= dict(list(sent.items())[:2])
+        self.extend(70)
+        self.tick(200)
+        assert all(each.files("cold-*.index") and each.files("log-*.index") for each in self.members)
+
+    def send(self, queue, count):
+        self.published += count
+        return self.publish(queue, [(b"<%d>" % (self.published - each)).ljust(SIZE, b"x") for each in range(count)])
+
+    def ack(self, positions):
+        self.apply(c.Ack(CALLER, "q", ranges_of(positions), True))
+        for position in positions:
+            self.queued.pop(position, None)
+
+    def extend(self, entries):
+        for _ in range(entries):
+            self.retained |= self.send("s", 4)
+
+    def place(self, member, kind, nth=0):
+        """Return a file of this kind, and an offset in it. With another `nth`, it has other messages."""
+        queued, retained = list(self.queued.values()), list(self.retained.values())
+        bodies = {
+            "compacted": queued[nth * 18 % len(queued)],
+            "segment": retained[40 + nth * 60],
+            "log": retained[-1 - nth * 4],
+        }
+        if kind in bodies:
+            return member.locate(bodies[kind])
+        if kind == "header":
+            return self.place(member, "segment", nth)[0], 12
+        if kind == "index":
+            history = member.state.machine._state.queues["s"].history
+            return member.locate(history.segments[nth].dump())
+        if kind.isupper():
+            return ROOT / ("" if kind == "IDENTITY" else "group-0") / kind, 20
+        return member.files({"sidecar": "*.index", "root": "checkpoint-*", "pages": "pages-*"}[kind])[-1], 50
+
+    def require_everything(self):
+        self.heal()
+        expected = self.queued | self.retained
+        for member in self.running.values():
+            assert {position: member.body(position, SIZE) for position in expected} == expected
+            assert member.stream_positions("s") == list(self.retained)
+            assert member.findings() == []
+            assert member.node.repairs.lost.messages == 0
+        assert len({each.state.machine.dump() for each in self.running.values()}) == 1
+
+
+def harm(member, path, at, how="flip"):
+    data = member.disk.peek(path)
+    if how == "delete":
+        member.disk.remove(path)
+        member.disk.sync_directory(path.parent)
+    else:
+        new = {"flip": bytes([data[at] ^ 1]), "zero": bytes(len(data[at : at + 200])), "truncate": b""}[how]
+        member.disk.poke(path, data[:at] + new + (data[at + len(new) :] if new else b""))
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "compacted",
+        "segment",
+        "header",
+        "sidecar",
+        "log",
+        "index",
+        "pages",
+        "root",
+        "VOTE",
+        "CURRENT",
+        "IDENTITY",
+        "MEMBERS",
+    ],
+)
+def test_the_leader_repairs_any_file_without_an_election_or_a_snapshot(kind):
+    scene = Scene()
+    leader, term = scene.leader, scene.leader.node.term
+    for how in HARMS:
+        before = leader.node.repairs.completed
+        harm(leader, *scene.place(leader, kind), how)
+        scene.scrub()
+        scene.require_everything()
+        assert leader.node.repairs.completed > before, how
+    assert (leader.node.term, leader.installs) == (term, 0)
+    assert [each.journal.damage.reports for each in scene.followers] == [0, 0]
+    leader.stop(power=True)
+    leader.start()
+    scene.require_everything()
+    assert leader.journal.damage.reports == 0
+
+
+@pytest.mark.parametrize("kind", ["compacted", "segment", "log", "index"])
+def test_all_members_repair_each_other_and_fetch_only_the_damaged_records(kind):
+    scene = Scene()
+    for nth, member in enumerate(scene.members):
+        harm(member, *scene.place(member, kind, nth))
+    scene.scrub()
+    scene.require_everything()
+    assert SIZE < max(each.node.repairs.copies.received_bytes for each in scene.members) < 10 * SIZE
+
+
+@pytest.mark.parametrize("has_sidecar", [True, False])
+@pytest.mark.parametrize("kind", ["compacted", "segment", "header"])
+def test_a_start_notices_a_short_or_missing_file_and_repairs_it(kind, has_sidecar):
+    scene = Scene()
+    member = scene.followers[0]
+    for how in ("truncate", "delete"):
+        path, at = scene.place(member, kind)
+        member.stop()
+        harm(member, path, at, how)
+        if not has_sidecar:
+            harm(member, path.with_suffix(".index"), 0, "delete")
+        assert member.findings()
+        member.start()
+        assert member.journal.damage.count or not has_sidecar
+        scene.require_everything()
+
+
+def test_a_member_that_has_lost_all_cold_files_gets_files_of_the_usual_size(monkeypatch):
+    monkeypatch.setattr("sybline.replication.raft.repair.peer_copies.ENTRIES_PER_REQUEST", 2)
+    scene = Scene()
+    member = scene.followers[0]
+    member.stop()
+    for file in member.journal.cold.tier:
+        harm(member, file.path, 0, "delete")
+    member.start()
+    scene.require_everything()
+    assert max(file.length for file in member.journal.cold.tier) < 3 * OPTIONS.segment_bytes
+
+
+def cut_between_records(member, position):
+    """Leave a hole that no checksum shows, like the one that release 0.5.0 made of a truncated file."""
+    file = member.journal.cold.tier.find(position // PER_ENTRY)
+    member.stop()
+    harm(member, file.path, file.offsets[file.at(position // PER_ENTRY)], "truncate")
+    harm(member, file.sidecar_path, 0, "delete")
+
+
+def test_a_hole_is_found_by_log_verify_and_is_not_copied_by_a_snapshot():
+    scene = Scene()
+    leader, (holder, lagging) = scene.leader, scene.followers
+    lagging.stop()
+    late = scene.send("q", 1)
+    scene.queued |= late
+    for _ in range(50):
+        sent = scene.send("q", 10)
+        scene.apply(c.Purge(CALLER, "q", False, ranges_of(sent)))
+    holder.stop()
+    cut_between_records(leader, *late)
+    assert "the bodies of 1 messages are missing" in leader.findings()[0].reason
+    leader.start()
+    lagging.start()
+    scene.tick(400)
+    assert (leader.node.role, lagging.installs, leader.node.repairs.lost.messages) == ("leader", 0, 0)
+    holder.start()
+    scene.require_everything()
+
+
+@pytest.mark.parametrize("how", HARMS)
+def test_a_snapshot_succeeds_although_sender_and_receiver_have_unnoticed_damage(how):
+    scene = Scene()
+    leader, lagging = scene.leader, scene.followers[0]
+    lagging.stop()
+    scene.extend(140)
+    harm(leader, *scene.place(leader, "segment", 6), how)
+    harm(lagging, *scene.place(lagging, "segment"))
+    lagging.start()
+    scene.require_everything()
+    assert lagging.installs == 1
+    assert lagging.node.follower.last_installed[1].log_index, "the snapshot is incremental"
+
+
+def test_a_follower_catches_up_although_the_leader_cannot_read_its_next_entry():
+    scene = Scene()
+    leader, lagging = scene.leader, scene.followers[0]
+    lagging.stop()
+    scene.extend(6)
+    harm(leader, *scene.place(leader, "log", 4))
+    lagging.start()
+    scene.require_everything()
+
+
+def test_a_repair_needs_no_quorum_and_the_alert_outlasts_a_restart():
+    scene = Scene(size=5)
+    damaged, holder, *others = scene.members
+    for member in (holder, *others):
+        member.stop()
+    harm(damaged, *scene.place(damaged, "segment"))
+    scene.scrub()
+    damaged.stop()
+    damaged.start()
+    for _ in range(200):
+        assert (damaged.journal.damage.count, damaged.node.repairs.lost.messages) == (1, 0)
+        scene.tick()
+    holder.start()
+    scene.until(lambda: not damaged.journal.damage.count)
+    assert damaged.findings() == []
+
+
+@pytest.mark.parametrize(
+    "forge",
+    [
+        lambda entry: Entry(entry.index, entry.term + 1, entry.kind, entry.payload.replace(b"xx", b"yy")),
+        lambda entry: Entry(entry.index, entry.term, entry.kind, codec.thin(entry.payload, [(0, 1)])),
+    ],
+    ids=["of another term", "without a needed body"],
+)
+def test_an_unsuitable_copy_is_passed_over(forge, monkeypatch):
+    scene = Scene()
+    damaged, first_asked = scene.followers
+    stored = first_asked.journal.stored
+    with monkeypatch.context() as patch:
+        patch.setattr(first_asked.journal, "stored", lambda index: forge(stored(index)))
+        harm(damaged, *scene.place(damaged, "segment"))
+        scene.scrub()
+        scene.heal()
+    scene.require_everything()
+
+
+def test_the_scrub_finds_an_entry_that_compaction_has_thinned_too_much(monkeypatch):
+    scene = Scene()
+    member, rewrites = scene.followers[0], scene.followers[0].journal.cold.rewrites
+    with monkeypatch.context() as patch:
+        patch.setattr(member.state, "thin", lambda payload, _live: codec.thin(payload, [(0, 1)]))
+        scene.ack([each for at, each in enumerate(scene.queued) if at % 8 > 1])
+        scene.extend(70)
+        scene.until(lambda: member.journal.cold.rewrites > rewrites)
+    assert "are missing" in member.findings()[0].reason
+    scene.scrub()
+    scene.require_everything()
+
+
+def test_an_unreadable_file_is_replaced(monkeypatch):
+    scene = Scene()
+    member, read = scene.followers[0], SimulatedFile.read_at
+    path, _ = scene.place(member, "segment")
+
+    def fail(file, offset, size):
+        if file._path == path and file._disk is member.disk:
+            raise OSError(errno.EIO, "Input/output error")
+        return read(file, offset, size)
+
+    monkeypatch.setattr(SimulatedFile, "read_at", fail)
+    scene.scrub()
+    scene.require_everything()
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_power_losses_during_a_repair_lose_nothing(seed):
+    scene, rng = Scene(seed=seed), random.Random(seed)
+    for nth, member in enumerate(scene.members):
+        harm(member, *scene.place(member, "segment", nth), rng.choice(HARMS))
+    for _ in range(12):
+        member = rng.choice(scene.members)
+        member.stop(power=True)
+        member.start()
+        scene.tick(rng.randrange(30))
+    scene.scrub()
+    scene.require_everything()
+
+
+def test_a_scrub_continues_after_a_restart_and_keeps_its_age(monkeypatch):
+    monkeypatch.setattr("sybline.replication.raft.repair.scrubber.BYTES_PER_S", 400)
+    scene = Scene(size=1)
+    [member] = scene.members
+    harm(member, *scene.place(member, "segment", 2))
+    ages = []
+    for _ in range(10):  # No single life is long enough to reach that file.
+        member.stop()
+        member.start()
+        scene.tick(600)
+        ages.append(member.node.repairs.scrubber.age_s)
+    assert member.journal.damage.count == 1
+    assert min(ages) < 60 < max(ages)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_messages_without_any_copy_are_counted_until_they_are_acked(size):
+    scene = Scene(size)
+    for member in scene.members:
+        harm(member, *scene.place(member, "compacted"))
+    scene.scrub()
+    scene.until(lambda: all(each.node.repairs.lost.messages == 2 for each in scene.members))
+    scene.extend(30)
+    scene.ack(list(scene.queued)[:2])
+    scene.require_everything()
