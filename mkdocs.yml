@@ -112,6 +112,7 @@ nav:
       - operations/disk-snapshots.md
       - operations/queues.md
       - operations/clocks.md
+      - operations/state-checks.md
       - operations/certificates.md
       - operations/proxies.md
       - operations/redis.md

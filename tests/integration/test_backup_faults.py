@@ -120,9 +120,12 @@ async def test_backups_of_release_0_3_restore_unless_they_have_copied_damage(
     succeeded(await old.verify(newest["id"]))
 
 
-async def test_plain_and_encrypted_backups_of_release_0_4_restore(own_cluster: MakeCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("commit", [releases.FOURTH, releases.FIFTH])
+async def test_plain_and_encrypted_backups_of_a_release_restore(
+    own_cluster: MakeCluster, tmp_path: Path, commit: str
+) -> None:
     old_cluster = own_cluster(members=1)
-    old_cluster[1].program = program = releases.installed(releases.FOURTH).program
+    old_cluster[1].program = program = releases.installed(commit).program
     await fill(old_cluster, BODIES[:2])
     (tmp_path / "key").write_text(secrets.token_hex(32))
     for name, flags in (("plain", ()), ("encrypted", (f"--encryption-key-file={tmp_path / 'key'}",))):

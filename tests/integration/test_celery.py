@@ -19,7 +19,7 @@ import sybline
 from sybline.celery.results import is_result_queue
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
-from tests.support.releases import FOURTH, SECOND, installed
+from tests.support.releases import FIFTH, SECOND, installed
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.integration
@@ -248,7 +248,7 @@ async def test_a_new_worker_learns_what_is_revoked_and_shows_no_password(local: 
     assert api.log.machine.vhost(0).queues_of("celeryev/worker.#"), "Gossip runs"
 
 
-@pytest.mark.parametrize(("commit", "old"), [(SECOND, "worker"), (SECOND, "producer"), (FOURTH, "worker")])
+@pytest.mark.parametrize(("commit", "old"), [(SECOND, "worker"), (SECOND, "producer"), (FIFTH, "worker")])
 async def test_an_earlier_release_exchanges_tasks_results_and_commands_with_this_one(
     local: Application, api: Api, commit: str, old: str
 ) -> None:

@@ -12,7 +12,7 @@ from tests.chaos.run import judge, run_chaos
 from tests.integration.test_mixed_versions import replace_program, wait_for_newest_version
 from tests.support.cluster import Cluster
 from tests.support.load import Load, running_load
-from tests.support.releases import FOURTH, THIS, installed
+from tests.support.releases import FIFTH, THIS, installed
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on two idle cores
 SEED = 32
@@ -23,13 +23,13 @@ async def test_a_fleet_loses_nothing_while_members_are_killed(tmp_path: Path) ->
     assert outcome.is_clean, f"seed {SEED}: {outcome.summary()}"
 
 
-async def test_a_fleet_is_served_at_every_step_of_an_upgrade_from_the_fourth_release(
+async def test_a_fleet_is_served_at_every_step_of_an_upgrade_from_the_fifth_release(
     own_cluster: Callable[..., Cluster],
 ) -> None:
-    fourth = await asyncio.to_thread(installed, FOURTH)
+    fifth = await asyncio.to_thread(installed, FIFTH)
     cluster = own_cluster(settings={"NODE_TTL": f"{FLEET_LOAD.lease_s:g}"})
     for member in cluster.members.values():
-        member.program = fourth.program
+        member.program = fifth.program
     await cluster.start_and_wait()
     async with (
         running_load(Load(cluster.addresses, FLEET_LOAD, SEED)) as load,

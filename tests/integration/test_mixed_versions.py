@@ -16,7 +16,18 @@ from tests.support.checker import check
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, Cluster
 from tests.support.load import LIGHT, Load, running_load
-from tests.support.releases import FIRST, FOURTH, SECOND, THIRD, THIS, Release, StoredState, installed, stored_state
+from tests.support.releases import (
+    FIFTH,
+    FIRST,
+    FOURTH,
+    SECOND,
+    THIRD,
+    THIS,
+    Release,
+    StoredState,
+    installed,
+    stored_state,
+)
 from tests.support.streams import frame, publish_frame, routed_frame, stream
 from tests.support.waiting import HANG_S, wait_for, wait_until
 
@@ -120,7 +131,7 @@ async def test_an_upgrade_from_the_second_release_under_load_and_back(own_cluste
     await refuses_to_go_back(cluster, second)
 
 
-@pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4)])
+@pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4), (FIFTH, 5)])
 async def test_members_of_two_releases_agree_while_all_delivery_features_are_in_use(
     own_cluster: Callable[..., Cluster], commit: str, version: int
 ) -> None:

@@ -9,7 +9,7 @@ import pytest
 from sybline.state_machine import versions
 from tests.support.cluster import Cluster
 from tests.support.released_output import PINNED, RELEASES, probe_keys, wait_for_version
-from tests.support.releases import FOURTH, THIS, Release, installed
+from tests.support.releases import FIFTH, THIS, Release, installed
 
 pytestmark = pytest.mark.integration
 
@@ -31,10 +31,10 @@ async def test_all_output_has_the_keys_of_every_release(own_cluster: Callable[..
     assert await find_missing(own_cluster(members=1, management=True), THIS) == {}
 
 
-async def test_the_commands_of_release_0_4_work_with_this_member(own_cluster: Callable[..., Cluster]) -> None:
-    missing = await find_missing(own_cluster(members=1, management=True), await asyncio.to_thread(installed, FOURTH))
-    # Its own export lacks the keys of earlier releases, and it need not read the backups of a later one.
+async def test_the_commands_of_release_0_5_work_with_this_member(own_cluster: Callable[..., Cluster]) -> None:
+    missing = await find_missing(own_cluster(members=1, management=True), await asyncio.to_thread(installed, FIFTH))
+    # It need not read the backups of a later one.
     for commit, source in list(missing):
-        if (commit != FOURTH and source.startswith("definitions export")) or source.startswith("backup"):
+        if source.startswith("backup"):
             del missing[commit, source]
     assert missing == {}

@@ -47,6 +47,7 @@ from tests.simulation.history import History, Read, Write
 from tests.simulation.host import Host
 from tests.simulation.questions import Questions
 from tests.simulation.random_users import RandomUsers
+from tests.simulation.state_checks import WatchedStateCheck
 from tests.simulation.streams import Consumer, Heard, Producer, Program
 from tests.simulation.violation import Violation
 from tests.simulation.watched import WatchedNode
@@ -80,6 +81,7 @@ class Workload:
         )
         self.audit = Audit(history, QUEUE, has_features=not configuration.conservation)
         self._observed_index = 0
+        self.state_checks: dict[int, WatchedStateCheck] = {}
 
     def observe(self, machine: StateMachine, index: int, reply: AnyReply) -> None:
         """Show an entry to the conservation checker, when the first member has applied it."""
@@ -175,6 +177,7 @@ class BrokerClients:
             origin=1 + host.rng.getrandbits(62), route=self._route, clock=host.clock, observer=NoObserver()
         )
         self._reads = Reads(node=node, route=self._route, clock=host.clock, first_request=host.rng.getrandbits(62))
+        self.state_check = WatchedStateCheck(host, self.state, self._history, self._workload.state_checks)
         self._questions = Questions(host, node, lambda: self._route.leader)
         self._calls = PeerCalls(
             node=node,
@@ -343,6 +346,7 @@ class BrokerClients:
 
     def installed(self) -> None:
         self._history.totals["installs"] += 1
+        self.state_check.check.installed()
         self._is_stamped = True
         self._proposals.restored(self.state.machine.replies_of)
         self.applied(self._node.applied_index)
@@ -355,6 +359,7 @@ class BrokerClients:
 
     def begin_turn(self, now_s: float) -> None:
         self._calls.begin_turn(now_s)
+        self.state_check.begin_turn(now_s)
 
     @property
     def next_event_s(self) -> float:
@@ -373,7 +378,7 @@ class BrokerClients:
 
     @property
     def is_quiet(self) -> bool:
-        return not len(self._proposals) and not len(self._reads)
+        return not len(self._proposals) and not len(self._reads) and not self.state_check.is_corrupt
 
     def check_settled(self) -> None:
         self._host.check_bodies(self.state)

@@ -208,6 +208,18 @@ CONFIGURATIONS: dict[str, Configuration] = {
         bounds={"INSTALL_CHUNK_BYTES": 700, "APPLY_ENTRIES_PER_TICK": 2, **SHORT_SUBSCRIPTIONS},
         administration=Administration(gap_s=0.5),
     ),
+    # Without regular checkpoints, no snapshot copies the wrong state to a majority before it is found.
+    "corrupt-state": Configuration(
+        faults=("corrupt_state", "corrupt_state", "corrupt_state", "crash", "cut_off", "break_one", "transfer"),
+        gap_s=0.3,
+        seconds=4.0,
+        rate=8.0,
+        options=JournalOptions(segment_bytes=8_000, recent_bytes=6_000),
+        checkpoint=FAR,
+        product_state=True,
+        plain_rate=0.3,
+        bounds=SHORT_SUBSCRIPTIONS,
+    ),
     "delivery": Configuration(
         faults=("crash", "crash_leader", "power", "stop", "cut_off", "break_one", "transfer", "jump"),
         gap_s=0.5,

@@ -3,7 +3,7 @@
 import random
 from collections import Counter
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol, cast
 
 from tests.simulation.checker import Checker
 from tests.simulation.disk import UNLIMITED, SimulatedDisk
@@ -104,6 +104,10 @@ class Faults:
         host = self._any()
         host.clock.jumped_s += self._lasting_s()
         host.wake()
+
+    def corrupt_state(self) -> None:
+        host = self._any()
+        host.act(lambda: cast(Any, host.running()[1]).state_check.corrupt())
 
     def demand_snapshot(self) -> None:
         host = self._any()

@@ -15,6 +15,7 @@ from sybline.replication.raft.node import RaftNode
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.snapshot_demand import SnapshotDemands
 from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
+from sybline.replication.state_check import StateCheck
 from sybline.state_machine import batches
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.pages import Paged
@@ -97,6 +98,31 @@ MUTATIONS: tuple[Mutation, ...] = (
         ("disk-errors", "everything"),
     ),
     # --- demanded snapshots and state digests (ADR-0036)
+    Mutation(
+        "digests are taken at the same index",
+        off(RaftNode, "call_at_index", "index == self.applied_index", "index <= self.applied_index"),
+        ("corrupt-state",),
+    ),
+    Mutation(
+        "only digests of the same round are compared",
+        off(StateCheck, "_judge", "== (request.term, request.number, request.index)", "!= ()"),
+        ("corrupt-state",),
+    ),
+    Mutation(
+        "only a majority fences a member",
+        off(
+            StateCheck,
+            "_judge",
+            "self._majority_digest(current) not in (None, current.digests[self._node.member])",
+            "not current.is_unanimous",
+        ),
+        ("corrupt-state",),
+    ),
+    Mutation(
+        "a member that differs from the majority is fenced",
+        off(StateCheck, "_judge", "self._fence(current)", "pass"),
+        ("corrupt-state",),
+    ),
     Mutation(
         "a demanded snapshot has all acknowledged entries",
         off(Follower, "_meets_demand", "self._core.journal.last", "self._core.commit_index"),

@@ -4,6 +4,7 @@
 """
 
 import hashlib
+import inspect
 import lzma
 import subprocess
 
@@ -12,6 +13,7 @@ import msgspec
 from sybline.replication.calls import codec
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
+from sybline.state_machine.policy import DEFAULT_POLICY
 from tests.support.cluster import ROOT
 from tests.support.releases import FOURTH, installed
 
@@ -100,19 +102,34 @@ import hashlib, sys, msgspec
 from sybline.replication.calls import codec
 from sybline.state_machine.machine import StateMachine
 
+from sybline.state_machine.policy import DEFAULT_POLICY
+
 machine, entries = StateMachine(), []
 for meta, command in log:
-    reply = msgspec.msgpack.encode(machine.apply(meta, command))
-    digest = hashlib.sha256(reply + (b"" if meta.index % 10 else machine.dump())).digest()[:8]
-    entries.append((meta, codec.stamp(codec.encode_request(0, 0, 0, command), 0), digest))
+    payload = codec.stamp(codec.encode_request(0, 0, 0, command), 0)
+    reply = msgspec.msgpack.encode(machine.apply(meta, codec.decode_command(payload)))
+    digest = hashlib.sha256(reply + (b"" if meta.index % 10 else _dump(machine))).digest()[:8]
+    entries.append((meta, payload, digest))
 sys.stdout.buffer.write(msgspec.msgpack.encode(entries))
 """
+
+
+def _dump(machine: "StateMachine") -> bytes:
+    """Return a dump without default options. Whether it has one depends on which objects the process has cached."""
+    defaults = msgspec.structs.asdict(DEFAULT_POLICY)
+
+    def strip(value: object) -> object:
+        if isinstance(value, dict):
+            return {key: strip(each) for key, each in value.items() if (key, each) not in defaults.items()}
+        return list(map(strip, value)) if isinstance(value, list) else value
+
+    return msgspec.msgpack.encode(strip(msgspec.msgpack.decode(machine.dump())))
 
 
 def write_log(commit: str, program: str) -> bytes:
     """Return the `log` that a program builds with the code of a release."""
     release = installed(commit)
-    command = [release.python, "-c", program + _ENCODE]
+    command = [release.python, "-c", program + inspect.getsource(_dump) + _ENCODE]
     return subprocess.run(command, cwd=release.source, stdout=subprocess.PIPE, check=True, timeout=600).stdout
 
 
@@ -122,7 +139,7 @@ def replay(log: bytes) -> StateMachine:
     for meta, payload, digest in msgspec.msgpack.decode(log, type=list[tuple[Meta, bytes, bytes]]):
         command = codec.decode_command(payload)
         reply = msgspec.msgpack.encode(machine.apply(meta, command))
-        found = hashlib.sha256(reply + (b"" if meta.index % 10 else machine.dump())).digest()
+        found = hashlib.sha256(reply + (b"" if meta.index % 10 else _dump(machine))).digest()
         assert found.startswith(digest), f"entry {meta.index}: {command}"
     return machine
 

@@ -26,6 +26,7 @@ from typing import ClassVar, Final
 DISK_ADVICE: Final = "Check the disk and its file system, then start this member again."
 # The `/readyz` response of a removed member starts with this.
 REMOVED: Final = "this member was removed from the cluster"
+DIVERGED: Final = "the state of this member differs from that of the majority"
 
 
 class SyblineError(Exception):

@@ -303,6 +303,7 @@ BACKUP_RETRY_S_DEFAULT: Final = 60.0  # A request to a backup store is retried f
 BACKUP_RETRY_S_MAX: Final = 100.0  # A longer period could outlast the lock that protects a deletion.
 BACKUPS_AT_ONCE_MAX: Final = 2  # The most backups that read from one member at a time.
 RESTORE_HEADROOM_BYTES: Final = 2 * SEGMENT_BYTES  # The disk space that a restore needs in addition to the backup.
+STATE_CHECK_S: Final = 1.0  # Members compare one slice of their states this often.
 INSTALL_RETRY_S: Final = 5.0  # A member without disk space for a snapshot asks again after this time.
 INSTALL_SPARE_BYTES: Final = 1 * MIB  # The disk space that a snapshot needs for its metadata files.
 CHECKPOINT_ENTRIES_DEFAULT: Final = 100_000  # By default, a checkpoint is written after this many log entries.

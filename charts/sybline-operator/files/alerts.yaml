@@ -180,8 +180,40 @@ groups:
         expr: max by (namespace, pod) (sybline_damaged_files) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file, and cannot start again"
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file that is not repaired yet"
           runbook_url: docs/operations/storage.md#a-damaged-file
+      - alert: SyblineDataRepaired
+        expr: max by (namespace, pod) (increase(sybline_repairs_total[1h]) > 0 or (sybline_repairs_total > 0 unless sybline_repairs_total offset 1h))
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has repaired damaged data: check its disk"
+          runbook_url: docs/operations/monitoring.md#alerts
+      - alert: SyblineMessagesLost
+        expr: max by (namespace, sybline_io_cluster) (sybline_lost_messages) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has messages of which no member has a good copy"
+          runbook_url: docs/operations/monitoring.md#alerts
+      - alert: SyblineScrubOverdue
+        expr: max by (namespace, pod) (sybline_scrub_age_seconds) > 7 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has not verified all its files for a week"
+          runbook_url: docs/operations/monitoring.md#alerts
+      - alert: SyblineStateDiverged
+        expr: max by (namespace, pod) (increase(sybline_state_divergences_total[1h]) > 0 or (sybline_state_divergences_total > 0 unless sybline_state_divergences_total offset 1h))
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.namespace }}/{{ $labels.pod }} differed from the majority's: test its memory"
+          runbook_url: docs/operations/state-checks.md#a-member-differs-from-the-majority
+      - alert: SyblineStateDisputed
+        expr: max by (namespace, pod) (sybline_state_disputed) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.namespace }}/{{ $labels.pod }} differs from another member's, and is not repaired automatically"
+          runbook_url: docs/operations/state-checks.md#no-majority-decides
       - alert: SyblineMemberDamaged
         expr: increase(sybline_apply_errors_total[15m]) > 0
         labels: {severity: critical}

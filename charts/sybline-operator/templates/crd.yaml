@@ -2077,6 +2077,33 @@ spec:
                     version:
                       description: Version of Sybline that it runs.
                       type: string
+                    integrity:
+                      description: Damage and repairs. Members report them from release 0.6.0 on.
+                      type: object
+                      properties:
+                        damagedFiles:
+                          description: Files that wait for their repair.
+                          type: integer
+                          format: int64
+                        repairs:
+                          description: Completed repairs since the member started.
+                          type: integer
+                          format: int64
+                        lostMessages:
+                          description: Messages of which no member has a good copy.
+                          type: integer
+                          format: int64
+                        scrubAgeHours:
+                          description: Whole hours since all its files were last verified.
+                          type: integer
+                          format: int64
+                        stateDisputed:
+                          description: Whether its state differs from another member's, with no automatic repair.
+                          type: boolean
+                        stateDivergences:
+                          description: How often its state differed from the majority's since it started.
+                          type: integer
+                          format: int64
                     node:
                       description: Node of its pod.
                       type: string

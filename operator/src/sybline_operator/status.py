@@ -19,7 +19,7 @@ from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_take_clients, tolerance
 from sybline_operator.planning.memory import memory_trouble
-from sybline_operator.planning.observation import MemberSeen, MemberStatusSeen, Observed, Recorded
+from sybline_operator.planning.observation import IntegritySeen, MemberSeen, MemberStatusSeen, Observed, Recorded
 from sybline_operator.planning.reasons import REFUSALS, Refusal, refused
 from sybline_operator.planning.restarts import PendingRestart
 from sybline_operator.planning.troubles import DegradedReason, Trouble, trouble_of, troubles, workload_gone
@@ -338,6 +338,17 @@ def member_rows(seen: Observed) -> list[Json]:
     return rows + [_unknown(seen, pod.name) for pod in seen.pods if pod.name not in named]
 
 
+def _integrity(seen: IntegritySeen) -> Json:
+    return {
+        "damagedFiles": seen.damaged_files,
+        "repairs": seen.repairs,
+        "lostMessages": seen.lost_messages,
+        "scrubAgeHours": seen.scrub_age_hours,
+        "stateDisputed": seen.state_disputed,
+        "stateDivergences": seen.state_divergences,
+    }
+
+
 def _member(seen: Observed, member: MemberSeen) -> Json:
     verdict = seen.verdicts.get(member.id)
     lag_entries = 0 if member.caught_up else member.rough_lag
@@ -348,6 +359,7 @@ def _member(seen: Observed, member: MemberSeen) -> Json:
         "role": "leader" if member.leads else ("voter" if member.voter else "learner"),
         "caughtUp": member.caught_up,
         **({} if lag_entries is None else {"lagEntries": lag_entries}),
+        **({} if member.integrity is None else {"integrity": _integrity(member.integrity)}),
         **_place(seen, member.id, member.name),
         "safeToStop": not blocked_by,
         "blockedBy": blocked_by,

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.released_logs import RANDOM, replay, replay_pinned, write_log
-from tests.support.releases import FOURTH, THIRD
+from tests.support.releases import FIFTH, FOURTH, THIRD
 
 
 def test_the_pinned_log_with_policies_and_permissions_leads_to_the_replies_and_states_of_the_fourth_release():
@@ -14,6 +14,6 @@ def test_the_pinned_log_with_policies_and_permissions_leads_to_the_replies_and_s
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 5))
-@pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4)])
+@pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4), (FIFTH, 5)])
 def test_random_logs_of_a_release_lead_to_its_replies_and_its_states(commit, version, seed):
     assert replay(write_log(commit, RANDOM.format(seed=seed, length=1_500))).version == version

@@ -461,8 +461,48 @@ spec:
     - alert: SyblineFileDamaged
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/storage.md#a-damaged-file
-        summary: '{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file, and cannot start again'
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file that is not repaired yet'
       expr: max by (namespace, pod) (sybline_damaged_files) > 0
+      labels:
+        severity: critical
+    - alert: SyblineDataRepaired
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} has repaired damaged data: check its disk'
+      expr: max by (namespace, pod) (increase(sybline_repairs_total[1h]) > 0 or (sybline_repairs_total > 0 unless sybline_repairs_total
+        offset 1h))
+      labels:
+        severity: warning
+    - alert: SyblineMessagesLost
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has messages of which no member has a good copy'
+      expr: max by (namespace, sybline_io_cluster) (sybline_lost_messages) > 0
+      labels:
+        severity: critical
+    - alert: SyblineScrubOverdue
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} has not verified all its files for a week'
+      expr: max by (namespace, pod) (sybline_scrub_age_seconds) > 7 * 86400
+      for: 1h
+      labels:
+        severity: warning
+    - alert: SyblineStateDiverged
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/state-checks.md#a-member-differs-from-the-majority
+        summary: 'The state of {{ $labels.namespace }}/{{ $labels.pod }} differed from the majority''s: test its memory'
+      expr: max by (namespace, pod) (increase(sybline_state_divergences_total[1h]) > 0 or (sybline_state_divergences_total
+        > 0 unless sybline_state_divergences_total offset 1h))
+      labels:
+        severity: critical
+    - alert: SyblineStateDisputed
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/state-checks.md#no-majority-decides
+        summary: The state of {{ $labels.namespace }}/{{ $labels.pod }} differs from another member's, and is not repaired
+          automatically
+      expr: max by (namespace, pod) (sybline_state_disputed) == 1
+      for: 1m
       labels:
         severity: critical
     - alert: SyblineMemberDamaged

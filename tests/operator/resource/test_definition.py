@@ -15,7 +15,7 @@ from sybline_operator.planning.observation import Observed
 from sybline_operator.resource.definitions import build_crds
 from sybline_operator.status import describe
 from tests.operator.desired import NAMES
-from tests.support.releases import FOURTH, THIRD, installed
+from tests.support.releases import FIFTH, FOURTH, THIRD, installed
 
 VERSION = build_crds()[KIND]["spec"]["versions"][0]
 SCHEMA: Json = VERSION["schema"]["openAPIV3Schema"]
@@ -56,7 +56,7 @@ def losses(old: Json, new: Json, path: str = "") -> Iterator[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("commit", "kinds"), [(THIRD, 4), (FOURTH, 8)])
+@pytest.mark.parametrize(("commit", "kinds"), [(THIRD, 4), (FOURTH, 8), (FIFTH, 8)])
 def test_every_released_field_keeps_its_type_and_default_and_no_limit_is_narrower(commit: str, kinds: int) -> None:
     objects = yaml.load_all((installed(commit).source / "operator/install.yaml").read_text(), yaml.CSafeLoader)
     definitions = [each["spec"] for each in objects if each and each["kind"] == "CustomResourceDefinition"]

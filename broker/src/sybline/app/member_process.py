@@ -129,6 +129,7 @@ class MemberProcess:
                 self._amqp.bind()
                 undo.callback(self._amqp.stop_listening)
             await self._member.start()
+            self._member.on_fenced(self._api.services.gate.consumers.drain_all)
             self._tasks.append(supervise(self._live.follow_file(), name="configuration file", die=end_process))
             if self._redis is not None:
                 await self._redis.store.look()  # Check Redis before anyone can request this member's status.

@@ -87,6 +87,17 @@ async def _may_stop(session: UserSession, member: int) -> admin.MayStopResponse:
     return response
 
 
+def _show_integrity(integrity: admin.MemberIntegrity) -> Shown:
+    return {
+        "damaged_files": integrity.damaged_files,
+        "lost_messages": integrity.lost_messages,
+        "state_disputed": integrity.state_disputed,
+        "repairs": integrity.repairs,
+        "state_divergences": integrity.state_divergences,
+        "scrub_age_s": integrity.scrub_age_ms / 1000,
+    }
+
+
 def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verdict: admin.MayStopResponse) -> Shown:
     """Return a member's card. `state` is None if the member did not respond."""
     status = state or admin.MemberStatusResponse()
@@ -110,7 +121,9 @@ def _show(view: admin.MemberView, state: admin.MemberStatusResponse | None, verd
             {"usage": each.usage, "left_s": each.ends_in_ms / 1000, "ends_soon": each.ends_soon}
             for each in status.certificates
         ],
+        "integrity": _show_integrity(view.integrity) if view.HasField("integrity") else None,
         "alarms": [
+            *(each[0].upper() + each[1:] for each in view.integrity.warnings),
             *(
                 ["Publishes are rejected: " + status.publishes_refused_because]
                 if status.publishes_refused_because

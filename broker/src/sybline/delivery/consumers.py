@@ -199,6 +199,11 @@ class Consumers:
         self._connected.remove(login.consumer)
         self._multiplexer.submit(CloseSession(login), on_closed)
 
+    def drain_all(self) -> None:
+        """Send all consumers to another member. Readers of streams would otherwise go on without the log."""
+        for consumer in list(self._open.values()):
+            consumer.drain()
+
     # --- renewal ---
     def _renew(self) -> None:
         """Renew the leases, and drain the consumers that this member can no longer serve."""

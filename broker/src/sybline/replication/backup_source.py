@@ -3,7 +3,7 @@
 import asyncio
 from typing import Final
 
-from sybline.errors import DataDamaged
+from sybline.errors import DIVERGED, DataDamaged
 from sybline.replication.engine import Engine
 from sybline.replication.interface import PinnedSnapshot
 from sybline.replication.pressure import Resource
@@ -31,6 +31,8 @@ class BackupSnapshot(PinnedSnapshot):
             return _DAMAGED
         if not self._snapshot.is_open:
             return "this member has replaced its files, with the leader's snapshot or in a repair"
+        if self._engine.state_check.is_fenced:
+            return DIVERGED
         # Until the next checkpoint the member needs these files itself, so a cluster with a disk alarm can be saved.
         holds_space = self._engine.journal.checkpoint_index > self.index
         if holds_space and Resource.DISK.value in self._engine.resources.use.alarms:

@@ -65,6 +65,8 @@ class Counters:
         "peer_stalled",
         "proposals_rejected",
         "snapshots_installed",
+        "state_checks",
+        "state_divergences",
         "ticks_proposed",
     )
 
@@ -81,4 +83,6 @@ class Counters:
         self.peer_stalled = 0  # connections closed because the peer left too much unread
         self.proposals_rejected = 0  # proposals that were definitely not appended here
         self.snapshots_installed = 0
+        self.state_checks = 0  # slices that were compared with at least one peer
+        self.state_divergences = 0
         self.ticks_proposed = 0

@@ -12,6 +12,7 @@ from typing import NamedTuple, Protocol
 from msgspec import Struct
 
 from sybline.membership.configuration import ClusterOrigin, Configuration, MemberChange, MemberInfo
+from sybline.membership.integrity import Integrity
 from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.queues.live_bodies import LiveRuns
@@ -83,6 +84,7 @@ class MemberView(Struct, frozen=True):
     known_state_version: int = 0
     clock_skew_ms: int | None = None  # how far its wall clock is ahead of the observer's; None if unknown
     problems: tuple[str, ...] = ()  # why it reports itself as unhealthy; values of `HealthProblem`
+    integrity: Integrity | None = None  # None if it has sent no report
 
 
 class Membership(Struct, frozen=True):

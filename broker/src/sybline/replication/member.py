@@ -13,7 +13,7 @@ import structlog
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.errors import REMOVED, NoLeader, Unreachable
+from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import NO_MEMBERS, Configuration, MemberChange, MemberInfo, first_configuration
 from sybline.replication.backup_source import open_backup_snapshot
 from sybline.replication.calls.machine_state import check_stored_state
@@ -142,8 +142,8 @@ class Member(ReplicatedLog):
 
     def _taking_part(self) -> Engine:
         engine = self._working()
-        if engine.is_removed:
-            raise NoLeader(REMOVED)
+        if engine.excluded_because:
+            raise NoLeader(engine.excluded_because)
         return engine
 
     # --- ReplicatedLog ---
@@ -249,7 +249,7 @@ class Member(ReplicatedLog):
     def request_flush(self, *, is_urgent: bool = False) -> None:
         """Announce a command that a source will add; see `ReplicatedLog`."""
         engine = self._engine
-        if engine is not None and not (engine.is_removed or engine.is_stopped):
+        if engine is not None and not (engine.excluded_because or engine.is_stopped):
             engine.request_flush(is_urgent=is_urgent)
             return
         for source in self._command_sources:  # No turn would commit the commands, so `begin` fails them.
@@ -311,7 +311,7 @@ class Member(ReplicatedLog):
             member=node.member,
             role=node.role,
             term=node.term,
-            leader=node.leader,
+            leader=None if node.is_state_diverged else node.leader,  # Its clients move on, as in a partition.
             ready=node.ready,
             has_caught_up=self._engine.has_caught_up,
             quorum_confirmed=node.quorum_confirmed,
@@ -354,6 +354,10 @@ class Member(ReplicatedLog):
     async def open_snapshot(self) -> PinnedSnapshot:
         """Return a snapshot with all entries applied so far, for a backup. The caller limits the time."""
         return await open_backup_snapshot(self._taking_part())
+
+    def on_fenced(self, call: Callable[[], None]) -> None:
+        """Call a function whenever this member's state is found to have diverged. Call this after `start`."""
+        self._working().on_fenced = call
 
     def set_watermarks(self, marks: Watermarks) -> None:
         """Change the disk and memory watermarks. Call this after `start`."""

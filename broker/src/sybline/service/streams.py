@@ -13,8 +13,10 @@ from sybline.delivery.streams.named_reader import StoringReader
 from sybline.delivery.streams.reader import ReaderStart, StreamReader
 from sybline.delivery.streams.turns import ReaderTurns
 from sybline.errors import SyblineError
+from sybline.membership.problems import HealthProblem
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
+from sybline.service.errors import no_leader
 from sybline.service.gate import Gate
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, HoldStreams, OpenReader
@@ -50,6 +52,8 @@ class StreamOperations:
 
     def find(self, caller: Caller, name: str, action: Action, number: int = 0) -> StreamView:
         """Return a stream, or raise CallError unless it exists and the caller has the permission."""
+        if HealthProblem.DIVERGED in self._log.status().problems:  # Reading needs no log, which would reject it.
+            raise no_leader()
         if isinstance(found := self._machine().find_stream(caller, name, action, number), Rejected):
             raise rejection_error(found)
         return found

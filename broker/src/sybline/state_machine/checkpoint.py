@@ -19,6 +19,7 @@ from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.state import State
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.vhost import VhostPages
@@ -230,29 +231,36 @@ def _compute(state: State) -> None:
 
 def dump(state: State) -> bytes:
     """Return the state as bytes to compare."""
+    queues, vhosts = [each.dump() for each in state.queues.values()], [each.dump() for each in state.vhosts.values()]
+    return _encoder.encode(_dump(state, in_full, queues, vhosts))
+
+
+def dump_without_owners(state: State, expand: Expand) -> tuple[object, ...]:
+    """Return the state as values to compare, with only the numbers of its queues and virtual hosts."""
+    return _dump(state, expand, len(state.queues), len(state.vhosts))
+
+
+def _dump(state: State, expand: Expand, queues: object, vhosts: object) -> tuple[object, ...]:
     routing = state.vhosts[DEFAULT_VHOST].routing
     parts = (routing, state.idempotency, state.retries, state.requests, state.accounts, state.sessions)
-    return _encoder.encode(
-        (
-            (state.index, state.now_ms, state.next_number),
-            (state.deleted_messages, state.internal_errors),
-            [queue.dump() for queue in state.queues.values()],
-            [part.dump() for part in parts],
-            # Omitted in version 1, so that release 0.1.0 dumps the same bytes.
-            *(_dump_later_parts(state) if state.version > versions.FIRST else ()),
-        )
+    return (
+        (state.index, state.now_ms, state.next_number),
+        (state.deleted_messages, state.internal_errors),
+        queues,
+        [part.dump(expand) for part in parts],
+        # Omitted in version 1, so that release 0.1.0 dumps the same bytes.
+        *(_dump_later_parts(state, expand, vhosts) if state.version > versions.FIRST else ()),
     )
 
 
-def _dump_later_parts(state: State) -> tuple[object, ...]:
-    second = state.version, state.producers.dump(), state.outside.dump(), state.settings.encode()
+def _dump_later_parts(state: State, expand: Expand, vhosts: object) -> tuple[object, ...]:
+    second = state.version, state.producers.dump(expand), state.outside.dump(expand), state.settings.encode()
     if state.version < versions.DELIVERY_FEATURES:
         return second
-    exchanges = state.vhosts[DEFAULT_VHOST].exchanges.dump()
-    third = *second, state.ownership.dump(), state.calendar.encode(), exchanges, sorted(state.subscribing.items())
+    exchanges = state.vhosts[DEFAULT_VHOST].exchanges.dump(expand)
+    third = *second, state.ownership.dump(expand), state.calendar.encode(), exchanges, sorted(state.subscribing.items())
     if state.version < versions.VHOSTS:
         return third
-    vhosts = [each.dump() for each in state.vhosts.values()]
     return *third, state.waits.encode(), _turns(state), state.next_vhost, vhosts, *_shares(state)
 
 

@@ -25,6 +25,7 @@ from sybline.state_machine.read import StateReads
 from sybline.state_machine.read_accounts import AccountReads
 from sybline.state_machine.read_subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
+from sybline.state_machine.slices import Cursor, StateSlice, read_slice
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules as streams
 from sybline.state_machine.streams.reads import StreamReads
@@ -189,6 +190,10 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads):
     def dump(self) -> bytes:
         """Return the state as of the last applied entry as bytes to compare: equal states give equal bytes."""
         return checkpoint.dump(self._state)
+
+    def read_slice(self, start: Cursor) -> StateSlice:
+        """Return a bounded part of what `dump` covers. It may read index pages of streams from disk."""
+        return read_slice(self._state, start)
 
     def begin_capture(
         self, first_page: int, read_later: ReadPage | None = None, stored: Container[int] | None = None

@@ -10,6 +10,7 @@ from msgspec import msgpack, structs
 from sybline.state_machine.commands import Owner, PasswordHash
 from sybline.state_machine.names import QueueKey
 from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored, trimmed
 
 _ROWS_PER_PAGE: Final = 64
@@ -65,9 +66,9 @@ class Ownership:
         self.users.put(name, structs.replace(self.users[name], is_held=False))
 
     # --- checkpoints ---
-    def dump(self) -> bytes:
+    def dump(self, expand: Expand = in_full) -> bytes:
         """Return everything, in order."""
-        return msgpack.encode((self.queues.dump(), self.users.dump()))
+        return msgpack.encode((expand(self.queues), expand(self.users)))
 
     def capture(self, capture: Capture) -> bytes:
         """Add the tables to a capture and return their page references, or b"" if nothing has an owner."""

@@ -11,8 +11,10 @@ A `Table` is a dict whose rows are divided into such parts.
 from array import array
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Iterable, Iterator
+from itertools import islice
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
+from sybline.state_machine.rows import Part, cut_window
 from sybline.util.binary import column_bytes, column_from
 
 NUMBERS: Final = "Q"
@@ -293,6 +295,14 @@ class Table(Generic[K, V]):
     def dump(self) -> bytes:
         """Return all rows as one page, however they are cut."""
         return self.encode_rows(dict(self.items()))
+
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows for a digest; see `LongList`."""
+        chunks = list(self._chunks.values())
+        return cut_window(chunks, [len(each.rows) for each in chunks], self._encode_row, turn, are_large=True)
+
+    def _encode_row(self, chunk: _Rows[K, V], at: int) -> bytes:
+        return self.encode_rows(dict(islice(chunk.rows.items(), at, at + 1)))
 
     # --- pages ---
     def capture(self, capture: Capture) -> bytes:

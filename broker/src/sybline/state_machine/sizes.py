@@ -15,6 +15,7 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.rows import Part, cut_window
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 OWN_SIZES: Final = 1 << 31  # Larger than any body size.
@@ -70,6 +71,9 @@ class _Chunk(Paged):
         self.keys.append(key)
         self.columns.append(sizes)
         self.left.append(len(sizes))
+
+    def row(self, at: int) -> tuple[int, bytes, int]:
+        return self.keys[at], column_bytes(self.columns[at]), self.left[at]
 
     def encode(self, capture: Capture) -> bytes:
         return msgpack.encode(list(zip(self.keys, map(column_bytes, self.columns), strict=True)))
@@ -155,7 +159,10 @@ class OwnSizes:
             self._chunks.append(chunk)
             self._firsts.append(chunk.keys[0])
 
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows for a digest; see `LongList`."""
+        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), _Chunk.row, turn, are_large=True)
+
     def dump(self) -> list[tuple[int, bytes, int]]:
         """Return everything as values to compare."""
-        rows = (zip(each.keys, map(column_bytes, each.columns), each.left, strict=True) for each in self._chunks)
-        return [row for of_chunk in rows for row in of_chunk]
+        return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.keys))]

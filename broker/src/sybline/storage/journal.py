@@ -39,6 +39,7 @@ from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segment_reader import Span, read_through, span_of
 from sybline.storage.log.segmented_log import JournalOptions, SegmentedLog, SyncBatch
 from sybline.storage.snapshot import Snapshot, Verified, describe_snapshot
+from sybline.storage.state_evidence import StateEvidence
 from sybline.storage.vote import TermAndVote, VoteFile
 
 __all__ = [
@@ -304,6 +305,10 @@ class Journal(SegmentedLog):
             if batch.starts_segment:
                 del found[batch.segment.path]
         return found
+
+    def state_evidence(self) -> StateEvidence:
+        """Return the files about differences between this member's state and the others'."""
+        return StateEvidence(self._files, self._directory.group)
 
     def free_bytes(self) -> int:
         """Return the free space of the disk in bytes."""

@@ -145,6 +145,14 @@ _OF_COUNTERS: Final[tuple[tuple[Family, Callable[[Counters], int]], ...]] = (
         Family("sybline_apply_errors_total", "counter", "Commands that hit a bug in the state machine."),
         lambda c: c.apply_errors,
     ),
+    (
+        Family("sybline_state_checks_total", "counter", "Slices of the state that were compared with other members."),
+        lambda c: c.state_checks,
+    ),
+    (
+        Family("sybline_state_divergences_total", "counter", "Times that the state differed from the majority's."),
+        lambda c: c.state_divergences,
+    ),
     (Family("sybline_forwarded_total", "counter", "Proposals forwarded to the leader."), lambda c: c.forwarded_out),
     (
         Family("sybline_forwarded_received_total", "counter", "Proposals received from other members."),
@@ -286,6 +294,11 @@ _MEMBERS: Final = Family("sybline_members", "gauge", "Cluster members that this 
 _CLOCK_SKEW: Final = Family(
     "sybline_peer_clock_skew_seconds", "gauge", "How far a peer's wall clock is ahead of this member's."
 )
+_DISPUTED: Final = Family(
+    "sybline_state_disputed",
+    "gauge",
+    "1 if the state differs from another member's, and is not repaired automatically.",
+)
 _SESSIONS: Final = Family("sybline_sessions", "gauge", "Active sessions in the cluster.")
 _CONSUMERS: Final = Family("sybline_consumers", "gauge", "Sessions that consumed recently, counted once per queue.")
 _EXCHANGES: Final = Family("sybline_exchanges", "gauge", "Named exchanges in the cluster.")
@@ -302,6 +315,8 @@ def write_member(member: MetricsSource) -> str:
         parts.append(write_family(peer_family, [(labels, read_peer(p)) for labels, p in peers]))
     membership = member.membership()
     parts.append(write_family(_MEMBERS, _count_members(membership)))
+    own = (each.integrity for each in membership.members if each.info.id == membership.member)
+    parts.append(write_family(_DISPUTED, [("", int(any(each and each.state_disputed for each in own)))]))
     parts.append(write_family(_CLOCK_SKEW, _clock_skews(membership)))
     parts += [write_family(family, [("", read(member.counters))]) for family, read in _OF_COUNTERS]
     parts += [write_family(family, [("", read(member))]) for family, read in _OF_MEMBER]

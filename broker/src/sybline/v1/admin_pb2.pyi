@@ -86,7 +86,7 @@ class Configuration(_message.Message):
     def __init__(self, version: _Optional[int] = ..., cluster_uid: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., voters_awaited: _Optional[int] = ...) -> None: ...
 
 class MemberView(_message.Message):
-    __slots__ = ("member", "leads", "connected", "match_index", "lag_entries", "heard_age_ms", "healthy", "caught_up", "known_state_version", "unhealthy_because")
+    __slots__ = ("member", "leads", "connected", "match_index", "lag_entries", "heard_age_ms", "healthy", "caught_up", "known_state_version", "unhealthy_because", "integrity")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     LEADS_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +97,7 @@ class MemberView(_message.Message):
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     KNOWN_STATE_VERSION_FIELD_NUMBER: _ClassVar[int]
     UNHEALTHY_BECAUSE_FIELD_NUMBER: _ClassVar[int]
+    INTEGRITY_FIELD_NUMBER: _ClassVar[int]
     member: Member
     leads: bool
     connected: bool
@@ -107,7 +108,26 @@ class MemberView(_message.Message):
     caught_up: bool
     known_state_version: int
     unhealthy_because: str
-    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., leads: _Optional[bool] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., heard_age_ms: _Optional[int] = ..., healthy: _Optional[bool] = ..., caught_up: _Optional[bool] = ..., known_state_version: _Optional[int] = ..., unhealthy_because: _Optional[str] = ...) -> None: ...
+    integrity: MemberIntegrity
+    def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., leads: _Optional[bool] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., lag_entries: _Optional[int] = ..., heard_age_ms: _Optional[int] = ..., healthy: _Optional[bool] = ..., caught_up: _Optional[bool] = ..., known_state_version: _Optional[int] = ..., unhealthy_because: _Optional[str] = ..., integrity: _Optional[_Union[MemberIntegrity, _Mapping]] = ...) -> None: ...
+
+class MemberIntegrity(_message.Message):
+    __slots__ = ("damaged_files", "repairs", "lost_messages", "scrub_age_ms", "state_disputed", "state_divergences", "warnings")
+    DAMAGED_FILES_FIELD_NUMBER: _ClassVar[int]
+    REPAIRS_FIELD_NUMBER: _ClassVar[int]
+    LOST_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    SCRUB_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    STATE_DISPUTED_FIELD_NUMBER: _ClassVar[int]
+    STATE_DIVERGENCES_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    damaged_files: int
+    repairs: int
+    lost_messages: int
+    scrub_age_ms: int
+    state_disputed: bool
+    state_divergences: int
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, damaged_files: _Optional[int] = ..., repairs: _Optional[int] = ..., lost_messages: _Optional[int] = ..., scrub_age_ms: _Optional[int] = ..., state_disputed: _Optional[bool] = ..., state_divergences: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Membership(_message.Message):
     __slots__ = ("configuration", "committed", "confirmed", "observer", "leader", "term", "age_ms", "members", "state_version", "state_version_held_back_because", "clock_warning")

@@ -11,6 +11,7 @@ from sybline_operator.cluster.broker_session import BrokerSession, Credentials, 
 from sybline_operator.planning.observation import (
     ConfiguredSeen,
     IdentitySeen,
+    IntegritySeen,
     MemberSeen,
     MembershipSeen,
     MemberStatusSeen,
@@ -157,6 +158,18 @@ class GrpcAdmin:
             raise AdminError(method, error) from error
 
 
+def _integrity(reported: Any) -> IntegritySeen:
+    return IntegritySeen(
+        damaged_files=reported.damaged_files,
+        repairs=reported.repairs,
+        lost_messages=reported.lost_messages,
+        scrub_age_hours=reported.scrub_age_ms // 3_600_000,
+        state_disputed=reported.state_disputed,
+        state_divergences=reported.state_divergences,
+        warnings=tuple(reported.warnings),
+    )
+
+
 def _membership(seen: Any) -> MembershipSeen:
     return MembershipSeen(
         version=seen.configuration.version,
@@ -176,6 +189,7 @@ def _membership(seen: Any) -> MembershipSeen:
                 connected=view.connected or view.leads,
                 healthy=view.healthy,
                 unhealthy_because=view.unhealthy_because,
+                integrity=_integrity(view.integrity) if view.HasField("integrity") else None,
                 caught_up=view.caught_up,
                 lag_entries=view.lag_entries if view.HasField("lag_entries") else None,
             )

@@ -103,6 +103,19 @@ class Recorded:
 
 
 @dataclass(frozen=True, slots=True)
+class IntegritySeen:
+    """What a member reports about damage and repairs."""
+
+    damaged_files: int = 0
+    repairs: int = 0
+    lost_messages: int = 0
+    scrub_age_hours: int = 0  # a finer unit would change the status at every reconcile
+    state_disputed: bool = False
+    state_divergences: int = 0
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class MemberSeen:
     """A member of the configuration, as the leader sees it."""
 
@@ -116,6 +129,7 @@ class MemberSeen:
     caught_up: bool
     lag_entries: int | None
     unhealthy_because: str = ""  # the problems that it reports itself
+    integrity: IntegritySeen | None = None
 
     @property
     def rough_lag(self) -> int | None:

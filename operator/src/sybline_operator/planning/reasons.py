@@ -37,6 +37,8 @@ class Refusal(StrEnum):
     NODE_SHARED = "NodeShared"  # members on one node are lost together
     DISK_UNREACHABLE = "DiskUnreachable"  # no node that may run the pod can use its disk
     DISK_DELETED = "DiskDeleted"  # a disk will be deleted with its pod, and too few others have its messages
+    MESSAGES_LOST = "MessagesLost"  # no member has a good copy; only an administrator may discard them
+    STATE_DISPUTED = "StateDisputed"  # the states of members differ, and no majority decides
     OBJECT_NOT_WRITTEN = "ObjectNotWritten"  # the API server or a webhook could not write an object
     BACKUP_FAILED = "BackupFailed"  # the last backup failed, or the next one cannot start
     BACKUP_TOO_OLD = "BackupTooOld"

@@ -24,6 +24,7 @@ class DegradedReason(StrEnum):
     PODS_MISSING = "PodsMissing"
     MEMBERS_UNFIT = "MembersUnfit"
     RESOURCES_SHORT = "ResourcesShort"
+    DATA_DAMAGED = "DataDamaged"
     FEWER_VOTERS = "FewerVoters"
 
 
@@ -47,7 +48,7 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
         *_logins_refused(seen),
         *_settings_refused(seen),
         *_too_old_for_amqp(seen),
-        *sorted(_pods(seen, replicas), key=_urgency),
+        *sorted((*_pods(seen, replicas), *_damage(seen)), key=_urgency),
         *_unfit(seen),
         *_short(seen),
         *([] if may_share_nodes else _nodes_shared(seen)),
@@ -343,6 +344,17 @@ def _never_ready(pod: PodSeen, seen: Observed) -> Trouble | None:
     why = "" if status is None else status.not_ready_because
     text = f"it runs, but is not ready: {why or 'its log and its events say why'}"
     return Trouble(DegradedReason.MEMBERS_UNFIT, text)
+
+
+def _damage(seen: Observed) -> Iterator[Trouble]:
+    """Yield the members that report lost messages, a disputed state or damaged files."""
+    for member in seen.members:
+        if (integrity := member.integrity) is not None and integrity.warnings:
+            text = f"{member.name}: {'; '.join(integrity.warnings)}"
+            if integrity.lost_messages:
+                yield Trouble(Refusal.MESSAGES_LOST, text)
+            else:
+                yield Trouble(Refusal.STATE_DISPUTED if integrity.state_disputed else DegradedReason.DATA_DAMAGED, text)
 
 
 def _unfit(seen: Observed) -> Iterator[Trouble]:

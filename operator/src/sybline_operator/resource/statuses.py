@@ -138,6 +138,19 @@ class Recovery(Part):
     phase: str | None = field("The phase of the recovery.", None)
 
 
+class MemberIntegrity(Part):
+    """Damage and repairs of a member's data."""
+
+    damaged_files: Int64 | None = field("Files that wait for their repair.", None)
+    repairs: Int64 | None = field("Completed repairs since the member started.", None)
+    lost_messages: Int64 | None = field("Messages of which no member has a good copy.", None)
+    scrub_age_hours: Int64 | None = field("Whole hours since all its files were last verified.", None)
+    state_disputed: bool | None = field(
+        "Whether its state differs from another member's, with no automatic repair.", None
+    )
+    state_divergences: Int64 | None = field("How often its state differed from the majority's since it started.", None)
+
+
 class Member(Part):
     """A member, or a pod that has not joined yet."""
 
@@ -151,6 +164,7 @@ class Member(Part):
         None,
     )
     version: str | None = field("Version of Sybline that it runs.", None)
+    integrity: MemberIntegrity | None = field("Damage and repairs. Members report them from release 0.6.0 on.", None)
     node: str | None = field("Node of its pod.", None)
     claim_uid: str | None = field("UID of the PersistentVolumeClaim of its disk. A new UID means a new disk.", None)
     ready: bool | None = field("Whether its pod is ready.", None)

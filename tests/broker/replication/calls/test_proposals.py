@@ -259,12 +259,12 @@ def test_stopping_with_a_command_on_its_way_is_an_unknown_outcome(bench: Bench) 
 
 def test_a_removed_member_answers_every_waiter_and_may_come_back(bench: Bench) -> None:
     _, unsent = bench.add()
-    bench.proposals.membership_changed(is_removed=True)
+    bench.proposals.exclude("this member was removed from the cluster")
     assert isinstance(unsent.outcome, NoLeader)
-    bench.proposals.membership_changed(is_removed=False)
+    bench.proposals.exclude("")
     bench.open_route()
     _, sent = bench.add()
-    bench.proposals.membership_changed(is_removed=True)
+    bench.proposals.exclude("this member was removed from the cluster")
     assert isinstance(sent.outcome, OutcomeUnknown)
 
 

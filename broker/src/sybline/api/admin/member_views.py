@@ -6,6 +6,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.membership.configuration import Configuration, MemberInfo
+from sybline.membership.integrity import Integrity
 from sybline.membership.problems import describe_problems
 from sybline.replication.calls.peer_clocks import describe_skew
 from sybline.replication.calls.state_version import held_back_because
@@ -67,6 +68,7 @@ def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
             connected=each.connected,
             known_state_version=each.known_state_version,
             unhealthy_because=describe_problems(each.problems),
+            integrity=None if each.integrity is None else _show_integrity(each.integrity),
         )
         if is_leaders:
             shown.match_index = each.match_index
@@ -76,6 +78,18 @@ def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
             if math.isfinite(each.heard_age_s):
                 shown.heard_age_ms = _ms(each.heard_age_s)
         yield shown
+
+
+def _show_integrity(integrity: Integrity) -> admin.MemberIntegrity:
+    return admin.MemberIntegrity(
+        damaged_files=integrity.damaged_files,
+        repairs=integrity.repairs,
+        lost_messages=integrity.lost_messages,
+        scrub_age_ms=_ms(max(0.0, integrity.scrub_age_s)),
+        state_disputed=integrity.state_disputed,
+        state_divergences=integrity.state_divergences,
+        warnings=integrity.list_warnings(),
+    )
 
 
 def show_verdict(verdict: Verdict, view: Membership, heard_s: float, *, is_confirmed: bool) -> admin.MayStopResponse:

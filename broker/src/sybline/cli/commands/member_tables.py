@@ -1,5 +1,6 @@
 """Formats the results of `sybline members …` for people. Pure."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from sybline.cli.output import format_bytes, format_duration, format_table
@@ -28,7 +29,20 @@ def format_membership(view: admin.Membership) -> str:
     rows: list[tuple[str, ...]] = [("ID", "NAME", "ADDRESS", "ROLE", "LAG", "HEARTBEAT", "STATE")]
     rows += [_row(view, each) for each in view.members]
     warnings = [f"clocks differ: {view.clock_warning}"] if view.clock_warning else []
-    return "\n".join([_headline(view), *format_table(rows), *warnings])
+    return "\n".join([_headline(view), *format_table(rows), *_describe_integrity(view), *warnings])
+
+
+def _describe_integrity(view: admin.Membership) -> Iterator[str]:
+    """Yield the lines about scrubbing, damage and repairs. They are no columns, because scripts read the table."""
+    reporting = [each for each in view.members if each.HasField("integrity")]
+    if reporting:
+        ages = (f"{format_duration(each.integrity.scrub_age_ms)} (member {each.member.id})" for each in reporting)
+        yield f"scrub age: {', '.join(ages)}"
+    for each in reporting:
+        integrity = each.integrity
+        totals = {"repairs": integrity.repairs, "state divergences": integrity.state_divergences}
+        counted = [f"{name} since its start: {total:,}" for name, total in totals.items() if total]
+        yield from (f"{describe_member(each.member)}: {text}" for text in (*integrity.warnings, *counted))
 
 
 def _headline(view: admin.Membership) -> str:

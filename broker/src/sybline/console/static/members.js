@@ -27,6 +27,11 @@ export function verdict({ members, has_leader: hasLeader }) {
       "Publishing and consuming resume when a majority of members is back. Confirmed messages are safe.",
     ];
   }
+  const having = (what) => members.filter((one) => one.integrity?.[what]).map((one) => one.name).join(" and ");
+  if (having("lost_messages"))
+    return ["bad", "Some messages have no good copy left.", "The command sybline lost-messages lists them."];
+  if (having("state_disputed"))
+    return ["bad", "The members' states differ.", `Search the log of ${having("state_disputed")} for state_mismatch.`];
   const missing = members.filter((one) => !one.ready),
     spare = members.length - missing.length - (Math.floor(members.length / 2) + 1);
   if (missing.length)
@@ -36,6 +41,8 @@ export function verdict({ members, has_leader: hasLeader }) {
       "The cluster is available and nothing is lost, but it tolerates " +
         `${spare > 0 ? failures(spare, "more ") : "no further failure"}.`,
     ];
+  if (having("damaged_files"))
+    return ["warn", `Data is damaged on ${having("damaged_files")}.`, "Members repair it from the good copies."];
   return [
     "good",
     "All members are ready.",
@@ -53,6 +60,13 @@ const alarmsOf = ({ alarms, certificates }) => [
   ...certificates
     .filter((one) => one.ends_soon)
     .map(({ usage, left_s: left }) => `${certificateName(usage)} ${expiry(left)}`),
+];
+
+/** Return the rows about scrubbing and repairs. Totals count from the member's start. */
+const integrityDetails = ({ scrub_age_s: scrubAge, repairs, state_divergences: divergences }) => [
+  ["Scrub age", age(scrubAge)],
+  ["Repairs", count(repairs)],
+  ...(divergences ? [["State divergences", count(divergences)]] : []),
 ];
 
 /** Make a member's card. It shows the id, because the broker's messages refer to members by id. */
@@ -90,6 +104,7 @@ export function membersPage(main) {
     ["Replication lag", member.leads ? "–" : `${count(Number(member.lag))} entries`],
     ["Free disk space", member.disk_free === null ? "unknown" : bytes(member.disk_free)],
     ["Log size", member.log === null ? "unknown" : bytes(member.log)],
+    ...(member.integrity ? integrityDetails(member.integrity) : []),
     ["Version", member.version || "unknown"],
     ["gRPC engine", member.grpc_engine || "unknown"],
     ...member.certificates.map(({ usage, left_s: left }) => [

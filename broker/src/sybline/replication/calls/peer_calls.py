@@ -20,6 +20,8 @@ from sybline.replication.raft.messages import (
     AlarmReport,
     BadFrame,
     ClockReport,
+    DigestReport,
+    DigestRequest,
     FlushRequest,
     HeadroomReport,
     LeaderCall,
@@ -58,6 +60,7 @@ class PeerCalls:
         administration: Administration,
         edge: FailStopEdge,
         wake: Callable[[], None],
+        on_digest: Callable[[int, DigestRequest | DigestReport], None] = lambda _peer, _message: None,
     ) -> None:
         """`wake` schedules a turn, which must call `begin_turn` before the node's tick."""
         self._node = node
@@ -72,6 +75,7 @@ class PeerCalls:
         self._administration = administration
         self._edge = edge
         self._wake = wake
+        self._on_digest = on_digest
         self._route_moved = False  # the leader changed, or the connection to it
         self._confirming: Counter[int] = Counter()  # reads of each peer that wait for a confirmed index
 
@@ -169,6 +173,8 @@ class PeerCalls:
             case HeadroomReport():
                 self._pressure.reported_headroom(peer, message.disk)
                 return False
+            case DigestRequest() | DigestReport():
+                self._on_digest(peer, message)
             case ClockReport():
                 self._peer_clocks.on_report(peer, message)
                 return False

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.errors import REMOVED, DeadlinePassed, NoLeader, NotProposed, OutcomeUnknown, Overloaded, SyblineError
+from sybline.errors import DeadlinePassed, NoLeader, NotProposed, OutcomeUnknown, Overloaded, SyblineError
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.leader_route import LeaderRoute
 from sybline.replication.counters import Observer
@@ -99,7 +99,7 @@ class Proposals:
         self._route_open = False
         self._next_event_s = float("inf")
         self._stopped = False
-        self._is_removed = False
+        self._excluded_because = ""
 
     def __len__(self) -> int:
         return len(self._waiters)
@@ -118,13 +118,13 @@ class Proposals:
 
         Raises:
             NotProposed: the deadline has passed already, or this member is stopping.
-            NoLeader: this member was removed.
+            NoLeader: this member was removed, or its state has diverged.
             Overloaded: the bound on pending bytes is reached (Z-6).
         """
         if self._stopped or deadline_s <= 0:
             raise NotProposed("this member stops" if self._stopped else "the deadline has passed")
-        if self._is_removed:
-            raise NoLeader(REMOVED)
+        if self._excluded_because:
+            raise NoLeader(self._excluded_because)
         now_s = self._clock.monotonic_s()
         sequence = self._next_sequence
         payload = encode_request(self.origin, sequence, self._answered_below(), command, self._log_now_ms())
@@ -199,11 +199,11 @@ class Proposals:
         self._stopped = True
         self._fail_all(NotProposed("this member stops"))
 
-    def membership_changed(self, *, is_removed: bool) -> None:
-        """Fail all waiting and new commands while this member is removed, because it receives no more entries."""
-        self._is_removed = is_removed
-        if is_removed:
-            self._fail_all(NoLeader(REMOVED))
+    def exclude(self, reason: str) -> None:
+        """Fail all waiting and new commands for this reason. An empty one admits commands again."""
+        self._excluded_because = reason
+        if reason:
+            self._fail_all(NoLeader(reason))
 
     def _fail_all(self, error: SyblineError) -> None:
         """Fail all waiters: with `error` if the command is definitely in no log, otherwise with an unknown outcome."""

@@ -126,7 +126,11 @@ class PeerDirectory:
             report = node.health.report_of(info.id)
             if info.id == node.member:
                 durable, lag_entries = self._journal.durable, node.own_lag_entries
-                members.append(MemberView(info, durable, lag_entries, 0.0, True, versions.KNOWN, 0, report.problems))
+                members.append(
+                    MemberView(
+                        info, durable, lag_entries, 0.0, True, versions.KNOWN, 0, report.problems, report.integrity
+                    )
+                )
                 continue
             peer = progress.get(info.id)
             match_index = 0 if peer is None else peer.match_index
@@ -141,6 +145,7 @@ class PeerDirectory:
                     known_version,
                     clock_skews_ms.get(info.id),
                     report.problems,
+                    report.integrity,
                 )
             )
         return Membership(

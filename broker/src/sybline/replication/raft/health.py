@@ -11,6 +11,7 @@ from typing import Final
 import structlog
 
 from sybline import limits
+from sybline.membership.integrity import Integrity
 from sybline.membership.problems import HealthProblem, describe_problems
 from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.elections import Elections
@@ -70,6 +71,7 @@ class MemberHealth:
         self._reports: dict[int, tuple[HealthReport, float]] = {}  # by connected peer, with the time of arrival
         self._logged: tuple[str, ...] = ()
         self.is_withdrawn = False
+        self.integrity: Integrity | None = None  # this member's, as measured last
         self.watch(HealthProblem.DISK_STALLED, lambda: self.disk.wait_s >= limits.DISK_STALLED_S)
 
     def watch(self, problem: HealthProblem, is_present: Callable[[], bool]) -> None:
@@ -80,7 +82,9 @@ class MemberHealth:
     def report_of(self, member: int) -> HealthReport:
         """Return this member's own report, or a peer's latest. It is empty if the peer has sent none."""
         if member == self._core.member:
-            return HealthReport(tuple(name.value for name, check in self._checks.items() if check()), self.disk.wait_s)
+            return HealthReport(
+                tuple(name.value for name, check in self._checks.items() if check()), self.disk.wait_s, self.integrity
+            )
         return self._reports[member][0] if member in self._reports else HealthReport()
 
     @property

@@ -13,6 +13,7 @@ from msgspec import DecodeError, Struct, msgpack, structs
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
+from sybline.membership.integrity import Integrity
 from sybline.state_machine.streams.segments import IndexPage
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, ChecksummedEntry, Entry, payload_checksum
 
@@ -141,6 +142,7 @@ class HealthReport(Struct, frozen=True):
 
     problems: tuple[str, ...] = ()  # values of `HealthProblem`, or those of a later release
     disk_wait_s: float = 0.0
+    integrity: Integrity | None = None
 
 
 class Propose(Struct, frozen=True):
@@ -193,6 +195,28 @@ class ReadIndexReply(Struct, frozen=True):
     response: bytes
 
 
+class DigestRequest(Struct, frozen=True):
+    """Begins a round of the state check (ADR-0036). Releases up to 0.5.0 cannot read it, nor a `DigestReport`."""
+
+    term: int
+    number: int  # of the round; it rises within a term
+    index: int  # an entry of this term
+    turn: int  # this and the next three are the `Cursor` of the slice
+    owner: int
+    rows: int
+    part: int
+
+
+class DigestReport(Struct, frozen=True):
+    """The sender's digest of the slice that a `DigestRequest` names."""
+
+    term: int
+    number: int
+    index: int
+    release: int
+    digest: bytes
+
+
 class AlarmReport(Struct, frozen=True):
     """The sender's active resource alarms (Z-5)."""
 
@@ -236,14 +260,15 @@ ClientMessage: TypeAlias = (
     | ReadIndexRequest
     | ReadIndexReply
     | AlarmReport
+    | DigestRequest
+    | DigestReport
     | HeadroomReport
     | LeaderCall
     | LeaderResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
-CHECKED_MESSAGES: Final = frozenset(
-    (RepairRequest, RepairReply, Append, Propose)
-)  # Those for `encode_checked`, if the peer can read that.
+# Those for `encode_checked`, if the peer can read that.
+CHECKED_MESSAGES: Final = frozenset((Append, Propose, DigestRequest, DigestReport, RepairRequest, RepairReply))
 
 NOTE_BYTES_MAX: Final = 4 * limits.KIB
 _APPEND = struct.Struct("<QQQQQI?")
@@ -272,6 +297,8 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (40, struct.Struct(""), FlushRequest),
     (41, struct.Struct("<d"), HeadroomReport),
     (70, struct.Struct("<Q"), SnapshotDemand),
+    (72, struct.Struct("<QQQQIII"), DigestRequest),
+    (73, struct.Struct("<QQQI32s"), DigestReport),
 )
 _APPEND_KIND: Final = 20
 # An append, followed by a checksum of its heads and of the leader's checksums of its payloads.

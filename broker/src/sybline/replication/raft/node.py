@@ -136,6 +136,7 @@ class RaftNode(RaftCore):
         self.elections = Elections(self, self.leadership)
         self.follower = Follower(self, self.elections, state, awaits_commit)
         self.health = MemberHealth(self, self.elections, self.leadership, supports_health)
+        self.health.watch(HealthProblem.DIVERGED, lambda: self.is_state_diverged)
         self.health.watch(HealthProblem.DISK_FULL, lambda: self.lacks_room and not self.ready)
         self.changes = MemberChanges(self, self.replicator, self.leadership, self.health)
         self.upkeep = Upkeep(self, state)
@@ -152,6 +153,8 @@ class RaftNode(RaftCore):
             self, state, self.checkpointing, supports_repairs=supports_repairs, scrub_interval_s=scrub_interval_s
         )
         self.group_commit = GroupCommit(linger_s, work_s or self.now_s, cpu_s)
+        self._watched_index = 0
+        self._on_watched_index: Callable[[], None] = lambda: None
         self._notified_leader: tuple[int | None, int] = (None, 0)
         self._notified_membership: tuple[object, ...] = ()
         saved = journal.load_checkpoint()
@@ -295,7 +298,7 @@ class RaftNode(RaftCore):
                 self.repairs.copies.on_message(peer, message)
             case TimeoutNow():
                 self.elections.on_timeout_now(peer, message, now_s)
-            case BaseRequest() | BaseReply() | SnapshotChunk() | SnapshotReply():
+            case BaseRequest() | BaseReply() | SnapshotChunk() | SnapshotReply() | SnapshotDemand():
                 self._on_snapshot_message(peer, message, now_s)
 
     def _on_snapshot_message(
@@ -401,11 +404,19 @@ class RaftNode(RaftCore):
             if entry.kind == COMMAND:
                 applied_bytes += len(entry.payload)
                 self.state.apply(index, entry.term, entry.payload)
+            if index == self._watched_index:
+                self._on_watched_index()
             took_s = self.now_s() - began_s
             if applied_bytes >= APPLY_BYTES_PER_TICK or took_s >= APPLY_S_PER_TICK:
                 break
         self.checkpointing.applied(applied_bytes, took_s)
         self._listener.applied(self.applied_index)
+
+    def call_at_index(self, index: int, call: Callable[[], None]) -> None:
+        """Call a function when exactly `index` is applied, if that moment is not over. It replaces the last one."""
+        self._watched_index, self._on_watched_index = index, call
+        if index == self.applied_index:
+            call()
 
     # --- listener notifications ---
     def _notify_leader_change(self) -> None:

@@ -89,7 +89,7 @@ class SnapshotDemands:
             return
         if core.is_state_diverged or not self._leadership.is_ready or self._leadership.is_transferring:
             return
-        if self._can_spare(peer, now_s):
+        if not core.journal.damage.count and self._can_spare(peer, now_s):
             log.warning("demanded_snapshot_begun", member=peer)
             progress.install(None, now_s)
             progress.demanded_index, progress.demand_served_s = progress.next - 1, now_s
@@ -104,7 +104,9 @@ class SnapshotDemands:
     def _prepare_checkpoint(self, progress: Progress, now_s: float) -> None:
         core = self._core
         is_committed = core.commit_index >= progress.demanded_index
-        if now_s - progress.demand_served_s > (CHECKPOINT_WAIT_S if is_committed else core.timing.election_max_s):
+        if core.journal.damage.count:
+            progress.abort_demand(now_s, "the leader must repair its own files first")
+        elif now_s - progress.demand_served_s > (CHECKPOINT_WAIT_S if is_committed else core.timing.election_max_s):
             progress.abort_demand(now_s, "the leader has no checkpoint of the follower's last entry")
         elif core.applied_index >= progress.demanded_index:
             self._checkpointing.request(progress.demanded_index)

@@ -20,6 +20,7 @@ from sybline.state_machine.commands import Caller, ClientIdentity, PasswordHash,
 from sybline.state_machine.dedup.operations import Operations
 from sybline.state_machine.names import DEFAULT_VHOST, principal_of
 from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored, trimmed
 
 _USERS_PER_PAGE: Final = 64
@@ -336,9 +337,9 @@ class Accounts:
         user.grants.clear()
 
     # --- checkpoints ---
-    def dump(self) -> tuple[bool, bytes, bytes, bytes]:
+    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
         """Return everything, in order."""
-        return (self.is_bootstrapped, self._users.dump(), self._created.dump(), self.operations.dump())
+        return (self.is_bootstrapped, expand(self._users), expand(self._created), self.operations.dump(expand))
 
     def _load_user(self, stored: UserRow) -> User:
         user = User(stored.name, stored.password, stored.epoch)

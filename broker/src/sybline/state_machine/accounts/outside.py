@@ -21,6 +21,7 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.rows import Expand, in_full
 
 RANDOM_BYTES: Final = 9
 _PASSWORD_CONSUMERS_MAX: Final = 256  # The most that can be revoked singly between two cutoffs.
@@ -137,9 +138,9 @@ class Revocations:
         return used
 
     # --- checkpoints ---
-    def dump(self) -> bytes:
+    def dump(self, expand: Expand = in_full) -> bytes:
         """Return everything, in order."""
-        return msgpack.encode((self._newest_cut_ms, self._cuts.dump(), self._ended.dump()))
+        return msgpack.encode((self._newest_cut_ms, expand(self._cuts), expand(self._ended)))
 
     def capture(self, capture: Capture) -> bytes:
         """Add the tables to a capture and return their page references, or b"" if nothing was revoked."""

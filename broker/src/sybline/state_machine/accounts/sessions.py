@@ -18,6 +18,7 @@ from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, Verif
 from sybline.state_machine.names import account_of
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 
@@ -266,9 +267,9 @@ class Sessions:
         heapify(self._dues)
 
     # --- checkpoints ---
-    def dump(self) -> bytes:
+    def dump(self, expand: Expand = in_full) -> object:
         """Return all sessions, in order."""
-        return self._rows.dump()
+        return expand(self._rows)
 
     def capture(self, capture: Capture) -> bytes:
         """Include all sessions and return the numbers of their pages."""

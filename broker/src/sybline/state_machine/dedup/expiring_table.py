@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.rows import Expand, in_full
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -44,9 +45,9 @@ class ExpiringTable(Generic[K, V]):
         return used
 
     # --- checkpoints ---
-    def dump(self) -> bytes:
+    def dump(self, expand: Expand = in_full) -> object:
         """Return all rows, in order."""
-        return self.rows.dump()
+        return expand(self.rows)
 
     def capture(self, capture: Capture) -> bytes:
         """Include all rows and return the numbers of their pages."""

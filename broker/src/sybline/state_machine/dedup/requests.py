@@ -15,6 +15,7 @@ from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.pages import Table
 from sybline.state_machine.replies import AckResult, AnyReply, Leased, Reason, Rejected, Replies
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored
 
 # Each command moves its process to the end of the table. That costs nothing if the process has a page for itself.
@@ -142,6 +143,10 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
             known.raise_floor(meta.answered_below)
         known.last_ms = now_ms
         known.keep(meta.sequence, reply)
+
+    def dump(self, expand: Expand = in_full) -> object:
+        """Return all rows, but only their number for a digest: error texts may differ between Python versions."""
+        return super().dump() if expand is in_full else len(self.rows)
 
     def check_invariants(self) -> None:
         """Raise AssertionError when the table contradicts itself."""

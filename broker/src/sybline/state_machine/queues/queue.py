@@ -24,6 +24,7 @@ from sybline.state_machine.queues.structures.messages import QueueMessages
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.streams.history import HistoryPages, StreamHistory
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
@@ -334,30 +335,31 @@ class Queue(QueueMessages):
         first = {"declared": declared.first_config, "declared_policy": declared.first_policy}
         return fields | first | {"declaration": declared.declaration}
 
-    def dump(self) -> tuple[object, ...]:
+    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
         """Return everything as values to compare."""
         saved = self._encode_options().get
         options = self.options, saved("declared_policy")
+        policies = map(_dump_policy, options) if expand is in_full else options
         return (
             (self.number, self.name, self.config, self.dead_letter_of, self.last_key, self.bytes),
             self.source.name if self.source is not None else "",
             (sorted_names(self.producers), sorted_names(self.consumers)),
-            (self.fresh.dump(), list(self.returned), list(self.leased), list(self.parked)),
-            self.moves.dump(),
+            (expand(self.fresh), expand(self.returned), expand(self.leased), expand(self.parked)),
+            expand(self.moves),
             sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             self._counters,
             # Omitted when unused, so that release 0.1.0 dumps the same bytes.
             *filter(None, (saved("declared"),)),
-            *((list(self.delayed),) if self.delayed.messages else ()),
-            *filter(None, (self.own_sizes.dump(),)),
-            *(() if self.is_plain and options[1] is None else map(_dump_policy, options)),
-            *((fresh.dump(), list(returned)) for fresh, returned in self.higher_levels()),
-            *(() if self.marked is None else self.marked.dump()),
-            *(() if self.parked.lanes is None else (self.parked.lanes.dump(),)),
+            *((expand(self.delayed),) if self.delayed.messages else ()),
+            *filter(None, (expand(self.own_sizes),)),
+            *(() if self.is_plain and options[1] is None else policies),
+            *((expand(fresh), expand(returned)) for fresh, returned in self.higher_levels()),
+            *(() if self.marked is None else self.marked.dump(expand)),
+            *(() if self.parked.lanes is None else (self.parked.lanes.dump(expand),)),
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
             *filter(None, (saved("declaration"), self.keys_kept_from, list(self.found_keys.items()), self.surplus)),
             *filter(None, (self.vhost, saved("policies"), saved("definitions"))),
-            *(() if self.history is None else self.history.dump()),
+            *(() if self.history is None else self.history.dump(expand)),
         )
 
     @classmethod

@@ -13,6 +13,7 @@ from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.policy import QueueConfig, QueuePolicy
+from sybline.state_machine.rows import Expand, Part, in_full
 from sybline.state_machine.streams.segments import IndexPage, IndexSegment, Retained, Run, Summary
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import column_bytes, column_from
@@ -51,6 +52,19 @@ class HistoryPages(Stored, frozen=True):
 
 
 _readers_decoder = msgpack.Decoder(dict[str, NamedReader])
+
+
+class _SegmentRows:
+    """The segments as `LongList`. A window is one segment, because its page may have to be read from disk."""
+
+    def __init__(self, segments: list[IndexSegment]) -> None:
+        self._segments = segments
+
+    def dump(self) -> list[object]:
+        return [(each.summary, each.dump()) for each in self._segments]
+
+    def window(self, turn: int) -> list[Part]:
+        return [_SegmentRows([self._segments[turn % len(self._segments)]]).dump] if self._segments else []
 
 
 class StreamHistory:
@@ -147,10 +161,10 @@ class StreamHistory:
             reader.adopt(segment, number)
             self.segments.append(segment)
 
-    def dump(self) -> tuple[object, ...]:
+    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
         """Return everything as values to compare."""
-        segments = [(each.summary, each.dump()) for each in self.segments]
-        return segments, self.readers.dump(), self.next_offset, self.last_batch, self.held_at
+        segments = expand(_SegmentRows(self.segments))
+        return segments, expand(self.readers), self.next_offset, self.last_batch, self.held_at
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the segments contradict each other."""

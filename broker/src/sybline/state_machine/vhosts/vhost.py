@@ -14,6 +14,7 @@ from sybline.state_machine.queues.routing.direct import Routing
 from sybline.state_machine.queues.routing.exchanges import Exchanges
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
 from sybline.state_machine.queues.structures.messages import ByteCount
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.policies import Policies
 
@@ -138,7 +139,12 @@ class Vhost:
         self.routing = Routing.load_pages(routing, reader, self.queues)
         self.exchanges.load(exchanges, reader)
 
-    def dump(self) -> tuple[object, ...]:
+    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
         """Return everything but the queues as values to compare."""
-        tables = self.policies.rows, self.owners, self.routing, self.exchanges
-        return self.number, self.name, self.settings, self.is_deleted, self.stale_queues, [t.dump() for t in tables]
+        tables = [
+            expand(self.policies.rows),
+            expand(self.owners),
+            self.routing.dump(expand),
+            self.exchanges.dump(expand),
+        ]
+        return self.number, self.name, self.settings, self.is_deleted, self.stale_queues, tables

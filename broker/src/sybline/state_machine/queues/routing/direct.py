@@ -11,6 +11,7 @@ from msgspec import msgpack
 
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.rows import Expand, in_full
 
 _KEYS_PER_PAGE: Final = 256
 _decoder = msgpack.Decoder(list[tuple[str, list[str]]])
@@ -51,9 +52,9 @@ class Routing:
             self.unbind(key, queue)
 
     # --- checkpoints ---
-    def dump(self) -> bytes:
+    def dump(self, expand: Expand = in_full) -> object:
         """Return the keys and the names of their queues, in order."""
-        return self.keys.dump()
+        return expand(self.keys)
 
     def capture(self, capture: Capture) -> bytes:
         """Include all bindings and return the numbers of their pages."""

@@ -21,6 +21,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing import topics
 from sybline.state_machine.queues.routing.matching import HeaderRule, choose_by_hash
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.vhosts.policies import Policies
 
 _ROWS_PER_PAGE: Final = 256
@@ -410,9 +411,9 @@ class Exchanges:
         self._cache.clear()
 
     # --- checkpoints ---
-    def dump(self) -> bytes:
+    def dump(self, expand: Expand = in_full) -> bytes:
         """Return everything, in order."""
-        return msgpack.encode((self.named.dump(), self.bindings.dump()))
+        return msgpack.encode((expand(self.named), expand(self.bindings)))
 
     def capture(self, capture: Capture) -> bytes:
         """Add the tables to a capture and return their page references, or b"" if there is no exchange."""

@@ -15,6 +15,7 @@ from msgspec import msgpack
 
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.rows import Part, cut_window
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 CHUNK_ROWS: Final = 256  # A timetable scans a chunk for each row that is due, so chunks are small.
@@ -181,6 +182,15 @@ class KeyTable:
         return self.between(0, END)
 
     # --- checkpoints ---
+    def dump(self) -> list[Row]:
+        """Return all rows as values to compare."""
+        return list(self)
+
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows for a digest; see `LongList`."""
+        lengths = (len(each.columns[0]) for each in self._chunks)
+        return cut_window(self._chunks, lengths, lambda chunk, at: [column[at] for column in chunk.columns], turn)
+
     def capture(self, capture: Capture) -> bytes:
         """Include all rows and return the numbers of their pages."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))

@@ -15,6 +15,7 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.state_machine.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, Causes
+from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored
 
 _ROWS_PER_PAGE: Final = 256
@@ -209,9 +210,9 @@ class Lanes:
     def _with_tables(self, lanes: bytes, rows: bytes) -> LanesPages:
         return LanesPages(lanes, rows, self._last_ticket, self._sweep_from, list(self._due))
 
-    def dump(self) -> LanesPages:
+    def dump(self, expand: Expand = in_full) -> LanesPages:
         """Return everything as a value to compare."""
-        return self._with_tables(self._lanes.dump(), self._rows.dump())
+        return self._with_tables(expand(self._lanes), expand(self._rows))
 
     def capture(self, capture: Capture) -> LanesPages:
         """Include all lanes and return their page references."""

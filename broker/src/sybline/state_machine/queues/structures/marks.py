@@ -11,6 +11,7 @@ from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.key_table import OBJECTS, KeyTable, Timetable
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
+from sybline.state_machine.rows import Expand, in_full
 from sybline.util.binary import KEYS, NUMBERS
 
 
@@ -106,6 +107,6 @@ class MarkTables:
         for part, column in zip((*self._parts, self.header_sizes)[: len(pages)], pages, strict=True):
             part.load_pages(column, reader)
 
-    def dump(self) -> list[list[object]]:
+    def dump(self, expand: Expand = in_full) -> list[list[object]]:
         """Return everything as values to compare."""
-        return [list(part) for part in self._parts]
+        return [expand(part) for part in self._parts]

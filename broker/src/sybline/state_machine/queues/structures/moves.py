@@ -16,6 +16,7 @@ from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.sorted_pairs import SortedPairs
+from sybline.state_machine.rows import Part, cut_window
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 
@@ -98,6 +99,13 @@ class _MoveChunk(Paged):
         numbers = {old: number for number, old in enumerate(used)}
         self.dead_letter_info = [self.dead_letter_info[old] for old in used]
         self.numbers = array(_INFO_NUMBERS, map(numbers.__getitem__, self.numbers))
+
+    def row(self, at: int) -> object:
+        """Return a record as a value to compare."""
+        key, dead_letter_info = self.keys[at], self.dead_letter_info[self.numbers[at]]
+        stored: Any = dead_letter_info and trimmed(dead_letter_info)  # Earlier releases dump the same bytes.
+        record = MoveRecord(self.positions[at], stored)
+        return (key, record, self.copies[key]) if key in self.copies else (key, record)
 
     def encode(self, capture: Capture) -> bytes:
         page = MovesPage(
@@ -328,14 +336,11 @@ class MoveRecords:
 
     def dump(self) -> list[object]:
         """Return all records as values to compare."""
-        rows: list[object] = []
-        for chunk in self._chunks:
-            for key, position, number in zip(chunk.keys, chunk.positions, chunk.numbers, strict=True):
-                dead_letter_info = chunk.dead_letter_info[number]
-                stored: Any = dead_letter_info and trimmed(dead_letter_info)  # Earlier releases dump the same bytes.
-                record = MoveRecord(position, stored)
-                rows.append((key, record, chunk.copies[key]) if key in chunk.copies else (key, record))
-        return rows
+        return [chunk.row(at) for chunk in self._chunks for at in range(len(chunk.keys))]
+
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows for a digest; see `LongList`."""
+        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), _MoveChunk.row, turn)
 
     def capture(self, capture: Capture) -> bytes:
         """Include all records and return the numbers of their pages."""

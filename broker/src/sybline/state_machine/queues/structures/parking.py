@@ -9,6 +9,7 @@ from sybline.state_machine.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.queues.dead_lettering.wait_lists import Causes
 from sybline.state_machine.queues.structures.lanes import LaneRoute, Lanes, LanesPages
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
+from sybline.state_machine.rows import Part
 from sybline.state_machine.versions import Stored
 
 _PARKED_PER_PAGE: Final = 1024
@@ -119,6 +120,14 @@ class Parking:
         self.spans.clear()
         self._order.clear()
         self.lanes = None
+
+    def dump(self) -> list[Parked]:
+        """Return all rows as values to compare."""
+        return list(self)
+
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows for a digest; see `LongList`."""
+        return self.spans.window(turn) + self._order.window(turn)
 
     def capture(self, capture: Capture) -> ParkingPages:
         """Include all parked messages and return their page references."""

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.rows import Part, cut_window
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 CHUNK_RANGES: Final = 1024
@@ -358,6 +359,14 @@ class RangeSet:
         return number, bisect_right(self._chunks[number].keys, key) - 1
 
     # --- checkpoints ---
+    def dump(self) -> list[MessageRange]:
+        """Return all rows as values to compare."""
+        return list(self)
+
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows for a digest; see `LongList`."""
+        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), self._chunk_type.span, turn)
+
     def capture(self, capture: Capture) -> bytes:
         """Include all ranges and return the numbers of their pages."""
         return column_bytes(array(PAGE_NUMBERS, map(capture.include, self._chunks)))

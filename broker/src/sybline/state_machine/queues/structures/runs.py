@@ -14,6 +14,7 @@ from sybline import limits
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, Paged, PageReader
 from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.rows import Part, cut_window
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
@@ -253,6 +254,14 @@ class Runs:
     def dump(self) -> list[tuple[int, int, int, int]]:
         """Return the runs as values to compare, in the form that all releases use."""
         return [(run.key, run.count, run.size_bytes, run.entered_s) for run in self.iterate()]
+
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows for a digest; see `LongList`."""
+        return cut_window(self._chunks, (len(each.keys) for each in self._chunks), self._row, turn, gone=self._head)
+
+    def _row(self, chunk: _RunChunk, at: int) -> tuple[int, int, int, int]:
+        taken = self._taken if at == self._head and chunk is self._chunks[0] else 0
+        return chunk.keys[at] + taken, chunk.counts[at] - taken, chunk.sizes[at], chunk.entered[at]
 
     def capture(self, capture: Capture) -> RunsPages:
         """Include all runs and return their page references."""

@@ -1,0 +1,23 @@
+"""What a member reports about damage and repairs. Unlike a `HealthProblem`, it does not keep clients away."""
+
+from msgspec import Struct
+
+
+class Integrity(Struct, frozen=True):
+    """A part of the health report. It is a msgpack map, so it can grow. Totals count from the member's start."""
+
+    damaged_files: int = 0
+    repairs: int = 0
+    lost_messages: int = 0
+    scrub_age_s: float = 0.0
+    state_disputed: bool = False
+    state_divergences: int = 0
+
+    def list_warnings(self) -> list[str]:
+        """Return what is wrong in words, the worst first."""
+        texts = (
+            (self.lost_messages, f"messages without a good copy: {self.lost_messages:,}; run `sybline lost-messages`"),
+            (self.state_disputed, "its state differs from another member's, and is not repaired automatically"),
+            (self.damaged_files, f"damaged files that wait for their repair: {self.damaged_files:,}"),
+        )
+        return [text for applies, text in texts if applies]

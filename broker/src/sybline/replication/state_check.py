@@ -1,0 +1,211 @@
+"""Compares one slice of the state at a time with the other members, and fences this member if it differs (ADR-0036).
+
+The leader begins a round by naming a slice and a log index. Each member hashes that slice when it has applied exactly
+that index, sends the digest to all others, and judges only itself.
+"""
+
+import hashlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from importlib.metadata import version
+from typing import Final
+
+import msgspec
+import structlog
+from zlib_ng.zlib_ng import crc32
+
+from sybline import limits
+from sybline.errors import DataDamaged
+from sybline.replication.calls.leader_route import Wire, send_message
+from sybline.replication.calls.machine_state import MachineState
+from sybline.replication.counters import Counters
+from sybline.replication.raft.messages import DigestReport, DigestRequest
+from sybline.replication.raft.node import RaftNode
+from sybline.state_machine import versions
+from sybline.state_machine.slices import Cursor, StateSlice
+
+log = structlog.get_logger(__name__)
+
+# Programs with another number may encode an equal state differently.
+RELEASE: Final = crc32(f"{version('sybline')} {versions.KNOWN} {msgspec.__version__}".encode())
+_MANUAL: Final = "docs/operations/state-checks.md"
+
+
+@dataclass(slots=True)
+class _Round:
+    """A round for which this member has its own digest."""
+
+    request: DigestRequest
+    state_slice: StateSlice
+    digests: dict[int, bytes] = field(default_factory=dict)  # by member
+
+    @property
+    def is_unanimous(self) -> bool:
+        return len(set(self.digests.values())) == 1
+
+
+class StateCheck:
+    """This member's part in the comparison of states."""
+
+    def __init__(
+        self, *, node: RaftNode, state: MachineState, wire: Wire, counters: Counters, changed: Callable[[], None]
+    ) -> None:
+        """`changed` is called when `is_fenced` has changed. It may be true from the start."""
+        self._node = node
+        self._state = state
+        self._wire = wire
+        self._counters = counters
+        self._changed = changed
+        self._evidence = node.journal.state_evidence()
+        self._newest = (0, 0)  # the term and the number of the newest round
+        self._round: _Round | None = None
+        self._reports: dict[int, DigestReport] = {}  # the latest of each peer; it may arrive before its request
+        # Members that restart often must not check the same windows each time.
+        self._cursor = Cursor(node.journal.last)
+        self._is_reported = False  # the current series of mismatches
+        self._has_failed = False
+        self.due_s = node.now_s() + limits.STATE_CHECK_S
+        self.is_disputed = False  # its last digest differed from another, and no majority shared it
+        self.is_fenced = self._evidence.is_marked
+        if self.is_fenced:
+            node.demand_snapshot("the state had diverged before the start", is_state_diverged=True)
+
+    # --- rounds ---
+    def step(self, now_s: float) -> None:
+        """Begin a round if this member leads. Call it at `due_s`."""
+        node = self._node
+        self.due_s = now_s + limits.STATE_CHECK_S
+        if not node.others:
+            self.is_disputed = False
+        if self.is_fenced and node.voters == {node.member}:
+            log.warning("diverged_state_kept", reason="this member is the only voter", documentation=_MANUAL)
+            node.wants_snapshot = node.is_state_diverged = False
+            self._lift_fence()
+        if node.is_ready_leader and node.others and not self.is_fenced:
+            self._end_round()
+            request = DigestRequest(node.term, self._newest[1] + 1, node.journal.last, *self._cursor)
+            self._broadcast(request)
+            self._join(request)
+
+    def receive(self, peer: int, message: DigestRequest | DigestReport) -> None:
+        """Handle a peer's message."""
+        if isinstance(message, DigestReport):
+            self._reports = {each: report for each, report in self._reports.items() if each in self._node.others}
+            self._reports[peer] = message
+            self._judge()
+        elif (message.term, message.number) > self._newest:
+            self._end_round()
+            self._join(message)
+
+    def installed(self) -> None:
+        """Forget the digest of the state that a snapshot has replaced."""
+        self._round = None
+        if self.is_fenced and not self._node.is_state_diverged:
+            log.info("diverged_state_replaced", index=self._node.applied_index)
+            self._lift_fence()
+
+    def _join(self, request: DigestRequest) -> None:
+        self._newest = request.term, request.number
+        self._node.call_at_index(request.index, lambda: self._report(request))
+
+    def _report(self, request: DigestRequest) -> None:
+        node = self._node
+        if self.is_fenced or not node.journal.has_entry(request.index, request.term):
+            return
+        start = _cursor_of(request)
+        if (state_slice := self._read(start)) is None:
+            self._cursor = Cursor(start.turn, start.owner + 1)
+            return
+        digest = hashlib.sha256(b"".join(state_slice.parts)).digest()
+        self._round = _Round(request, state_slice, {node.member: digest})
+        self._broadcast(DigestReport(request.term, request.number, request.index, RELEASE, digest))
+        self._judge()
+
+    def _read(self, start: Cursor) -> StateSlice | None:
+        try:
+            return self._state.machine.read_slice(start)
+        except DataDamaged:
+            return None  # An index page is damaged, which its repair reports.
+        except Exception:  # the digest edge: a bug in this read would stop all members at once
+            if not self._has_failed:
+                log.exception("state_check_failed", cursor=list(start))
+            self._has_failed = True
+            return None
+
+    def _broadcast(self, message: DigestRequest | DigestReport) -> None:
+        for peer in self._node.others:
+            if self._wire.known_state_version(peer) >= versions.INTEGRITY_CHECKS:
+                send_message(self._wire, peer, message)
+
+    def _end_round(self) -> None:
+        """Report a mismatch. Its slice is compared again, so that the alert lasts as long as the difference."""
+        ended, self._round = self._round, None
+        if ended is None:
+            return
+        self._cursor = ended.state_slice.following if ended.is_unanimous else _cursor_of(ended.request)
+        if len(ended.digests) == 1:
+            return
+        self._counters.state_checks += 1
+        self.is_disputed = not ended.is_unanimous and self._majority_digest(ended) != ended.digests[self._node.member]
+        if not (ended.is_unanimous or self._is_reported):
+            log.warning("state_mismatch", **self._keep_evidence(ended))
+        self._is_reported = not ended.is_unanimous
+
+    # --- the verdict ---
+    def _judge(self) -> None:
+        current = self._round
+        if current is None:
+            return
+        request = current.request
+        for peer, report in self._reports.items():
+            if (report.term, report.number, report.index) == (request.term, request.number, request.index):
+                current.digests[peer] = report.digest
+        if self._majority_digest(current) not in (None, current.digests[self._node.member]) and self._may_fence():
+            self._fence(current)
+
+    def _majority_digest(self, current: _Round) -> bytes | None:
+        for digest in current.digests.values():
+            if self._node.is_quorum(member for member, each in current.digests.items() if each == digest):
+                return digest
+        return None
+
+    def _may_fence(self) -> bool:
+        is_one_release = all(report.release == RELEASE for report in self._reports.values())
+        is_upgraded = self._state.machine.version >= versions.INTEGRITY_CHECKS
+        return is_one_release and is_upgraded and self._node.is_configuration_committed
+
+    def _fence(self, lost: _Round) -> None:
+        self._round, self.is_fenced, self.is_disputed = None, True, False
+        self._counters.state_divergences += 1
+        self._write(self._evidence.mark)
+        log.error("state_diverged", **self._keep_evidence(lost))
+        self._node.demand_snapshot("the state differs from that of the majority", is_state_diverged=True)
+        self._changed()
+
+    def _lift_fence(self) -> None:
+        self.is_fenced = False
+        self._write(self._evidence.unmark)
+        self._changed()
+
+    # --- evidence ---
+    def _keep_evidence(self, ended: _Round) -> dict[str, object]:
+        """Save this member's slice as text, and return the fields of the log line."""
+        index, parts = ended.request.index, ended.state_slice.parts
+        digests = {str(member): digest.hex()[:16] for member, digest in sorted(ended.digests.items())}
+        head = f"member {self._node.member}, index {index}, digests {digests}"
+        self._write(lambda: self._evidence.save(index, [head, *(repr(msgspec.msgpack.decode(each)) for each in parts)]))
+        path = str(self._evidence.path_of(index))
+        return {"index": index, "digests": digests, "evidence": path, "documentation": _MANUAL}
+
+    def _write(self, write: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                write()
+            except (OSError, msgspec.DecodeError) as error:  # Members of the majority write too, and must not stop.
+                log.warning("state_evidence_not_written", error=str(error))
+
+        self._node.start_file_work(run, lambda: None)
+
+
+def _cursor_of(request: DigestRequest) -> Cursor:
+    return Cursor(request.turn, request.owner, request.rows, request.part)

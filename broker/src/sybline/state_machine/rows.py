@@ -1,0 +1,59 @@
+"""The lists of the state that can be long: a dump has all their rows, and a digest one window at a time.
+
+Windows are counted in rows, because the cuts between chunks depend on when a member has restarted.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from itertools import accumulate
+from typing import Any, Final, Protocol, TypeAlias, TypeVar
+
+WINDOW_ROWS: Final = 1_024
+LARGE_ROWS: Final = 64  # The window of rows that can each be as large as a page.
+Chunk = TypeVar("Chunk")
+Part: TypeAlias = Callable[[], object]  # Returns a value of bounded size, as long as the state does not change.
+
+
+class LongList(Protocol):
+    """A list whose length has no small bound."""
+
+    def dump(self) -> Any:
+        """Return all rows as a value to compare."""
+
+    def window(self, turn: int) -> list[Part]:
+        """Return some rows. Consecutive turns cover all of them."""
+
+
+Expand: TypeAlias = Callable[[LongList], Any]  # Returns what stands for a list in the dump of its owner.
+
+
+def in_full(rows: LongList) -> Any:
+    """Expand a list to all its rows."""
+    return rows.dump()
+
+
+def cut_window(
+    chunks: Sequence[Chunk],
+    lengths: Iterable[int],
+    read: Callable[[Chunk, int], object],
+    turn: int,
+    *,
+    gone: int = 0,
+    are_large: bool = False,
+) -> list[Part]:
+    """Return the window of a turn. `read` returns a row of a chunk, and the first `gone` rows do not count."""
+    if not chunks:
+        return []
+    starts = list(accumulate(lengths, initial=0))
+    size = LARGE_ROWS if are_large else WINDOW_ROWS
+    firsts = range(gone, starts[-1], size)
+    if not firsts:
+        return []
+    window = range(firsts[turn % len(firsts)], starts[-1])[:size]
+
+    def read_row(row: int) -> object:
+        number = bisect_right(starts, row) - 1
+        return read(chunks[number], row - starts[number])
+
+    return [partial(read_row, row) for row in window] if are_large else [lambda: list(map(read_row, window))]

@@ -1,0 +1,79 @@
+"""Cuts the state into slices of bounded size, which members compare (ADR-0036). Equal states give equal slices.
+
+The owners of lists are the state itself, its virtual hosts and its queues. A pass visits each owner: first its dump
+without the lists, then one window of each list.
+"""
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain, islice
+from typing import Final, NamedTuple
+
+from msgspec import Struct, msgpack, structs
+
+from sybline import limits
+from sybline.state_machine import checkpoint
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.rows import Expand, LongList, Part
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
+
+SLICE_BYTES: Final = 64 * limits.KIB
+_PART_COST_BYTES: Final = 256  # Even a small part takes time.
+_encoder = msgpack.Encoder(order="deterministic")
+
+
+class Cursor(NamedTuple):
+    """Where a slice begins. Any numbers are valid in any state."""
+
+    turn: int  # The number of the pass.
+    owner: int = 0
+    rows: int = 0  # The owner's list, from 1 on. 0 is the owner itself.
+    part: int = 0
+
+
+class StateSlice(NamedTuple):
+    """Values in msgpack, and where the next slice begins."""
+
+    parts: list[bytes]
+    following: Cursor
+
+
+def read_slice(state: State, start: Cursor) -> StateSlice:
+    """Return the slice at a cursor. It may read index pages of streams from disk."""
+    parts: list[bytes] = []
+    left = SLICE_BYTES
+    for cursor, part in _walk(state, start):
+        if cursor < start:
+            continue
+        if left <= 0:
+            return StateSlice(parts, cursor)
+        parts.append(_encoder.encode((cursor, part())))
+        left -= len(parts[-1]) + _PART_COST_BYTES
+    return StateSlice(parts, Cursor(start.turn + 1))
+
+
+def _walk(state: State, start: Cursor) -> Iterator[tuple[Cursor, Part]]:
+    for owner, dump in enumerate(_owners(state, start.owner), start.owner):
+        lists: list[LongList] = []
+        yield Cursor(start.turn, owner), partial(_with_all_fields, dump(lists.append))
+        for number, rows in enumerate(lists, 1):
+            if (owner, number) >= (start.owner, start.rows):
+                for at, part in enumerate(rows.window(start.turn)):
+                    yield Cursor(start.turn, owner, number, at), part
+
+
+def _with_all_fields(value: object) -> object:
+    """Spell out the options of queues. msgspec omits a default only if it is the same object, which is local."""
+    if isinstance(value, bool):  # Caches of options take True for 1.
+        return int(value)
+    fields = structs.astuple(value) if isinstance(value, Struct) else value
+    return tuple(map(_with_all_fields, fields)) if isinstance(fields, tuple) else value
+
+
+def _owners(state: State, first: int) -> Iterator[Callable[[Expand], tuple[object, ...]]]:
+    if not first:
+        yield partial(checkpoint.dump_without_owners, state)
+    owners: Iterator[Vhost | Queue] = chain(state.vhosts.values(), state.queues.values())
+    for each in islice(owners, max(first - 1, 0), None):
+        yield each.dump

@@ -1,0 +1,48 @@
+"""Keeps the slices of the state on which members have disagreed, and the marker of a diverged member (ADR-0036).
+
+The files are beside the generations, so a snapshot does not replace them.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from sybline.storage.files import Files, replace_file
+
+SLICES_KEPT: Final = 8
+_PREFIX: Final = "mismatch-"
+
+
+class StateEvidence:
+    """The files in a member's group directory. One thread at a time may use it."""
+
+    def __init__(self, files: Files, directory: Path) -> None:
+        self._files = files
+        self._directory = directory
+        self._marker = directory / "DIVERGED"
+
+    @property
+    def is_marked(self) -> bool:
+        """Return whether this member's state has diverged, and was not replaced since."""
+        return self._files.exists(self._marker)
+
+    def mark(self) -> None:
+        """Record durably that the state has diverged."""
+        replace_file(self._files, self._marker, [b"See docs/operations/state-checks.md\n"])
+
+    def unmark(self) -> None:
+        """Record durably that the state was replaced."""
+        if self.is_marked:
+            self._files.remove(self._marker)
+            self._files.sync_directory(self._directory)
+
+    def path_of(self, index: int) -> Path:
+        """Return the file for a slice as of a log index."""
+        return self._directory / f"{_PREFIX}{index:020}.txt"
+
+    def save(self, index: int, lines: Sequence[str]) -> None:
+        """Write a slice. The oldest file stays beside the newest ones, because it is closest to the cause."""
+        replace_file(self._files, self.path_of(index), ["".join(f"{line}\n" for line in lines).encode()])
+        names = sorted(name for name in self._files.names(self._directory) if name.startswith(_PREFIX))
+        for name in names[1 : 1 - SLICES_KEPT]:
+            self._files.remove(self._directory / name)
