@@ -106,6 +106,7 @@ nav:
       - operations/scale.md
       - operations/cluster-per-vhost.md
       - operations/storage.md
+      - operations/damaged-data.md
       - operations/replace-a-node.md
       - operations/quorum-loss.md
       - operations/backup.md

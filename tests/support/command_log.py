@@ -47,6 +47,7 @@ from sybline.state_machine.commands import (
     DeleteUser,
     DeleteVhost,
     Discard,
+    DiscardLost,
     EndSessions,
     Enqueue,
     EnqueueBatch,
@@ -184,6 +185,9 @@ class CommandLog:
         machine = self._machine
         if machine.version >= versions.STREAMS and len(self.log) % 10 == 3:
             return self._use_stream()
+        if machine.version >= versions.LOST_MESSAGES and len(self.log) % 50 == 7 and self._positions:
+            position, number = self._positions[-1], max(machine.queue_names(), default=1)
+            return DiscardLost(self._callers[0], number, ((position, position + 1),), (), 0)
         if machine.version < 4 or len(self.log) % 5:
             return command
         if isinstance(command, EnqueueFrame) and machine.version >= EnqueueMoved.since and len(self.log) % 2:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from sybline import limits
 from sybline.errors import DeadlinePassed, NotProposed, SyblineError
 from sybline.replication.calls import codec
-from sybline.replication.interface import AppliedHook, CommandSource, NoteHook, ReplicationStatus
+from sybline.replication.interface import AppliedHook, CommandSource, LostData, NoteHook, ReplicationStatus
 from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.commands import AnyCommand, ConsumerBatch, EnqueueBatch, Tick
 from sybline.state_machine.machine import StateMachine
@@ -120,6 +120,12 @@ class MemoryLog(MemoryMembership):
     def payload(self, index: int) -> bytes:
         """Return an entry."""
         return self._payloads[index]
+
+    def report_missing(self, index: int) -> None:
+        """There is no peer to ask."""
+
+    def lost_data(self) -> LostData:
+        return LostData()
 
     def is_in_memory(self, index: int) -> bool:
         return self.disk_answers.is_set()

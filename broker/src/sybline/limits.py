@@ -319,9 +319,9 @@ ABSENT_LOG_BYTES_MAX: Final = 1024 * MIB
 DEAD_BYTES_MAX: Final = 256 * MIB  # With more garbage in cold files, a checkpoint is written to free it.
 SURVEY_RUNS: Final = 4_096  # The runs of live messages that compaction scans per event loop turn.
 SURVEY_FILES: Final = 16  # The cold files that compaction scans per event loop turn.
-SCRUB_INTERVAL_S_DEFAULT: Final = 600.0  # The pause between two scrubs of the log and the checkpoint.
+SCRUB_INTERVAL_S_DEFAULT: Final = 600.0  # The pause between two passes of the scrubber.
 SCRUB_INTERVAL_S_MAX: Final = 604_800.0
-SCRUB_STEP_BYTES: Final = 1 * MIB  # The chunk size in which a cold file is scrubbed.
+SCRUB_STEP_BYTES: Final = 1 * MIB  # The chunk size in which a file is scrubbed.
 # The disk space that a member may use beyond twice the bytes of queued messages: the log since the last checkpoint, the
 # log retained for lagging members, acked messages in cold files, the active segment, the next one, and two partly live
 # segments.

@@ -47,6 +47,8 @@ REQUESTS = {
     "TransferLeadership": pb.TransferLeadershipRequest(),
     "MemberStatus": pb.MemberStatusRequest(),
     "RecordBackup": pb.RecordBackupRequest(id="backup"),
+    "ListLostMessages": pb.ListLostMessagesRequest(),
+    "DiscardLostMessages": pb.DiscardLostMessagesRequest(fingerprint="0"),
     "MayStop": pb.MayStopRequest(id=2),
     "UpdateSettings": pb.UpdateSettingsRequest(values={"queues.lease_s": "5"}),
 }

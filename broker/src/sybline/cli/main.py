@@ -51,7 +51,7 @@ class _Deferred(NamedTuple):
 
     def fill(self, parser: argparse.ArgumentParser) -> None:
         silence_grpc()
-        getattr(import_module(f"sybline.cli.commands.{self.module}"), self.name.upper()).fill(parser)
+        getattr(import_module(f"sybline.cli.commands.{self.module}"), self.name.upper().replace("-", "_")).fill(parser)
 
 
 _COMMANDS: tuple[Any, ...] = (
@@ -77,6 +77,7 @@ _COMMANDS: tuple[Any, ...] = (
     bench,
     backup,
     recover,
+    _Deferred("lost-messages", "list or discard the messages of which no member has a good copy", "lost_messages"),
     log_files,
     config_check,
     healthcheck,

@@ -142,7 +142,7 @@ class BlockingConsumer:
 
     @property
     def missed(self) -> int:
-        """The messages of a stream that retention deleted before this consumer got them."""
+        """The messages of a stream that were trimmed or lost before this consumer got them."""
         return self._consumer.missed
 
     def __iter__(self) -> "BlockingConsumer":

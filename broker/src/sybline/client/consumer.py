@@ -58,7 +58,7 @@ class Consumer:
 
     @property
     def missed(self) -> int:
-        """The messages of a stream that retention deleted before this consumer got them."""
+        """The messages of a stream that were trimmed or lost before this consumer got them."""
         return self.subscription.cursor.missed
 
     def __aiter__(self) -> "Consumer":

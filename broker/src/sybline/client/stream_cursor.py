@@ -58,7 +58,9 @@ class StreamCursor:
             self._options.incarnation = response.stream.incarnation
         if (missed := max(0, response.stream.missed - missed_before)) > 0:
             self.missed += missed
-            log.warning("stream %r: retention deleted %d messages before this reader got them", queue, missed)
+            log.warning(
+                "stream %r: %d messages were deleted by retention, or lost, before this reader got them", queue, missed
+            )
         delivered = response.ids[-1] + response.counts[-1] if response.ids else 0
         self._next = max(self._next, delivered, response.stream.next_offset)
         return missed_before + missed

@@ -128,7 +128,7 @@ class StorageSection(Section):
     )
     scrub_interval_s: values.ScrubInterval = Field(
         default=limits.SCRUB_INTERVAL_S_DEFAULT,
-        description="Pause between two checks of the log and the checkpoint for damage. They read 4 MiB per second.",
+        description="Pause between two checks of all files for damage. They read up to 10 MiB per second.",
     )
 
 

@@ -63,6 +63,7 @@ _REQUIRED: Final = {
     "sybline.v1.IdentifyMemberRequest": "address",
     "sybline.v1.ListReadersRequest": "name",
     "sybline.v1.MayStopRequest": "id",
+    "sybline.v1.DiscardLostMessagesRequest": "fingerprint",
     "sybline.v1.RecordBackupRequest": "id",
     "sybline.v1.PeekMessagesRequest": "name",
     "sybline.v1.PromoteMemberRequest": "id expected_version",
@@ -96,6 +97,7 @@ _REQUIRED: Final = {
 # Examples for required fields, keyed by field name or by `Message.field`. Destructive calls have no examples, because a
 # reader might send one unchanged.
 _EXAMPLES: Final[Mapping[str, Any]] = {
+    "fingerprint": "5f1c0e9a7b3d2c48",
     "reader": "billing",
     "start": "1h",
     "target": "orders-again",

@@ -50,6 +50,7 @@ _AUDITED: Final = frozenset(
         commands.UnassignRole,
         commands.EndSessions,
         commands.ChooseSettings,
+        commands.DiscardLost,
         commands.SetUserTags,
         commands.SetIdentities,
         commands.SetPermissions,

@@ -16,6 +16,7 @@ from sybline.state_machine.losses import Loss
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.pages import Capture, PageReader, ReadPage
 from sybline.state_machine.queues import admin as queues
+from sybline.state_machine.queues import lost_messages
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.leases import acks, leasing, subscriptions
@@ -31,6 +32,7 @@ from sybline.state_machine.streams import rules as streams
 from sybline.state_machine.streams.reads import StreamReads
 from sybline.state_machine.vhosts import admin as vhosts
 from sybline.state_machine.vhosts import policy_admin
+from sybline.util.ranges import Range
 
 Handler = Callable[[State, Meta, Any], Decision]  # Any: the table pairs each type with its handler
 
@@ -140,6 +142,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.EndSessions: login.decide_end_sessions,
     commands.RenewSession: login.decide_renew_session,
     commands.ResetAccess: restore.decide_reset_access,
+    commands.DiscardLost: lost_messages.decide_discard_lost,
     commands.RaiseVersion: cluster.decide_raise_version,
     commands.SetClock: cluster.decide_set_clock,
     commands.AdoptSettings: cluster.decide_adopt_settings,
@@ -178,6 +181,17 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads):
     def version(self) -> int:
         """Return the state version, which determines the commands, fields and rules that apply."""
         return self._state.version
+
+    def queue_names(self) -> dict[int, tuple[int, str]]:
+        """Return the virtual host and the name of every queue, by its number."""
+        return {number: (each.vhost, each.name) for number, each in self._state.numbers.items()}
+
+    def messages_with_bodies(self, number: int, bodies: Range) -> tuple[list[Range], list[Range]]:
+        """Return the ids, and the offsets in its history, of a queue's messages whose bodies have these positions."""
+        if (queue := self._state.numbers.get(number)) is None or not queue.total or queue.last_key < bodies[0]:
+            return [], []
+        offsets = [] if queue.history is None else lost_messages.list_offsets(queue.history, bodies)
+        return lost_messages.list_ids(queue, bodies), offsets
 
     def take_losses(self) -> dict[Loss, int]:
         """Return how many messages left their queues without an ack since the last call, for logging."""

@@ -84,6 +84,7 @@ IDENTITY_LOGINS: Final = 5  # A JWT or a client certificate can open a session (
 REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending sessions (U-7).
 
 # --- release 0.6.0 ---
+LOST_MESSAGES: Final = 6  # Messages without any good copy can be discarded (ADR-0034).
 REPAIRS: Final = 6  # A member that announces this version sends its copies to a damaged peer (ADR-0034).
 INTEGRITY_CHECKS: Final = 6  # Peers understand checksums of entries, state digests and `SnapshotDemand` (ADR-0036).
 HEALTH_REPORTS: Final = 6  # A member that announces this version understands a `HealthReport`.

@@ -12,7 +12,7 @@ import structlog
 from sybline.state_machine.losses import Loss, Losses
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
-from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
+from sybline.state_machine.queues.removal import CYCLE, LOST, QUEUE_EXPIRED, UNROUTABLE
 
 LOSS_LOG_S: Final = 5.0
 ROUTINE_LOG_S: Final = 300.0
@@ -49,7 +49,7 @@ def write_losses(losses: Mapping[Loss, int], vhosts: Mapping[int, str]) -> None:
     for loss, messages in ordered[:LOSS_LINES_MAX]:
         # An administrator asked for most losses, by a purge or a TTL. But a failing consumer needs attention,
         # and so do a missing route and a queue that expires with messages.
-        write = log.warning if loss.reason in (DELIVERY_LIMIT, UNROUTABLE, QUEUE_EXPIRED) else log.info
+        write = log.warning if loss.reason in (DELIVERY_LIMIT, UNROUTABLE, QUEUE_EXPIRED, LOST) else log.info
         fields = {"moved_to": loss.moved_to} if loss.moved_to else {}
         if loss.vhost != DEFAULT_VHOST:
             fields["vhost"] = vhosts.get(loss.vhost, "(deleted)")

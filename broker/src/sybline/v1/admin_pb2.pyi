@@ -363,6 +363,46 @@ class RecordBackupResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class ListLostMessagesRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListLostMessagesResponse(_message.Message):
+    __slots__ = ("queues", "fingerprint", "damaged_files")
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    DAMAGED_FILES_FIELD_NUMBER: _ClassVar[int]
+    queues: _containers.RepeatedCompositeFieldContainer[LostMessages]
+    fingerprint: str
+    damaged_files: int
+    def __init__(self, queues: _Optional[_Iterable[_Union[LostMessages, _Mapping]]] = ..., fingerprint: _Optional[str] = ..., damaged_files: _Optional[int] = ...) -> None: ...
+
+class LostMessages(_message.Message):
+    __slots__ = ("vhost", "queue", "messages", "ids", "counts")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    queue: str
+    messages: int
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    counts: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, vhost: _Optional[str] = ..., queue: _Optional[str] = ..., messages: _Optional[int] = ..., ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class DiscardLostMessagesRequest(_message.Message):
+    __slots__ = ("fingerprint",)
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    fingerprint: str
+    def __init__(self, fingerprint: _Optional[str] = ...) -> None: ...
+
+class DiscardLostMessagesResponse(_message.Message):
+    __slots__ = ("messages",)
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    messages: int
+    def __init__(self, messages: _Optional[int] = ...) -> None: ...
+
 class MemberCertificate(_message.Message):
     __slots__ = ("usage", "ends_in_ms", "ends_soon")
     USAGE_FIELD_NUMBER: _ClassVar[int]

@@ -104,6 +104,16 @@ class AdminStub:
                 request_serializer=sybline_dot_v1_dot_admin__pb2.RecordBackupRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_admin__pb2.RecordBackupResponse.FromString,
                 _registered_method=True)
+        self.ListLostMessages = channel.unary_unary(
+                '/sybline.v1.Admin/ListLostMessages',
+                request_serializer=sybline_dot_v1_dot_admin__pb2.ListLostMessagesRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_admin__pb2.ListLostMessagesResponse.FromString,
+                _registered_method=True)
+        self.DiscardLostMessages = channel.unary_unary(
+                '/sybline.v1.Admin/DiscardLostMessages',
+                request_serializer=sybline_dot_v1_dot_admin__pb2.DiscardLostMessagesRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_admin__pb2.DiscardLostMessagesResponse.FromString,
+                _registered_method=True)
 
 
 class AdminServicer:
@@ -210,6 +220,20 @@ class AdminServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListLostMessages(self, request, context):
+        """Lists the messages of which no member has a good copy.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DiscardLostMessages(self, request, context):
+        """Discards those messages for good, so that their queues and streams can be read again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AdminServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -282,6 +306,16 @@ def add_AdminServicer_to_server(servicer, server):
                     servicer.RecordBackup,
                     request_deserializer=sybline_dot_v1_dot_admin__pb2.RecordBackupRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_admin__pb2.RecordBackupResponse.SerializeToString,
+            ),
+            'ListLostMessages': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListLostMessages,
+                    request_deserializer=sybline_dot_v1_dot_admin__pb2.ListLostMessagesRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_admin__pb2.ListLostMessagesResponse.SerializeToString,
+            ),
+            'DiscardLostMessages': grpc.unary_unary_rpc_method_handler(
+                    servicer.DiscardLostMessages,
+                    request_deserializer=sybline_dot_v1_dot_admin__pb2.DiscardLostMessagesRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_admin__pb2.DiscardLostMessagesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -662,6 +696,60 @@ class Admin:
             '/sybline.v1.Admin/RecordBackup',
             sybline_dot_v1_dot_admin__pb2.RecordBackupRequest.SerializeToString,
             sybline_dot_v1_dot_admin__pb2.RecordBackupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListLostMessages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Admin/ListLostMessages',
+            sybline_dot_v1_dot_admin__pb2.ListLostMessagesRequest.SerializeToString,
+            sybline_dot_v1_dot_admin__pb2.ListLostMessagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DiscardLostMessages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Admin/DiscardLostMessages',
+            sybline_dot_v1_dot_admin__pb2.DiscardLostMessagesRequest.SerializeToString,
+            sybline_dot_v1_dot_admin__pb2.DiscardLostMessagesResponse.FromString,
             options,
             channel_credentials,
             insecure,

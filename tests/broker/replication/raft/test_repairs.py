@@ -319,3 +319,24 @@ def test_messages_without_any_copy_are_counted_until_they_are_acked(size):
     scene.extend(30)
     scene.ack(list(scene.queued)[:2])
     scene.require_everything()
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_lost_page_of_a_stream_index_blocks_neither_checkpoints_nor_starts_and_can_be_discarded(size):
+    scene = Scene(size)
+    for member in scene.members:
+        harm(member, *scene.place(member, "index", 1))
+    scene.scrub()
+    scene.extend(30)
+    for member in scene.members:
+        assert member.journal.checkpoint_index > member.journal.last - 25
+        member.stop()
+        member.start()
+    [page] = scene.until(lambda: scene.leader.node.repairs.lost.pages)
+    assert scene.apply(c.DiscardLost(CALLER, page.stream, (), (page[1:],), 0)).count == page.messages
+    scene.heal()
+    expected = list(scene.retained.values())
+    expected[page.offset : page.offset + page.messages] = [None] * page.messages
+    for member in scene.members:
+        assert [member.body(each, SIZE) for each in member.stream_positions("s")] == expected
+        assert member.findings() == []

@@ -7,6 +7,7 @@ from sybline.api.accounts import AccountMethods
 from sybline.api.admin.accounts import AccountAdministration
 from sybline.api.admin.exchanges import ExchangeAdministration
 from sybline.api.admin.identities import IdentityMethods
+from sybline.api.admin.lost_messages import LostMessageMethods
 from sybline.api.admin.members import Members
 from sybline.api.admin.messages import MessageAdministration
 from sybline.api.admin.owned import OwnerMethods
@@ -45,7 +46,11 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
     activity = services.activity
     members = Members(api_context, gate, credentials, activity)
     return (
-        Service(ADMIN_SERVICE_NAME, dispatcher, _member_methods(members, settings, accounts)),
+        Service(
+            ADMIN_SERVICE_NAME,
+            dispatcher,
+            _member_methods(members, settings, accounts, LostMessageMethods(api_context, gate)),
+        ),
         Service(QUEUES_SERVICE_NAME, dispatcher, queues),
         Service(
             EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(api_context, gate, activity))
@@ -146,7 +151,7 @@ def _account_methods(
 
 
 def _member_methods(
-    members: Members, settings: SettingsAdministration, accounts: AccountMethods
+    members: Members, settings: SettingsAdministration, accounts: AccountMethods, lost: LostMessageMethods
 ) -> Iterator[Method[Any]]:
     """Yield all methods, in the order of the contract."""
     yield Method("ListMembers", admin.ListMembersRequest.FromString, members.list_members, takes_password=True)
@@ -163,3 +168,5 @@ def _member_methods(
     yield Method("UpdateSettings", admin.UpdateSettingsRequest.FromString, settings.update_settings)
     yield Method("SetPassword", admin.SetPasswordRequest.FromString, accounts.set_password)
     yield Method("RecordBackup", admin.RecordBackupRequest.FromString, members.record_backup)
+    yield Method("ListLostMessages", admin.ListLostMessagesRequest.FromString, lost.list_lost)
+    yield Method("DiscardLostMessages", admin.DiscardLostMessagesRequest.FromString, lost.discard)

@@ -50,7 +50,7 @@ async def _print_messages(
         request.max_messages, before = min(wanted - printed, limits.FETCHED_MESSAGES_MAX), request.cursor
         response = await client.call_with_retries(_FETCH, request)
         if response.missed:
-            print_lines([f"retention has deleted {format_count(response.missed, 'unread message')}"], kind="warning: ")
+            _warn_of_missed(response.missed)
         for message in response.messages:
             line = message.body if arguments.output == "body" else _json_line(message)
             try:
@@ -104,8 +104,12 @@ async def _replay_batch(
 ) -> None:
     """Make one call, add it to the total, and advance the request."""
     done = await client.call_newer("Queues.ReplayStream", request)
-    if request.start.isdigit() and (first := done.next_offset - done.replayed) > int(request.start):
-        print_lines([f"retention has deleted the messages before offset {first}"], kind="warning: ")
+    if request.start.isdigit() and (missed := done.next_offset - done.replayed - int(request.start)) > 0:
+        _warn_of_missed(missed)
     total.replayed += done.replayed
     total.next_offset, total.end_offset = done.next_offset, done.end_offset
     request.start, request.end = str(done.next_offset), str(done.end_offset)
+
+
+def _warn_of_missed(messages: int) -> None:
+    print_lines([f"skipped {format_count(messages, 'message')}: deleted by retention, or lost"], kind="warning: ")

@@ -2,6 +2,7 @@
 
 from typing import TypeAlias
 
+from sybline.state_machine import versions
 from sybline.state_machine.commands.base import Caller, Command, PasswordHash
 
 
@@ -42,4 +43,15 @@ class ChooseSettings(Command, frozen=True, tag=66):
     since = 2
 
 
-ClusterCommand: TypeAlias = RaiseVersion | SetClock | ResetAccess | AdoptSettings | ChooseSettings
+class DiscardLost(Command, frozen=True, tag=190):
+    """Give up messages of one queue of which no member has a good copy. Repeat it until the reply counts none."""
+
+    caller: Caller
+    number: int  # Of the queue.
+    bodies: tuple[tuple[int, int], ...]  # Ranges of positions, start and end.
+    segments: tuple[tuple[int, int], ...]  # The first offset and the messages of each lost page of a stream's index.
+    retained: int  # How many messages of a stream have these bodies. Apply cannot count them, as it reads no index.
+    since = versions.LOST_MESSAGES
+
+
+ClusterCommand: TypeAlias = DiscardLost | RaiseVersion | SetClock | ResetAccess | AdoptSettings | ChooseSettings

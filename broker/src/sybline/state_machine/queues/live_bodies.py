@@ -19,6 +19,7 @@ from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.util.binary import KEYS, NUMBERS
+from sybline.util.ranges import parts_outside
 
 _RUNS_EACH_MIN: Final = 16  # The minimum for each list of a queue, even if earlier lists used up `runs_max`.
 _Row = tuple[int, int, int]  # position, messages, bytes of each body
@@ -118,6 +119,12 @@ def _retained(history: StreamHistory, start: int, found: _Found) -> list[_Row]:
     end = found.end
     for segment in history.overlapping(start, end):
         if segment.summary.lowest < end and (more := segment.bodies_between(start, end)):
+            if history.discarded:
+                more = [
+                    (first, stop - first, size)
+                    for at, count, size in more
+                    for first, stop in parts_outside(history.discarded, max(at, start), at + count)
+                ]
             # A message that was dead-lettered again and again is there many times.
             rows = (rows + more if segment.summary.is_ordered else sorted({*rows, *more}))[: found.runs_max + 1]
             end = rows[-1][0] if len(rows) > found.runs_max else end

@@ -114,6 +114,7 @@ class QueuePage(Stored, frozen=True):
     definitions: tuple[QueueDefinition, ...] = ()  # The current one, and the original if that differs.
     lanes: LanesPages | None = None
     history: HistoryPages | None = None
+    discarded: tuple[tuple[int, int], ...] = ()  # See `StreamHistory`.
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
@@ -121,6 +122,7 @@ class QueuePage(Stored, frozen=True):
         "definitions": 5,
         "lanes": versions.DEAD_LETTER_LANES,
         "history": versions.STREAMS,
+        "discarded": versions.LOST_MESSAGES,
     }
 
 
@@ -302,6 +304,7 @@ class Queue(QueueMessages):
             parked=self.parked.capture(capture),
             lanes=None if self.parked.lanes is None else self.parked.lanes.capture(capture),
             history=None if self.history is None else self.history.capture(capture),
+            discarded=() if self.history is None else self.history.discarded,
             moves=self.moves.capture(capture),
             holdings=sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             body_bytes=self.bytes,
@@ -359,6 +362,7 @@ class Queue(QueueMessages):
             *(() if self.subscribers is None else (self.subscribers.to_page(),)),
             *filter(None, (saved("declaration"), self.keys_kept_from, list(self.found_keys.items()), self.surplus)),
             *filter(None, (self.vhost, saved("policies"), saved("definitions"))),
+            *(() if self.history is None else self.history.discarded),
             *(() if self.history is None else self.history.dump(expand)),
         )
 
@@ -397,6 +401,8 @@ class Queue(QueueMessages):
         queue.parked_bytes = sum(queue.body_bytes(each.key, each.count, each.size_bytes) for each in queue.parked.spans)
         if saved.history is not None:
             queue._load_history(saved.history, reader)
+        if queue.history is not None:
+            queue.history.discarded = saved.discarded
         queue.bytes = saved.body_bytes
         queue.last_key = saved.last_key
         queue._counters = saved.counters

@@ -5,6 +5,8 @@ These functions are parts of an effect and cannot fail. Their callers have alrea
 
 from typing import Final, Literal
 
+from msgspec import structs
+
 from sybline.state_machine import versions
 from sybline.state_machine.losses import Loss
 from sybline.state_machine.queues.queue import Queue, count
@@ -15,6 +17,7 @@ from sybline.state_machine.state import State
 ACKED: Final = "acked"
 REDRIVEN: Final = "redriven"
 PURGED: Final = "purged"
+LOST: Final = "lost"
 CYCLE: Final = "cycle"
 UNROUTABLE: Final = "unroutable"
 QUEUE_DELETED: Final = "queue_deleted"
@@ -40,6 +43,19 @@ def remove(
         state.losses.add(Loss(queue.name, reason, moved_to, queue.vhost), messages)
     if state.waits.lists:
         state.waits.wake(queue.number)
+
+
+def take_anywhere(state: State, queue: Queue, span: MessageRange) -> None:
+    """Take a part of a range out of whichever state it has. Afterwards, let the parked messages be tried again."""
+    if (leased := queue.leased.part(span.key, span.end)[1]) is not None:
+        queue.end_lease(leased)
+    elif (parked := queue.parked.at(span.key)) is not None:
+        before = structs.replace(parked.span, count=span.key - parked.span.key)
+        queue.take_parked(before.key, before.count + span.count)
+        if before.count:  # A range can lose only its first messages, so these go to the end of the line.
+            park(state, queue, before, parked.reason)
+    else:
+        queue.take(span)
 
 
 def park(state: State, queue: Queue, span: MessageRange, reason: str) -> None:

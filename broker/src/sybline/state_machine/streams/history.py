@@ -70,11 +70,12 @@ class _SegmentRows:
 class StreamHistory:
     """The segments of a stream, oldest first. Call `changes` of the stream before any change."""
 
-    __slots__ = ("held_at", "last_batch", "next_offset", "readers", "segments")
+    __slots__ = ("discarded", "held_at", "last_batch", "next_offset", "readers", "segments")
 
     def __init__(self) -> None:
         self.segments: list[IndexSegment] = []
         self.next_offset = 0
+        self.discarded: tuple[tuple[int, int], ...] = ()  # The ranges of positions whose bodies are lost.
         self.last_batch = (0, 0)  # The index of the last log entry that added messages, and the first offset of those.
         self.readers: Table[str, NamedReader] = Table(_READERS_PER_PAGE, msgpack.encode)
         self.held_at: tuple[int, int] | None = None  # Its limits of messages and bytes while disk space is low.

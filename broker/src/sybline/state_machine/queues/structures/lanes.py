@@ -114,6 +114,10 @@ class Lanes:
         row = self._rows.get(end)
         return None if row is None else self._lanes[row.lane].route
 
+    def reason_of(self, end: int) -> str:
+        """Return why a range of a lane was parked."""
+        return self._rows[end].reason
+
     def leading(self) -> Iterator[tuple[LaneRoute, Causes]]:
         """Yield the lanes that wait behind no other lane for room."""
         for ticket, end in self._firsts.get(ROUTES, ()):
@@ -142,11 +146,12 @@ class Lanes:
         self._enlist(number)
 
     def remove(self, end: int) -> None:
-        """Remove a range that is the first of its lane."""
+        """Remove a range from its lane."""
         self._owner.changes()
         number = self._rows[end].lane
         self._unlist(number)
-        self._rows.remove(self._ends[number].popleft())
+        self._ends[number].remove(end)
+        self._rows.remove(end)
         if self._ends[number]:
             self._enlist(number)
             return

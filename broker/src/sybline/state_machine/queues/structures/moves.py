@@ -322,6 +322,14 @@ class MoveRecords:
         position = self.position(key)
         return position if position < COPY else self._chunks[self._find(key)[0]].copies[key]
 
+    def keys_with_bodies(self, start: int, end: int) -> Iterator[int]:
+        """Yield the keys of the moved messages whose bodies are in [start, end). It may search all copies."""
+        yield from map(self.key_of, self.positions_between(start, end))
+        if next(self.copied_between(start, end), None) is not None:
+            yield from (
+                key for chunk in self._chunks for key, body in sorted(chunk.copies.items()) if start <= body < end
+            )
+
     def copied_between(self, start: int, end: int) -> Iterator[int]:
         """Like `positions_between`, for the bodies that copies need."""
         return self._copied.between(start, end)

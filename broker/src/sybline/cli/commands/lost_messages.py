@@ -1,0 +1,59 @@
+"""`sybline lost-messages`: lists and discards the messages of which no member has a good copy."""
+
+from argparse import Namespace
+from typing import Final
+
+from sybline.cli.command_groups import AdminCommand, argument
+from sybline.cli.member_client import MemberClient
+from sybline.cli.output import CommandResult, format_table
+from sybline.util.text import format_count
+from sybline.v1 import admin_pb2 as pb
+
+_SHOWN_RANGES: Final = 5
+
+
+async def _list(client: MemberClient) -> pb.ListLostMessagesResponse:
+    listed: pb.ListLostMessagesResponse = await client.call_newer("ListLostMessages", pb.ListLostMessagesRequest())
+    return listed
+
+
+def _describe(listed: pb.ListLostMessagesResponse) -> str:
+    if listed.queues:
+        rows = [(each.vhost, each.queue, f"{each.messages:,}", _describe_ids(each)) for each in listed.queues]
+        return "\n".join(format_table([("VHOST", "QUEUE", "LOST", "IDS"), *rows]))
+    if listed.damaged_files:
+        files = format_count(listed.damaged_files, "damaged file")
+        return f"no message is known to be lost; this member is still repairing {files}, which may need all voters"
+    return "no message is known to be lost"
+
+
+def _describe_ids(lost: pb.LostMessages) -> str:
+    ranges = zip(lost.ids, lost.counts, strict=True)
+    texts = [f"{first}-{first + count - 1}" if count > 1 else str(first) for first, count in ranges]
+    return ", ".join(texts if len(texts) <= _SHOWN_RANGES else [*texts[:_SHOWN_RANGES], "..."])
+
+
+async def _preview(client: MemberClient, arguments: Namespace) -> str | None:
+    if not arguments.discard:
+        return None
+    arguments.confirmed = listed = await _list(client)
+    return _describe(listed) + "\n" if listed.queues else None
+
+
+async def _work(client: MemberClient, arguments: Namespace) -> CommandResult:
+    listed = arguments.confirmed if "confirmed" in arguments else await _list(client)
+    if not arguments.discard:
+        return CommandResult(listed, _describe(listed))
+    if not listed.queues:
+        return CommandResult(pb.DiscardLostMessagesResponse(), _describe(listed))
+    done = await client.call_newer("DiscardLostMessages", pb.DiscardLostMessagesRequest(fingerprint=listed.fingerprint))
+    return CommandResult(done, f"discarded {format_count(done.messages, 'message')}")
+
+
+LOST_MESSAGES: Final = AdminCommand(
+    _work,
+    [argument("--discard", action="store_true", help="discard them, so that their queues can be read again")],
+    in_vhost=False,
+    confirm="Discard these messages? This cannot be undone.",
+    preview=_preview,
+)

@@ -1,0 +1,50 @@
+"""Discarding lost messages removes exactly those, whichever state they are in."""
+
+import random
+
+import pytest
+
+from sybline.state_machine import commands as c
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.queues import lost_messages
+from sybline.state_machine.replies import Moved
+from tests.support.checkpoints import restarted
+from tests.support.command_log import CommandLog
+from tests.support.queue_definitions import stream_declaration
+from tests.support.replicas import Replicas
+
+
+def live(machine):
+    runs = machine.live_bodies(0, 1 << 60, 1 << 30)
+    return [first + at for first, count in zip(runs.positions, runs.counts, strict=True) for at in range(count)]
+
+
+def test_a_stream_keeps_the_offsets_of_discarded_messages_and_counts_them_once():
+    log = Replicas()
+    log.apply(stream_declaration(log.root, "s"))
+    sent, number = log.publish("s", 5), log.machine.queue_number("s")
+    assert log.machine.messages_with_bodies(number, (sent[1], sent[3])) == ([], [(1, 3)])
+    command = c.DiscardLost(log.root, number, ((sent[1], sent[3]),), (), 2)
+    assert [log.apply(command), log.apply(command)] == [Moved(2), Moved(0)]
+    assert live(restarted(log.machine)) == [sent[0], *sent[3:]]
+    assert log.machine.stream(number).next_offset == 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(12))
+def test_after_any_history_only_the_discarded_bodies_are_no_longer_needed(seed):
+    machine, rng = StateMachine(), random.Random(seed)
+    for meta, command in CommandLog(seed).write(600):
+        machine.apply(meta, command)
+        if meta.index < 400 or meta.index % 10 or not (before := live(machine)):
+            continue
+        lost, copy = rng.sample(before, len(before) // 3 + 1), restarted(machine)
+        bodies, state = tuple((each, each + 1) for each in lost), copy._state
+        state.begin_entry(meta.index + 1, meta.now_ms)
+        for number in [*copy.queue_names()] * 2:  # A discard can make room for a parked dead letter.
+            found = [copy.messages_with_bodies(number, each) for each in bodies]
+            ids, offsets = (sum(len(each[kind]) for each in found) for kind in (0, 1))
+            command = c.DiscardLost(None, number, bodies, (), offsets)
+            assert lost_messages._discard(state, state.numbers[number], command) == Moved(ids + offsets)
+        copy.check_invariants()
+        assert set(live(restarted(copy))) == set(before) - set(lost)
