@@ -148,6 +148,9 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 	  -e '.[celery]' --group celery-suites
 	$(BIN)/python -m tests.celery_suites $(ONLY)
 
+test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
+	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py
+
 test-logins: sync  ## token logins with a real provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
 	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
 

@@ -3,6 +3,7 @@
 from pathlib import Path
 from typing import Final
 
+from docs.hooks.permission_table import list_rows
 from sybline.state_machine.actions import OPERATIONS, Action
 
 DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
@@ -27,5 +28,12 @@ def test_each_feature_page_has_a_file_of_example_tests() -> None:
 
 
 def test_every_action_is_explained() -> None:
-    page = (DOCS / "permissions.md").read_text(encoding="utf-8")
+    page = str(list(list_rows())) + (DOCS / "permissions.md").read_text(encoding="utf-8")
     assert [action for action in Action if f"`{action}`" not in page or action not in OPERATIONS] == []
+
+
+def test_the_generated_table_of_permissions_has_what_rabbitmq_documents() -> None:
+    rows = {title: rest for title, *rest in list_rows()}
+    assert rows["Bind"][1] == "`write` on `QUEUE`, and `read` on `EXCHANGE`"
+    assert rows["Change policies"][1:] == ["", "`administrator` or `policymaker`"]
+    assert all(map(any, rows.values()))

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import yaml
+from permission_table import list_rows
 
 from sybline import limits
 from sybline.cli.main import build_parser
@@ -244,12 +245,17 @@ def _actions() -> Iterator[str]:
     yield _table(("operation", "action", "applies to", "built-in roles"), rows)
 
 
+def _permissions() -> Iterator[str]:
+    yield _table(("Operation", "Actions of a role", "Or expressions", "Or tag"), list_rows())
+
+
 def _read_yaml(path: str) -> Any:
     return yaml.safe_load((ROOT / path).read_text(encoding="utf-8"))
 
 
 REFERENCES: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "actions": _actions,
+    "permissions": _permissions,
     "commands": _commands,
     "settings": _settings,
     "metrics": _metrics,

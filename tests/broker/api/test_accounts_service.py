@@ -237,3 +237,15 @@ async def test_the_audit_log_says_who_changed_what_from_where_and_no_secret(api:
     assert {(line["by"], line["source"].startswith("ipv4:127.0.0.1")) for line in noted} == {(ADMIN, True)}
     assert [line.get("refused") for line in noted] == [None, None, None, "role_not_found"]
     assert "secret" not in str(lines)
+
+
+async def test_a_caller_gets_its_own_verdicts_in_one_call(api: Api, call: Call) -> None:
+    await api.add_user("ann")
+    await call("SetPermissions", username="ann", permissions={"read": "^orders$"})
+    checks = [{"action": "PurgeQueue", "entity": each} for each in ("orders", "mail")]
+    async with api.client("ann") as ann:
+        me = await call_as(ann, "WhoAmI", checks=checks, with_denied=True)
+        assert (me.verdicts, "PurgeQueue" in me.denied, "CreateQueue" in me.denied) == ([True, False], False, True)
+        for wrong in (checks * 51, [checks[0] | {"username": ADMIN}], [checks[0] | {"target": "mail"}]):
+            with refused("INVALID_ARGUMENT"):
+                await call_as(ann, "WhoAmI", checks=wrong)

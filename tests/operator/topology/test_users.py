@@ -15,6 +15,7 @@ from sybline.state_machine.commands import (
     SetPassword,
     UnassignRole,
 )
+from sybline.state_machine.permissions.questions import Question
 from tests.operator.topology_world import World
 from tests.support.api_server import HANG_S
 
@@ -36,7 +37,9 @@ async def test_a_user_gets_its_permissions_and_a_secret_with_the_users_metadata(
     assert await accepts(world, url.password)
     assert (about["labels"]["team"], about["ownerReferences"][0]["name"]) == ("shop", "app")
     assert world.status(path)["secretVersion"] == about["resourceVersion"]
-    assert [world.machine.vhost(0).permits(USER, Action.GET_MESSAGES, each) for each in ("shop.orders", "shop.x")] == [
+    assert [
+        world.machine.vhost(0).may(USER, Question(Action.GET_MESSAGES, each)) for each in ("shop.orders", "shop.x")
+    ] == [
         True,
         False,
     ]
@@ -73,7 +76,7 @@ async def test_configure_lets_a_user_declare_and_bind_only_by_its_names(world: W
     world.user("app", configure=["shop.tmp.*"])
     await world.settle()
     for action in NAMED_ACTIONS:
-        assert [world.machine.vhost(0).permits(USER, action, name) for name in ("shop.tmp.1", "shop.orders")] == [
+        assert [world.machine.vhost(0).may(USER, Question(action, name)) for name in ("shop.tmp.1", "shop.orders")] == [
             True,
             False,
         ]
@@ -156,10 +159,13 @@ async def test_a_namespace_that_is_no_tenant_any_more_loses_its_permissions(worl
     await world.settle()
     world.set_cluster()
     await world.settle()
-    assert (world.reason(path), world.machine.vhost(0).permits(USER, Action.SUBMIT_MESSAGE)) == ("NotAllowed", False)
+    assert (world.reason(path), world.machine.vhost(0).may(USER, Question(Action.SUBMIT_MESSAGE))) == (
+        "NotAllowed",
+        False,
+    )
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}])
     await world.settle()
-    assert (world.machine.vhost(0).permits(USER, Action.SUBMIT_MESSAGE), world.events()) == (True, ["NotAllowed"])
+    assert (world.machine.vhost(0).may(USER, Question(Action.SUBMIT_MESSAGE)), world.events()) == (True, ["NotAllowed"])
 
 
 @pytest.mark.parametrize(("policy", "stays"), [("Delete", False), ("Retain", True)])
@@ -174,7 +180,7 @@ async def test_a_user_follows_its_policy_also_if_no_operator_ran(world: World, p
 @pytest.mark.parametrize("is_held_by_broker", [True, False], ids=["restore", "older image or recovery"])
 async def test_a_restore_revives_no_revoked_login(world: World, *, is_held_by_broker: bool) -> None:
     def may_publish(name: str) -> bool:
-        return bool(world.machine.vhost(0).permits(f"shop.{name}", Action.SUBMIT_MESSAGE, "shop.orders"))
+        return bool(world.machine.vhost(0).may(f"shop.{name}", Question(Action.SUBMIT_MESSAGE, "shop.orders")))
 
     paths = {name: world.user(name, publish=["shop.*"]) for name in ("app", "deleted", "banned", "blocked")}
     await world.settle()

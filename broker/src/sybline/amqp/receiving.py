@@ -17,11 +17,11 @@ from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arg
 from sybline.service.amqp_model.names import random_name
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.errors import quote
-from sybline.state_machine.access import forbidden
 from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.policy_keys import CONSUMER_TIMEOUT
 from sybline.state_machine.declared.queue_definition import TYPES
+from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.replies import Reason, Rejected
 
 _LISTED_ARGUMENTS: Final = ("x-priority", "x-consumer-timeout")
@@ -135,13 +135,11 @@ class ReceivingMethods:
     def _check_access(self, queue: str) -> None:
         """Check in the local state that the client may consume from an existing queue."""
         client, machine = self._client, self._client.machine()
-        client.check_permission(Action.GET_MESSAGES, queue)
+        client.check(Consume(queue))
         client.check_permission(Action.BATCH_ACK, queue)
         if not machine.queue_number(client.login.key(queue)):
             raise client.error(Rejected(Reason.QUEUE_NOT_FOUND, queue))
         client.check_not_foreign(queue)
-        if not machine.may_consume(client.login.key(queue), client.login.user):
-            raise client.error(forbidden(Action.GET_MESSAGES, queue))
 
     def _in_exclusive_use(self, queue: str) -> AmqpError:
         return AmqpError(ReplyCode.ACCESS_REFUSED, f"{self._client.describe('queue', queue)} in exclusive use")

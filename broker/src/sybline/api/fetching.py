@@ -20,12 +20,12 @@ from sybline.delivery.polls import PollReports, poll_note
 from sybline.delivery.rows import Rows
 from sybline.errors import DeadlinePassed, NotApplied, Overloaded, SyblineError
 from sybline.service.call import REPEATED_KEY, WAIT_KEY, Call, HttpContext
-from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
+from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import read_flag, read_wait_ms
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, LeaseMessages, Nack
 from sybline.state_machine.names import QueueKey
+from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.replies import Delivery, Rejected
 
 _NOTHING = b""  # A response without messages, encoded.
@@ -60,10 +60,10 @@ class Fetcher:
         is_repeated = read_flag(call.headers, REPEATED_KEY)
         wait_ms = read_wait_ms(call.headers.get(WAIT_KEY, "0"))
         caller, key = call.caller, call.caller.key(queue)
-        await self._gate.admit(call, Action.GET_MESSAGES, (queue,))
+        await self._gate.admit_to(call, Consume(queue))
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         note = b"" if has_work is None else self._note_poll(queue, caller)
-        if has_work is not None and self._machine().may_consume(key, caller.user):
+        if has_work is not None:
             self._directory.polled(call, key, amount)
         response = _NOTHING
         if (has_work and not note) or await self._has_current_work(call, queue, note, is_repeated=is_repeated):
@@ -207,13 +207,12 @@ class Fetcher:
     async def _has_current_work(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
         """Return whether there is something to lease or renew, after the leader confirmed the state."""
         await self._gate.catch_up(call, note=note)
-        self._gate.check(call, Action.GET_MESSAGES, (queue,))
         machine, caller = self._machine(), call.caller
+        if (rejected := machine.decide(caller, Consume(queue))) is not None:
+            raise rejection_error(rejected)
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         if has_work is None:
             raise queue_not_found(queue)
-        if not machine.may_consume(caller.key(queue), caller.user):
-            raise forbidden(Action.GET_MESSAGES, queue)
         if (rejected := machine.check_fetch(caller.key(queue))) is not None:
             raise rejection_error(rejected)
         return has_work

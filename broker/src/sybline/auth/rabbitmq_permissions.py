@@ -19,12 +19,12 @@ from sybline import limits
 from sybline.auth.rabbitmq_expressions import NameSet, compile_expression, translate
 from sybline.auth.role_documents import BadRoleDocument, parse_role_document, write_role_document
 from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
-from sybline.state_machine.access import destination_entity
 from sybline.state_machine.accounts.expressions import matches
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.commands import Expressions, Permission
+from sybline.state_machine.permissions.subject import destination_entity
 
 _EVERYTHING: Final = NameSet(prefixes=frozenset({""}))
 _ALL_NAMES: Final = (".+", "^.+", "^.+$")

@@ -184,7 +184,7 @@ class Console:
             vhosts = [{"name": each.name, "is_default": each.is_default} for each in await list_vhosts(session)]
             if all(each["name"] != session.vhost for each in vhosts):
                 session = session.for_cluster()
-            response = await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
+            response = await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest(with_denied=True))
         except grpc.aio.AioRpcError as error:
             if error.code() is not grpc.StatusCode.UNAUTHENTICATED:
                 raise

@@ -30,6 +30,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, Caller, CloseSession, OpenSession
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.replies import SessionOpened
 
 log = structlog.get_logger(__name__)
@@ -160,7 +161,7 @@ class ConfigurationApplier:
         """Open a session of a user with the role ROOT that is not disabled, which always exists (U-2)."""
         machine = self._machine()
         roots = (user.name for user in machine.vhost(DEFAULT_VHOST).users() if ROOT in user.roles)
-        user = next(name for name in roots if machine.vhost(DEFAULT_VHOST).permits(name, Action.UNASSIGN_ROLE))
+        user = next(name for name in roots if machine.vhost(DEFAULT_VHOST).may(name, Perform(Action.UNASSIGN_ROLE)))
         credential = machine.credential(user)
         assert credential is not None
         command = OpenSession(user, credential.epoch, hash_token(token), new_consumer(), limits.TOKEN_MS_DEFAULT)

@@ -38,6 +38,7 @@ from sybline.service.call import Call, Context, HttpContext
 from sybline.service.error_mapping import describe
 from sybline.service.errors import CallError, Word
 from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.privileges import Privilege
 
 Handler: TypeAlias = Callable[[ManagementRequest], Awaitable[Response]]
 _NEVER_PRESENT: Final = ("shovels", "federation-links")
@@ -253,7 +254,7 @@ class _Endpoint:
             if "vhost" in asked.path:
                 await asked.catch_up()  # Another member may just have deleted it.
                 asked = await asked.enter(asked.path["vhost"])
-                if not (asked.sees_contents() or (self._handler in _MONITORED and asked.sees_cluster())):
+                if not (asked.sees_contents() or (self._handler in _MONITORED and asked.may(Privilege.SEE_CLUSTER))):
                     raise no_permissions(asked.user, asked.vhost)
             services.gate.shares.admit(asked.call)
             return await self._handler(asked)

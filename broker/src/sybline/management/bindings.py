@@ -21,8 +21,8 @@ from sybline.management.responses import respond, respond_to_change, respond_wit
 from sybline.service.amqp_model.exchanges import bind_exchange, unbind_exchange
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.validation import check_queue_name
-from sybline.service.visibility import manages
 from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
+from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.queues.routing.exchanges import Binding
 
 _DIGEST_CHARACTERS: Final = 12
@@ -122,7 +122,7 @@ async def _find_bindings_to(request: ManagementRequest) -> list[Variant]:
 
 async def _select(request: ManagementRequest, bindings: Iterable[Binding]) -> list[Variant]:
     """Return the bindings of the exchanges that the user manages, and of the queues that it sees."""
-    is_managed = cache(lambda name: name not in DEFAULTS and manages(request.names, request.user, name))
+    is_managed = cache(lambda name: name not in DEFAULTS and request.may(See("bindings", name)))
     is_seen = cache(partial(is_listed, request))
 
     def is_wanted(variant: Variant) -> bool:

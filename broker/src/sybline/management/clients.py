@@ -15,13 +15,10 @@ from sybline.management.responses import respond, respond_to_change, respond_wit
 from sybline.service.activity import ConnectionChannels
 from sybline.state_machine.actions import Action
 from sybline.state_machine.names import account_of
+from sybline.state_machine.permissions.privileges import Privilege
 
 _PROTOCOLS: Final = {"amqp": "AMQP 0-9-1"}
 _UNREPORTED: Final = ConnectionChannels(0, [])
-
-
-def _sees_others(request: ManagementRequest) -> bool:
-    return request.names.permits(request.user, Action.LIST_ACCOUNTS) or request.names.is_monitor(request.user)
 
 
 # --- connections ---
@@ -33,7 +30,9 @@ async def find_connections(request: ManagementRequest) -> list[bytes]:
         found = request.machine.connection_of(session)
         return found is not None and found.vhost in numbers and found.user == request.path.get("user", found.user)
 
-    return await request.select(request.machine.connections("" if _sees_others(request) else request.user), is_wanted)
+    return await request.select(
+        request.machine.connections("" if request.may(Privilege.SEE_CLIENTS) else request.user), is_wanted
+    )
 
 
 async def list_connections(request: ManagementRequest) -> Response:
@@ -119,7 +118,11 @@ def show_connection(request: ManagementRequest, nodes: dict[int, str], session: 
 async def list_consumers(request: ManagementRequest) -> Response:
     """List the consumers that do not poll. Those of other members are as of their last report."""
     queues = await collect(await request.list_scopes(are_monitored=True), list_queue_names)
-    directory, nodes, sees_others = request.context.services.directory, list_node_names(request), _sees_others(request)
+    directory, nodes, sees_others = (
+        request.context.services.directory,
+        list_node_names(request),
+        request.may(Privilege.SEE_CLIENTS),
+    )
     count, local = await directory.count_all_streams(request.call), directory.group_streams()
     found: list[tuple[ManagementRequest, str, ConsumerInfo]] = []
     async for batch in request.context.batches(queues):

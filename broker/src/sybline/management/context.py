@@ -20,6 +20,8 @@ from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.actions import ADMINISTRATOR, Action
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.names import DEFAULT_VHOST, QueueKey
+from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.read_vhost import VhostReads
 
 Json: TypeAlias = dict[str, Any]
@@ -116,7 +118,7 @@ class ManagementRequest:
             if error.code != "NOT_FOUND":
                 raise
             self._check_session()
-            if self.sees_cluster():
+            if self.may(Privilege.SEE_CLUSTER):
                 raise not_found("virtual host", vhost) from error
             raise no_permissions(self.account, vhost) from error
 
@@ -134,23 +136,23 @@ class ManagementRequest:
     def sees_contents(self) -> bool:
         """Return whether the user may look into the request's virtual host, which it may name."""
         self._check_session()
-        return not self.machine.lacks_tag(self.user, ADMINISTRATOR) or self.names.may_connect(self.user)
+        return self.may(Privilege.USE_VHOST_ROUTES)
 
     def check_tag(self, tag: str) -> None:
         """Check the tag that RabbitMQ requires for a route. A user with roles needs none."""
-        if self.machine.lacks_tag(self.user, tag):
+        if not self.may(Privilege.USE_ADMIN_ROUTES if tag == ADMINISTRATOR else Privilege.USE_POLICY_ROUTES):
             raise ManagementError(401, "user {} needs the tag {}", self.account, tag)
 
     async def admit_user(self) -> None:
         """Check that the user may use this API at all."""
-        if not self.machine.may_use_management(self.user):
+        if not self.may(Privilege.USE_MANAGEMENT):
             await self.catch_up()
-            if not self.machine.may_use_management(self.user):
+            if not self.may(Privilege.USE_MANAGEMENT):
                 raise ManagementError(401, "Not management user: user {} needs the tag management", self.account)
 
-    def sees_cluster(self) -> bool:
-        """Return whether the user may see all virtual hosts and the members."""
-        return self.names.permits(self.user, Action.MANAGE_CLUSTER) or self.names.is_monitor(self.user)
+    def may(self, operation: GuardedOperation) -> bool:
+        """Return whether the user may perform an operation in the request's virtual host."""
+        return self.names.may(self.user, operation)
 
     @property
     def machine(self) -> StateMachine:

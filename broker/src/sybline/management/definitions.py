@@ -21,6 +21,7 @@ from sybline.queue_options import LIMITS
 from sybline.state_machine.actions import Action
 from sybline.state_machine.declared.arguments import MAX_AGE
 from sybline.state_machine.declared.queue_definition import derive_own
+from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.read import QueueStats
 
@@ -42,7 +43,7 @@ _OMISSIONS: Final = {
 async def admit_definitions(request: ManagementRequest) -> None:
     """Check the permission to export or import."""
     if "vhost" in request.path:
-        await request.gate.admit_all_queues(request.call)
+        await request.gate.admit_to(request.call, ManageAllQueues())
     else:
         await request.admit(Action.MANAGE_CLUSTER)
 

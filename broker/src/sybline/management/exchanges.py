@@ -16,8 +16,8 @@ from sybline.management.responses import respond, respond_to_change, respond_wit
 from sybline.service.amqp_model import exchanges
 from sybline.service.error_mapping import forbidden
 from sybline.service.exchange_records import ExchangeRecord
-from sybline.service.visibility import sees_exchange
 from sybline.state_machine.actions import Action
+from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.queues.routing.exchanges import ExchangeTraits
 from sybline.state_machine.read_vhost import DeclaredExchange
 
@@ -40,7 +40,7 @@ def read_name(request: ManagementRequest, parameter: str = "exchange") -> str:
 
 
 def _sees(request: ManagementRequest, name: str) -> bool:
-    return name in BUILT_IN or sees_exchange(request.names, request.user, name)
+    return name in BUILT_IN or request.may(See("exchange", name))
 
 
 def list_all(request: ManagementRequest) -> list[str]:

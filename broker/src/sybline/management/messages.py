@@ -31,7 +31,6 @@ from sybline.service.error_mapping import forbidden
 from sybline.service.errors import Word
 from sybline.service.header_sets import amqp_header_set
 from sybline.service.validation import check_body_size
-from sybline.service.visibility import uses_messages
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
@@ -43,6 +42,8 @@ from sybline.state_machine.commands import (
     Nack,
     PositionRange,
 )
+from sybline.state_machine.permissions.messages import Consume
+from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Delivery, PartlyEnqueued, Reason, Rejected
 
@@ -74,7 +75,7 @@ class _GetBody(msgspec.Struct):
 # --- publish ---
 async def publish(request: ManagementRequest) -> Response:
     """Publish a message, and respond once it is committed."""
-    if not uses_messages(request.names, request.user):  # Before it may send a large body.
+    if not request.may(Privilege.USE_MESSAGES):  # Before it may send a large body.
         raise forbidden(Action.SUBMIT_BATCHED_MESSAGES, "")
     api_context, call = request.api_context, request.call
     bytes_max = api_context.body_bytes_max * 4 // 3 + BODY_BYTES_MAX
@@ -196,13 +197,11 @@ def _list_ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
 
 def _check_access(request: ManagementRequest, queue: str) -> None:
     machine, actor, key = request.machine, RequestActor(request), request.call.caller.key(queue)
-    for action in (Action.GET_MESSAGES, Action.BATCH_ACK):
-        actor.check_permission(action, queue)
+    actor.check(Consume(queue))
+    actor.check_permission(Action.BATCH_ACK, queue)
     if not machine.queue_number(key):
         raise not_found("queue", queue)
     actor.check_not_foreign(queue)
-    if not machine.may_consume(key, request.user):
-        raise forbidden(Action.GET_MESSAGES, queue)
     if (rejected := machine.check_fetch(key)) is not None:
         raise actor.error(rejected)
 

@@ -10,9 +10,9 @@ from sybline.management.bodies import Table, read_body, read_table
 from sybline.management.context import Json, ManagementRequest, collect
 from sybline.management.errors import not_found
 from sybline.management.responses import respond, respond_to_change, respond_with_list
-from sybline.service.visibility import sees_policies
 from sybline.state_machine.actions import ADMINISTRATOR, POLICYMAKER
 from sybline.state_machine.commands import Policy
+from sybline.state_machine.permissions.privileges import Privilege
 
 KINDS: Final = ("policies", "operator-policies")  # The first segment of the path.
 
@@ -50,7 +50,7 @@ def show_policy(request: ManagementRequest, policy: Policy) -> Json:
 async def find_policies(request: ManagementRequest, *, is_operator: bool) -> list[Policy]:
     """Return the policies of one kind, if the user may see them."""
     found = await request.select(request.names.policies(), lambda each: each.is_operator == is_operator)
-    return found if sees_policies(request.names, request.user) else []
+    return found if request.may(Privilege.SEE_POLICIES) else []
 
 
 async def list_policies(request: ManagementRequest) -> Response:

@@ -21,11 +21,11 @@ from sybline.service.amqp_model.names import check_not_reserved
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.error_mapping import forbidden
 from sybline.service.validation import check_queue_name
-from sybline.service.visibility import sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_own
 from sybline.state_machine.names import QueueKey
+from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.policy import StoredOptions
 from sybline.state_machine.read import QueueStats, totals_of
 from sybline.state_machine.vhosts.policies import PolicyMatch
@@ -35,7 +35,7 @@ _HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues f
 
 def is_listed(request: ManagementRequest, queue: str) -> bool:
     """Return whether the lists of a user have a queue."""
-    return not queue.startswith(_HIDDEN_PREFIX) and sees_queue(request.names, request.user, queue)
+    return not queue.startswith(_HIDDEN_PREFIX) and request.may(See("queue", queue))
 
 
 async def list_queue_names(request: ManagementRequest) -> list[str]:
@@ -45,7 +45,7 @@ async def list_queue_names(request: ManagementRequest) -> list[str]:
 
 def check_visible(request: ManagementRequest, queue: str) -> None:
     """Check that the user may see a queue. Others do not learn whether it exists (A-2)."""
-    if not sees_queue(request.names, request.user, queue):
+    if not request.may(See("queue", queue)):
         raise forbidden(Action.PEEK_QUEUE, queue)
 
 

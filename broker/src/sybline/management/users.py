@@ -19,6 +19,7 @@ from sybline.state_machine import commands, versions
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import ADMINISTRATOR, Action
+from sybline.state_machine.permissions.privileges import Privilege
 
 # Tools require a hash, and some send it back. An empty one would then remove the password, so this stands in for it.
 _HIDDEN_HASH: Final = "aGlkZGVu"
@@ -143,7 +144,7 @@ def _decide_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -
     was_root = machine.is_root(name)
     is_root = ADMINISTRATOR in tags and (was_root or machine.version < versions.EVALUATED_PERMISSIONS)
     # Apply would reject only a later step. Besides, comparing passwords would let the caller guess that of ROOT.
-    if (is_root or was_root) and not machine.is_root(request.user):
+    if (is_root or was_root) and not request.may(Privilege.ACT_AS_ROOT):
         raise forbidden(Action.ASSIGN_ROLE, ROOT)
     if name == request.user and ADMINISTRATOR not in tags and (was_root or machine.has_tag(name, ADMINISTRATOR)):
         raise ManagementError(400, "user {} cannot remove its own tag administrator; let another one do it", name)

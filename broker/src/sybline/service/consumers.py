@@ -33,6 +33,7 @@ from sybline.service.context import ApiContext
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.names import QueueKey, account_of
+from sybline.state_machine.permissions.messages import Perform
 from sybline.v1 import queues_pb2 as pb
 
 LISTED_MAX: Final = 1_000  # consumers of one queue
@@ -267,7 +268,7 @@ class ConsumerDirectory:
                 listed[held.consumer] = self._show_holder(Caller(held.user, held.consumer), listed, members)
             shown = listed[held.consumer]
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
-        if not machine.vhost(call.caller.vhost).permits(call.caller.user, Action.LIST_ACCOUNTS):
+        if not machine.vhost(call.caller.vhost).may(call.caller.user, Perform(Action.LIST_ACCOUNTS)):
             for shown in listed.values():
                 if shown.username != call.caller.account:
                     shown.username = shown.address = ""

@@ -4,7 +4,7 @@ The local state may be slightly stale, so a member catches up with the leader be
 state machine checks every permission again when it applies the command (A-3).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from urllib.parse import unquote
 
 from sybline.delivery.consumers import Consumers
@@ -20,7 +20,9 @@ from sybline.service.password_callers import PasswordCallers
 from sybline.service.port_shares import PortShares
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
-from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.privileges import Connect
+from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 
@@ -117,7 +119,11 @@ class Gate:
         entered = caller.in_vhost(number)
         if not machine.has_session(entered):
             raise no_session(self._cluster_id)
-        return entered if not number or machine.vhost(number).may_call(caller.user) else None
+        return (
+            entered
+            if not number or machine.vhost(DEFAULT_VHOST).may(caller.user, Connect(number, is_call=True))
+            else None
+        )
 
     async def read_vhost(self, call: Call) -> VhostReads:
         """Catch up with the leader, and return the caller's virtual host. Do not keep it across an await.
@@ -156,17 +162,11 @@ class Gate:
             await self.catch_up(call)
             self.check(call, action, entities)
 
-    async def admit_all_queues(self, call: Call) -> None:
-        """Like `admit`, for the permissions to create and delete every queue of the caller's virtual host."""
-        await self.admit_by(call, lambda machine: machine.authorise_all_queues(call.caller))
-
-    async def admit_by(
-        self, call: Call, authorise: Callable[[StateMachine], Rejected | None], entities: Sequence[str] = ()
-    ) -> None:
-        """Like `admit`, for any check of the state machine. The `entities` are only for the error's text."""
-        if authorise(self._machine()) is not None:
+    async def admit_to(self, call: Call, operation: GuardedOperation, entities: Sequence[str] = ()) -> None:
+        """Like `admit`, for any operation. The `entities` are only for the error's text."""
+        if self._machine().decide(call.caller, operation) is not None:
             await self.catch_up(call)
-            if (rejected := authorise(self._machine())) is not None:
+            if (rejected := self._machine().decide(call.caller, operation)) is not None:
                 raise rejection_error(_name_entity(rejected, entities))
 
     def check(self, call: Call, action: Action, entities: Sequence[str] = ()) -> None:

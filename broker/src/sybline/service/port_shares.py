@@ -10,6 +10,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.vhosts import shares
 from sybline.util.port_slots import PortSlot
 
@@ -50,10 +51,12 @@ class PortShares:
 
     def _find_own_vhost(self, caller: Caller) -> int:
         """Every user may make calls without a virtual host. A tenant's must still count toward its own share."""
-        machine, user = self._machine(), caller.user
-        if not machine.has_session(caller) or machine.vhost(DEFAULT_VHOST).may_call(user):
+        machine, caller = self._machine(), caller.in_vhost(DEFAULT_VHOST)
+        if not machine.decide(caller, Connect(DEFAULT_VHOST, is_call=True)):
             return DEFAULT_VHOST
-        return next((each for each in machine.vhost_names() if machine.vhost(each).may_connect(user)), DEFAULT_VHOST)
+        return next(
+            (each for each in machine.vhost_names() if not machine.decide(caller, Connect(each))), DEFAULT_VHOST
+        )
 
     def _is_exempt(self, call: Call) -> bool:
         """Whoever may change the share must still get in, to find the leak or to raise the limit."""

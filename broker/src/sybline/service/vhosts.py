@@ -17,12 +17,13 @@ from sybline.service.validation import (
     check_vhost_name,
     invalid,
 )
-from sybline.service.visibility import sees_policies
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeletePolicy, DeleteVhost, Policy, PutPolicy, PutVhost, VhostSettings
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, read_max_age_ms
 from sybline.state_machine.declared.policy_keys import ALTERNATE, MAX_AGE
 from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.privileges import Connect, Privilege
+from sybline.state_machine.permissions.topology import change_policy
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.state_machine.vhosts.policies import compile_policy
 
@@ -43,7 +44,11 @@ class VhostOperations:
         if not machine.has_session(call.caller):
             raise rejection_error(Rejected(Reason.UNAUTHENTICATED))
         named = sorted((name, number) for number, name in self._api_context.vhost_names().items())
-        return {name: number for name, number in named if machine.vhost(number).may_call(user)}
+        return {
+            name: number
+            for name, number in named
+            if machine.vhost(DEFAULT_VHOST).may(user, Connect(number, is_call=True))
+        }
 
     async def put_vhost(self, call: Call, name: str, settings: VhostSettings, max_share: int | None) -> None:
         """Create a virtual host, or replace its settings."""
@@ -69,7 +74,7 @@ class VhostOperations:
     async def list_policies(self, call: Call) -> list[Policy]:
         """Return the policies of the caller's virtual host."""
         vhost = await self._gate.read_vhost(call)
-        if not sees_policies(vhost, call.caller.user):
+        if not vhost.may(call.caller.user, Privilege.SEE_POLICIES):
             raise forbidden(Action.PEEK_QUEUE, "")
         return vhost.policies()
 
@@ -101,7 +106,7 @@ class VhostOperations:
         return reply
 
     async def _admit_policy(self, call: Call, *, is_operator: bool) -> None:
-        await self._gate.admit_by(call, lambda machine: machine.authorise_policy(call.caller, is_operator=is_operator))
+        await self._gate.admit_to(call, change_policy(is_operator=is_operator))
 
     async def _wait_for_queues(self, call: Call) -> None:
         """Wait while ticks apply the change. It is committed, so the call succeeds even if they take too long."""

@@ -24,6 +24,7 @@ from sybline.state_machine.commands import (
     SetQueueOwner,
 )
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.ownership import OwnedUser
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues import deletion
@@ -193,7 +194,7 @@ def _enable_held(state: State, user: User) -> None:
     state.ownership.end_hold(user.name)
     login.end_all(state, user.name)
     if roles.DENY in user.roles:
-        state.accounts.unassign(user, user.roles[roles.DENY])
+        state.accounts.unassign(user, user.roles[roles.DENY], DEFAULT_VHOST, state.version)
 
 
 def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vhost: int) -> None:
@@ -206,7 +207,7 @@ def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vho
     wanted = (own.name, *others)
     for role in list(user.roles_in(vhost).values()):
         if role.name not in wanted and role.name != roles.DENY:
-            state.accounts.unassign(user, role, vhost)
+            state.accounts.unassign(user, role, vhost, state.version)
     for name in wanted:
         if name not in user.roles_in(vhost):
             found = state.accounts.role(name)

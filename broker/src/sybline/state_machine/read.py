@@ -316,11 +316,6 @@ class StateReads:
         found = self._state.queues.get(queue)
         return None if found is None else self._state.ownership.queues.get((found.source or found).key)
 
-    def may_consume(self, queue: QueueKey, user: str) -> bool:
-        """Return whether the queue's access list lets the user fetch (A-5); False also for an unknown queue."""
-        found = self._state.queues.get(queue)
-        return found is not None and access.may_consume(self._state, found, user)
-
     def queue_count(self) -> int:
         """Return the number of queues."""
         return len(self._state.queues)

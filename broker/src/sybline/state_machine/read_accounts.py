@@ -1,19 +1,26 @@
 """The read-only queries of users, roles and sessions, beside those in `read`."""
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec import Struct, structs
 
-from sybline.state_machine import access, topology_access
+from sybline.state_machine import access
 from sybline.state_machine.accounts import identity_login, listing
-from sybline.state_machine.accounts.expressions import Need
 from sybline.state_machine.accounts.listing import ListedRole, ListedSession
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.accounts.users import TokenUser, User
-from sybline.state_machine.actions import IMPERSONATOR, Action
-from sybline.state_machine.commands import AddBinding, Caller, Owner, PasswordHash, RemoveBinding, VerifiedLogin
+from sybline.state_machine.accounts.users import User
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import Caller, Owner, PasswordHash, VerifiedLogin
+from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.privileges import Connect, Privilege
+from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS
+from sybline.state_machine.permissions.subject import GuardedOperation, Verdict
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
+
+NO_PERMISSION: Final = Rejected(Reason.INVALID_LOGIN, "it has no scope, tag or role")
 
 
 class Credential(Struct, frozen=True):
@@ -87,16 +94,25 @@ class AccountReads:
     def check_login(self, login: VerifiedLogin, *, needs_permissions: bool = False) -> Rejected | None:
         """Return a rejection unless an identity could log in now."""
         found = identity_login.find_user(self._state, login)
-        if needs_permissions and isinstance(found, TokenUser) and not found.has_permissions:
-            return Rejected(Reason.INVALID_LOGIN, "it has no scope, tag or role; see oidc.scope_prefix and oidc.roles")
-        return found if isinstance(found, Rejected) else None
+        if isinstance(found, Rejected):
+            return found
+        state = self._state
+        if needs_permissions and access.decide(state, (found, state.vhosts[DEFAULT_VHOST]), Privilege.LOG_IN):
+            return NO_PERMISSION
+        return None
 
-    def preview_login(self, login: VerifiedLogin) -> dict[int, listing.ListedUser] | Rejected:
-        """Return whom an identity would act as, in each virtual host."""
+    def preview_login(self, login: VerifiedLogin) -> dict[int, tuple[listing.ListedUser, list[str]]] | Rejected:
+        """Return whom an identity would act as in each virtual host, and what it could do where it may connect."""
         state = self._state
         if isinstance(found := identity_login.find_user(state, login), Rejected):
             return found
-        return {each.number: listing.show_user(state, found, each.number) for each in state.named_vhosts.values()}
+        shown, default = {}, state.vhosts[DEFAULT_VHOST]
+        for vhost in state.named_vhosts.values():
+            is_open = vhost is default or not access.decide(state, (found, default), Connect(vhost.number))
+            questions = GENERAL_QUESTIONS.items() if is_open else ()
+            allowed = [name for name, each in questions if not access.decide(state, (found, vhost), each)]
+            shown[vhost.number] = listing.show_user(state, found, vhost.number), allowed
+        return shown
 
     def next_begin_ms(self) -> int:
         """Return the start time for an external session. Call this before the password is checked."""
@@ -115,49 +131,22 @@ class AccountReads:
         """Like `has_session`, but return the reason if it has ended."""
         return access.authenticate(self._state, caller)
 
-    def authorise_all_queues(self, caller: Caller) -> Rejected | None:
-        """Return a rejection unless the caller may create and delete all queues of its virtual host."""
-        return topology_access.authorise_all_queues(self._state, caller)
-
-    def authorise_policy(self, caller: Caller, *, is_operator: bool) -> Rejected | None:
-        """Return a rejection unless the caller may change the policies of this kind in its virtual host."""
-        return topology_access.authorise_policy(self._state, caller, is_operator=is_operator)
-
-    def authorise_publish(self, caller: Caller, exchange: str, routing_key: str) -> Rejected | None:
-        """Return a rejection unless the caller may publish batches with this routing key to this exchange."""
-        return access.authorise_publish(self._state, caller, Action.SUBMIT_BATCHED_MESSAGES, exchange, routing_key)
-
-    def authorise_binding(self, command: AddBinding | RemoveBinding) -> Rejected | None:
-        """Return a rejection unless the caller may make this change of a binding."""
-        return topology_access.authorise_binding(self._state, command)
-
-    def authorise_method(self, caller: Caller, action: Action, needs: Sequence[Need]) -> Rejected | None:
-        """Return a rejection if RabbitMQ would deny a method of AMQP, whether or not that changes anything."""
-        return topology_access.authorise_method(self._state, caller, action, needs)
-
     def has_tag(self, user: str, tag: str) -> bool:
         """Return whether a user exists, and has a tag that is in effect."""
-        return access.has_tag(self._state, user, tag)
-
-    def lacks_tag(self, user: str, tag: str) -> bool:
-        """Return whether the management API hides from a user what RabbitMQ shows only with this tag."""
-        return access.lacks_tag(self._state, user, tag)
-
-    def may_impersonate(self, user: str) -> bool:
-        """Return whether a user may publish in the name of others."""
-        return self.has_tag(user, IMPERSONATOR)
-
-    def may_use_management(self, user: str) -> bool:
-        """Return whether a user may use the management API."""
-        return access.may_use_management(self._state, user)
+        accounts = self._state.accounts
+        return accounts.acting_user(user) is not None and tag in accounts.grants_of(user, DEFAULT_VHOST).tags
 
     def is_root(self, user: str) -> bool:
         """Return whether a user exists, and has the role ROOT in the default virtual host and so in all."""
         return self._state.accounts.has_role(user, ROOT)
 
-    def authorise(self, caller: Caller, action: Action, entities: Sequence[str]) -> Rejected | None:
+    def decide(self, caller: Caller, operation: GuardedOperation) -> Verdict:
         """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
-        return access.authorise(self._state, caller, action, entities)
+        return access.decide(self._state, caller, operation)
+
+    def authorise(self, caller: Caller, action: Action, entities: Sequence[str]) -> Verdict:
+        """Decide a plain action."""
+        return access.decide(self._state, caller, Perform(action, entities))
 
     def has_created(self, caller: Caller, username: str) -> bool:
         """Return whether the caller's session created this user within the retry window (G-4)."""

@@ -7,13 +7,13 @@ from itertools import islice
 from msgspec import Struct
 
 from sybline.exchange_kinds import ExchangeKind
-from sybline.state_machine import access, topology_access
+from sybline.state_machine import access
 from sybline.state_machine.accounts import listing
-from sybline.state_machine.accounts.roles import DENY
-from sybline.state_machine.actions import MANAGEMENT_TAGS, Action
 from sybline.state_machine.commands import AddBinding, Caller, Enqueue, Owner, Permission, Policy, VhostSettings
 from sybline.state_machine.declared.policy_keys import EXCHANGE
-from sybline.state_machine.names import QueueKey, principal_of, queue_key
+from sybline.state_machine.names import QueueKey, queue_key
+from sybline.state_machine.permissions.subject import GuardedOperation, Verdict
+from sybline.state_machine.permissions.topology import ChangeBinding
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.routing import tracing
 from sybline.state_machine.queues.routing.destinations import Destinations, find_destinations
@@ -118,48 +118,12 @@ class VhostReads:
         return bool(self._vhost.stale_queues)
 
     # --- users ---
-    def _caller(self, user: str) -> Caller:
-        return Caller(principal_of(user, self.number), b"")
+    def decide(self, user: str, operation: GuardedOperation) -> Verdict:
+        """Return why a user may not perform an operation here, whether or not it has a session."""
+        return access.decide(self._state, (self._state.accounts.acting_user(user), self._vhost), operation)
 
-    def may_call(self, user: str) -> bool:
-        """Return whether an existing user may name this virtual host in a call."""
-        return access.may_call(self._state, user, self.number)
-
-    def may_connect(self, user: str) -> bool:
-        """Return whether an existing user may open a connection to this virtual host."""
-        return access.may_connect(self._state, user, self.number)
-
-    def is_monitor(self, user: str) -> bool:
-        """Return whether a user may list everything because of its tags."""
-        return access.is_monitor(self._state, user)
-
-    def has_expressions(self, user: str) -> bool:
-        """Return whether an existing user has RabbitMQ's permissions here, and is not disabled."""
-        accounts = self._state.accounts
-        return accounts.grants_of(user, self.number).expressions is not None and DENY not in accounts.roles_of(
-            user, self.number
-        )
-
-    def lists_everything(self, user: str) -> bool:
-        """Return whether the tags of an existing user let it see all that this virtual host has."""
-        tags = self._state.accounts.grants_of(user, self.number).tags
-        return not MANAGEMENT_TAGS.isdisjoint(tags) and (self.is_monitor(user) or self.has_expressions(user))
-
-    def permits(self, user: str, action: Action, entity: str = "") -> bool:
-        """Return whether an existing user may perform the action on `entity`, or on any entity if that is ""."""
-        return access.allows(self._state, self._caller(user), action, entity)
-
-    def explain(self, user: str, action: Action, entity: str) -> listing.Denial | None:
-        """Return why an existing user is denied the action, or None if it is allowed."""
-        return listing.explain(self._state, self._vhost, user, action, entity)
-
-    def may_declare_reply_queue(self, user: str, name: str) -> bool:
-        """Return whether an existing user may declare this name as a reply queue, whatever its roles allow (F-12)."""
-        return access.may_declare_reply_queue(self._state, self._caller(user), name)
-
-    def may_bind_to(self, user: str, exchange: str) -> bool:
-        """Return whether an existing user may bind to some routing key of an exchange."""
-        return topology_access.may_bind_to(self._state, self._caller(user), exchange)
+    def may(self, user: str, operation: GuardedOperation) -> bool:
+        return self.decide(user, operation) is None
 
     def user(self, name: str) -> listing.ListedUser | None:
         """Return a user with its roles here, or None if it is unknown."""
@@ -253,13 +217,10 @@ class VhostReads:
 
         Other arguments make no difference for a user who may not bind, and who relies on an administrator's binding.
         """
-        state, caller = self._state, command.caller
         binding = Binding(command.exchange, command.routing_key, command.destination, command.to_exchange)
-        if access.check_topic(state, caller, Action.ADD_ROUTING_KEY, command.exchange, command.routing_key):
-            return False
         if self._vhost.exchanges.has_variant(binding, command.arguments):
             return True
-        is_denied = topology_access.authorise_binding(state, command) is not None
+        is_denied = access.decide(self._state, command.caller, ChangeBinding.of(command)) is not None
         return is_denied and binding in self._vhost.exchanges.bindings
 
     def exchange_names(self, prefix: str = "") -> list[str]:

@@ -17,11 +17,15 @@ CHANNEL_MODE_CONFIRM: ChannelMode
 CHANNEL_MODE_TRANSACTION: ChannelMode
 
 class WhoAmIRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("checks", "with_denied")
+    CHECKS_FIELD_NUMBER: _ClassVar[int]
+    WITH_DENIED_FIELD_NUMBER: _ClassVar[int]
+    checks: _containers.RepeatedCompositeFieldContainer[CheckAccessRequest]
+    with_denied: bool
+    def __init__(self, checks: _Optional[_Iterable[_Union[CheckAccessRequest, _Mapping]]] = ..., with_denied: _Optional[bool] = ...) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("username", "roles", "rights", "token_ends_in_ms", "session", "cluster_id", "vhost", "tags", "permissions", "topic_permissions")
+    __slots__ = ("username", "roles", "rights", "token_ends_in_ms", "session", "cluster_id", "vhost", "tags", "permissions", "topic_permissions", "denied", "verdicts")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     RIGHTS_FIELD_NUMBER: _ClassVar[int]
@@ -32,6 +36,8 @@ class WhoAmIResponse(_message.Message):
     TAGS_FIELD_NUMBER: _ClassVar[int]
     PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
+    DENIED_FIELD_NUMBER: _ClassVar[int]
+    VERDICTS_FIELD_NUMBER: _ClassVar[int]
     username: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     rights: _containers.RepeatedCompositeFieldContainer[Right]
@@ -42,7 +48,9 @@ class WhoAmIResponse(_message.Message):
     tags: _containers.RepeatedScalarFieldContainer[str]
     permissions: Permissions
     topic_permissions: _containers.RepeatedCompositeFieldContainer[TopicPermissions]
-    def __init__(self, username: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., token_ends_in_ms: _Optional[int] = ..., session: _Optional[str] = ..., cluster_id: _Optional[str] = ..., vhost: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Union[Permissions, _Mapping]] = ..., topic_permissions: _Optional[_Iterable[_Union[TopicPermissions, _Mapping]]] = ...) -> None: ...
+    denied: _containers.RepeatedScalarFieldContainer[str]
+    verdicts: _containers.RepeatedScalarFieldContainer[bool]
+    def __init__(self, username: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., token_ends_in_ms: _Optional[int] = ..., session: _Optional[str] = ..., cluster_id: _Optional[str] = ..., vhost: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Union[Permissions, _Mapping]] = ..., topic_permissions: _Optional[_Iterable[_Union[TopicPermissions, _Mapping]]] = ..., denied: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[bool]] = ...) -> None: ...
 
 class Right(_message.Message):
     __slots__ = ("action", "allow", "deny")
@@ -65,22 +73,30 @@ class RenewSessionResponse(_message.Message):
     def __init__(self, token_ends_in_ms: _Optional[int] = ...) -> None: ...
 
 class CheckAccessRequest(_message.Message):
-    __slots__ = ("username", "action", "entity")
+    __slots__ = ("username", "action", "entity", "target", "amqp")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]
     ENTITY_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    AMQP_FIELD_NUMBER: _ClassVar[int]
     username: str
     action: str
     entity: str
-    def __init__(self, username: _Optional[str] = ..., action: _Optional[str] = ..., entity: _Optional[str] = ...) -> None: ...
+    target: str
+    amqp: bool
+    def __init__(self, username: _Optional[str] = ..., action: _Optional[str] = ..., entity: _Optional[str] = ..., target: _Optional[str] = ..., amqp: _Optional[bool] = ...) -> None: ...
 
 class CheckAccessResponse(_message.Message):
-    __slots__ = ("allowed", "text")
+    __slots__ = ("allowed", "text", "target", "amqp")
     ALLOWED_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    AMQP_FIELD_NUMBER: _ClassVar[int]
     allowed: bool
     text: str
-    def __init__(self, allowed: _Optional[bool] = ..., text: _Optional[str] = ...) -> None: ...
+    target: str
+    amqp: bool
+    def __init__(self, allowed: _Optional[bool] = ..., text: _Optional[str] = ..., target: _Optional[str] = ..., amqp: _Optional[bool] = ...) -> None: ...
 
 class User(_message.Message):
     __slots__ = ("name", "roles", "sessions", "password_hash", "owner", "password_version", "previous_password_until_ms", "tags", "vhosts", "permissions", "topic_permissions", "inactive_tags", "identities")
@@ -161,16 +177,18 @@ class ExplainTokenResponse(_message.Message):
     def __init__(self, accepted: _Optional[bool] = ..., reason: _Optional[str] = ..., identity: _Optional[_Union[Identity, _Mapping]] = ..., username: _Optional[str] = ..., expires_in_ms: _Optional[int] = ..., tags: _Optional[_Iterable[str]] = ..., vhosts: _Optional[_Iterable[_Union[VhostAccess, _Mapping]]] = ..., scopes: _Optional[_Iterable[str]] = ..., ignored: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class VhostAccess(_message.Message):
-    __slots__ = ("vhost", "roles", "permissions", "topic_permissions")
+    __slots__ = ("vhost", "roles", "permissions", "topic_permissions", "allowed")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_PERMISSIONS_FIELD_NUMBER: _ClassVar[int]
+    ALLOWED_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     permissions: Permissions
     topic_permissions: _containers.RepeatedCompositeFieldContainer[TopicPermissions]
-    def __init__(self, vhost: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Union[Permissions, _Mapping]] = ..., topic_permissions: _Optional[_Iterable[_Union[TopicPermissions, _Mapping]]] = ...) -> None: ...
+    allowed: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, vhost: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., permissions: _Optional[_Union[Permissions, _Mapping]] = ..., topic_permissions: _Optional[_Iterable[_Union[TopicPermissions, _Mapping]]] = ..., allowed: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Owner(_message.Message):
     __slots__ = ("name", "data")

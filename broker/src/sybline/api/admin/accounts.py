@@ -1,9 +1,11 @@
 """The methods of sybline.v1.Accounts. Those that the legacy API also has delegate to `api/accounts.py`."""
 
-from collections.abc import Iterable, Mapping
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
+from sybline.api.admin.access_checks import explain_verdict, read_question
 from sybline.api.admin.identities import show_identity
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.permissions import show_permissions
@@ -18,22 +20,24 @@ from sybline.service.call import Call
 from sybline.service.consumers import member_names
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, unknown_user_named
-from sybline.service.errors import Word, build_text, call_error
+from sybline.service.errors import call_error
 from sybline.service.gate import Gate, require_token
 from sybline.service.validation import check_role_document, check_user_name, invalid
 from sybline.service.vhosts import VhostOperations
-from sybline.service.visibility import is_monitor
-from sybline.state_machine.accounts.expressions import NO_PERMISSIONS
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Permission, RenewSession
+from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS
 from sybline.state_machine.replies import Reason, Rejected, SessionOpened
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import mq_pb2
 
 _ACTIONS: Final = {action.value: action for action in Action}
+_CHECKS_MAX: Final = 100
 _CHANNEL_MODES: Final = {
     "": pb.CHANNEL_MODE_UNSPECIFIED,
     "confirm": pb.CHANNEL_MODE_CONFIRM,
@@ -60,11 +64,13 @@ class AccountAdministration:
         self._changes = AccountOperations(gate)
 
     # --- the caller ---
-    async def who_am_i(self, call: Call, _: pb.WhoAmIRequest) -> bytes:
+    async def who_am_i(self, call: Call, request: pb.WhoAmIRequest) -> bytes:
         """Return the caller's name, roles and permissions, and when its token expires."""
+        verdicts = await self._check_own(call, request.checks) if request.checks else []
         vhost, caller = await self._gate.read_vhost(call), call.caller
         user = vhost.user(caller.user)
         assert user is not None, "it has a session"
+        questions = GENERAL_QUESTIONS.items() if request.with_denied else ()
         return pb.WhoAmIResponse(
             username=caller.account,
             roles=user.roles,
@@ -74,8 +80,20 @@ class AccountAdministration:
             session=caller.consumer.hex(),
             cluster_id=self._cluster_id,
             tags=[each for each in user.tags if self._machine().has_tag(user.name, each)],
+            denied=[name for name, each in questions if not vhost.may(caller.user, each)],
+            verdicts=verdicts,
             **show_permissions(user.permissions),
         ).SerializeToString()
+
+    async def _check_own(self, call: Call, checks: Sequence[pb.CheckAccessRequest]) -> list[bool]:
+        if len(checks) > _CHECKS_MAX or any(each.username for each in checks):
+            raise invalid("checks", "give at most {} checks, and none with a username", _CHECKS_MAX)
+        await self._gate.catch_up(call)
+        verdicts = []
+        for each in checks:
+            verdicts.append(self._machine().decide(call.caller, read_question(each)) is None)
+            await asyncio.sleep(0)  # Each may match costly expressions.
+        return verdicts
 
     async def renew_session(self, call: Call, _: pb.RenewSessionRequest) -> bytes:
         """Extend the call's token to the lifetime of a new one (S-12)."""
@@ -91,25 +109,12 @@ class AccountAdministration:
         user = call.caller.user if request.username in ("", call.caller.account) else request.username
         if user != call.caller.user:
             check_user_name(user)
-        action = _ACTIONS.get(request.action)
-        if action is None:
-            raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)
+        question = read_question(request)
         await self._admit_about(call, user, Action.LIST_ACCOUNTS)
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
             raise unknown_user_named(user)
-        denial = vhost.explain(user, action, request.entity)
-        if denial is None:
-            text = build_text("user {} may do it", user)
-        elif denial.queue:
-            text = build_text(
-                "the access list of queue {} does not name user {}, nor one of its roles", denial.queue, user
-            )
-        else:
-            what = "roles" if found.permissions == NO_PERMISSIONS else "permissions"
-            text = build_text("the {} of user {} do not allow {}", Word(what), user, Word(action))
-            text += build_text(" on {}", request.entity) if request.entity else ""
-        return pb.CheckAccessResponse(allowed=denial is None, text=text).SerializeToString()
+        return explain_verdict(found, question, vhost.decide(user, question)).SerializeToString()
 
     # --- users ---
     async def list_users(self, call: Call, request: pb.ListUsersRequest) -> bytes:
@@ -118,7 +123,7 @@ class AccountAdministration:
         A hash allows offline guessing without the login throttle, including the passwords of ROOT users.
         """
         await self._admit_listing(call)
-        if request.password_hashes and not self._machine().is_root(call.caller.user):
+        if request.password_hashes and self._machine().decide(call.caller, Privilege.ACT_AS_ROOT):
             text = "password hashes are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         vhost, names = self._machine().vhost(call.caller.vhost), self._api_context.vhost_names()
@@ -131,7 +136,7 @@ class AccountAdministration:
                 assert credential is not None, "no command was applied since the users were listed"
                 user.password_hash = write_password_hash(credential.password)
             audit_password_hashes(call, page)
-        may_create = vhost.permits(call.caller.user, Action.CREATE_USER)
+        may_create = vhost.may(call.caller.user, Perform(Action.CREATE_USER))
         return pb.ListUsersResponse(
             users=shown,
             next_page_token=following,
@@ -257,9 +262,9 @@ class AccountAdministration:
         """Return the sessions that the caller may see. A monitor sees the clients, as in the management API."""
         await self._gate.catch_up(call)
         machine = self._machine()
-        if user == call.caller.user or (denied := machine.authorise(call.caller, Action.LIST_ACCOUNTS, ())) is None:
+        if user == call.caller.user or machine.authorise(call.caller, Action.LIST_ACCOUNTS, ()) is None:
             return machine.sessions(user)
-        if not is_monitor(machine, call.caller):
+        if denied := machine.decide(call.caller, Privilege.SEE_CLIENTS):
             raise rejection_error(denied)
         return [each for each in machine.sessions(user) if each.connection or each.held]
 

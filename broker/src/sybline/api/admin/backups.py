@@ -23,6 +23,7 @@ from sybline.service.validation import invalid
 from sybline.service.waiters import LongCalls
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
+from sybline.state_machine.permissions.privileges import Privilege
 from sybline.storage.errors import CorruptData
 from sybline.v1 import backups_pb2 as pb
 
@@ -48,7 +49,7 @@ class BackupsService(grpc.GenericRpcHandler):
     async def _serve(self, call: Call) -> None:
         await self._gate.catch_up(call)
         self._gate.check(call, Action.MANAGE_CLUSTER)
-        if not self._api_context.machine().is_root(call.caller.user):
+        if self._api_context.machine().decide(call.caller, Privilege.ACT_AS_ROOT):
             text = "backups are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         if self._streams >= limits.BACKUPS_AT_ONCE_MAX:

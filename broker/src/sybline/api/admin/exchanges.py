@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
-from functools import cache, partial
+from functools import cache
 from itertools import islice
 from typing import Final
 
@@ -29,13 +29,14 @@ from sybline.service.validation import (
     invalid,
     read_json_object,
 )
-from sybline.service.visibility import manages, sees_exchange, sees_queue
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE
 from sybline.state_machine.header_values import list_copies, read_copies
+from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.permissions.topology import ChangeBinding
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import Done, Reason, Rejected
@@ -56,7 +57,9 @@ class ExchangeAdministration:
     async def list_exchanges(self, call: Call, request: pb.ListExchangesRequest) -> bytes:
         """Return a page of the exchanges that the caller may see."""
         vhost = await self._gate.read_vhost(call)
-        names = [name for name in vhost.exchange_names(request.prefix) if sees_exchange(vhost, call.caller.user, name)]
+        names = [
+            name for name in vhost.exchange_names(request.prefix) if vhost.may(call.caller.user, See("exchange", name))
+        ]
         page, following = paginate_names(names, request.page_size, request.page_token)
         shown = await self._describe_page(call, page)
         if request.with_rates:
@@ -81,7 +84,7 @@ class ExchangeAdministration:
         """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
         check_exchange_name(request.name, field="name")
         vhost = await self._gate.read_vhost(call)
-        if not sees_exchange(vhost, call.caller.user, request.name):
+        if not vhost.may(call.caller.user, See("exchange", request.name)):
             raise forbidden(Action.CREATE_QUEUE, request.name)
         shown = describe_exchange(vhost, request.name)
         if request.with_rates:
@@ -103,7 +106,8 @@ class ExchangeAdministration:
         size, after = read_page_size(request.page_size), _read_token(request.page_token)
         vhost = await self._gate.read_vhost(call)
         user = call.caller.user
-        is_managed, is_seen = cache(partial(manages, vhost, user)), cache(partial(sees_queue, vhost, user))
+        is_managed = cache(lambda name: vhost.may(user, See("bindings", name)))
+        is_seen = cache(lambda name: vhost.may(user, See("queue", name)))
         visible = (
             each
             for each in vhost.bindings(after, exchange=request.exchange, queue=request.queue)
@@ -124,9 +128,9 @@ class ExchangeAdministration:
         vhost = await self._gate.read_vhost(call)
         if exchange in DEFAULT_EXCHANGES:
             for queue in (key, *read_copies(headers)):
-                if not sees_queue(vhost, user, queue):
+                if not vhost.may(user, See("queue", queue)):
                     raise forbidden(Action.PEEK_QUEUE, queue)
-        elif not sees_exchange(vhost, call.caller.user, exchange):
+        elif not vhost.may(call.caller.user, See("exchange", exchange)):
             raise forbidden(Action.CREATE_QUEUE, exchange)
         return explain_route(self._machine(), call.caller, exchange, key, headers).SerializeToString()
 
@@ -165,7 +169,7 @@ class ExchangeAdministration:
     async def bind(self, call: Call, request: pb.BindRequest) -> bytes:
         """Bind a queue or an exchange to an exchange."""
         command = AddBinding(call.caller, *_read_binding(request), _read_arguments(request.arguments))
-        await self._gate.admit_by(call, lambda machine: machine.authorise_binding(command), (command.destination,))
+        await self._gate.admit_to(call, ChangeBinding.of(command), (command.destination,))
         await self._gate.execute(call, command)
         return b""
 
@@ -173,7 +177,7 @@ class ExchangeAdministration:
         """Remove a binding."""
         arguments = _read_arguments(request.arguments) if request.HasField("arguments") else None
         command = RemoveBinding(call.caller, *_read_binding(request), arguments)
-        await self._gate.admit_by(call, lambda machine: machine.authorise_binding(command), (command.destination,))
+        await self._gate.admit_to(call, ChangeBinding.of(command), (command.destination,))
         reply = await self._gate.execute(call, command)
         return encode_removal(pb.UnbindResponse, reply)
 

@@ -54,14 +54,20 @@ class IdentityMethods:
         return response.SerializeToString()
 
     def _add_permissions(
-        self, response: pb.ExplainTokenResponse, found: Mapping[int, ListedUser], claimed: ClaimedPermissions | None
+        self,
+        response: pb.ExplainTokenResponse,
+        found: Mapping[int, tuple[ListedUser, list[str]]],
+        claimed: ClaimedPermissions | None,
     ) -> None:
-        user, names = found[DEFAULT_VHOST], self._api_context.vhost_names()
+        user, names = found[DEFAULT_VHOST][0], self._api_context.vhost_names()
         response.username = user.name
         response.tags.extend(each for each in user.tags if each not in user.inactive_tags)
         for number in sorted(found, key=names.__getitem__):
-            if (there := found[number]).roles or there.permissions.expressions:
-                response.vhosts.add(vhost=names[number], roles=there.roles, **show_permissions(there.permissions))
+            there, allowed = found[number]
+            if allowed or there.roles or there.permissions.expressions:
+                response.vhosts.add(
+                    vhost=names[number], roles=there.roles, allowed=allowed, **show_permissions(there.permissions)
+                )
         if claimed is not None and user.identities:  # A bound subject has only the permissions of its user.
             response.ignored.extend((*claimed.used, *claimed.ignored, *(each.value for each in claimed.roles)))
         elif claimed is not None:

@@ -44,8 +44,8 @@ from sybline.service.error_mapping import (
 )
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
-from sybline.service.visibility import is_monitor
 from sybline.state_machine.actions import Action
+from sybline.state_machine.permissions.privileges import Privilege
 from sybline.v1 import admin_pb2 as admin
 
 _BACKUP_ID_MAX: Final = 100  # characters
@@ -72,7 +72,7 @@ class Members:
             await self._admit_also_without_leader(call)
             view = self._log.membership()
         else:
-            await self._admit_reading(call)
+            await self._gate.admit_to(call, Privilege.SEE_CLUSTER)
             view = await self._ask_leader(call)
         shown = show_membership(view, self._heard_s, is_confirmed=not request.own_view)
         return admin.ListMembersResponse(membership=shown).SerializeToString()
@@ -233,13 +233,7 @@ class Members:
         if call.is_by_password and shown is not None:
             await self._credentials.check_first_admin(call, *shown)
         else:
-            await self._admit_reading(call)
-
-    async def _admit_reading(self, call: Call) -> None:
-        caller, action = call.caller, Action.MANAGE_CLUSTER
-        await self._gate.admit_by(
-            call, lambda machine: None if is_monitor(machine, caller) else machine.authorise(caller, action, ())
-        )
+            await self._gate.admit_to(call, Privilege.SEE_CLUSTER)
 
     async def _admit_change(self, call: Call) -> None:
         """Check that the caller may manage the cluster. Catch up first, because apply does not check again (A-3)."""

@@ -27,13 +27,14 @@ from sybline.service.declarations import (
 from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_queue_name, check_routing_key, check_user_name, invalid
-from sybline.service.visibility import sees_queue
 from sybline.state_machine import versions
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.declared.arguments import list_misspellings
 from sybline.state_machine.declared.queue_requests import QueueRequest, show_definition
 from sybline.state_machine.names import QueueKey
+from sybline.state_machine.permissions.messages import DeclareReplyQueue
+from sybline.state_machine.permissions.privileges import Privilege, See
 from sybline.state_machine.policy import StoredOptions
 from sybline.state_machine.read import QueueStats
 from sybline.state_machine.replies import Rejected
@@ -56,8 +57,8 @@ class QueueAdministration:
         """Return a page of the queues that the caller may see."""
         vhost, user = await self._gate.read_vhost(call), call.caller.user
         names = vhost.queue_names(request.prefix)
-        if not vhost.permits(user, Action.MANAGE_CLUSTER):
-            names = [name for name in names if sees_queue(vhost, user, name)]
+        if not vhost.may(user, Privilege.LIST_EVERYTHING):
+            names = [name for name in names if vhost.may(user, See("queue", name))]
         page, following = paginate_names(names, request.page_size, request.page_token)
         return pb.ListQueuesResponse(
             queues=(self._describe_queue(call, name) for name in page), next_page_token=following, total=len(names)
@@ -67,7 +68,7 @@ class QueueAdministration:
         """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""
         check_queue_name(request.name, field="name")
         vhost, user = await self._gate.read_vhost(call), call.caller.user
-        if not sees_queue(vhost, user, request.name):
+        if not vhost.may(user, See("queue", request.name)):
             raise forbidden(Action.PEEK_QUEUE, request.name)
         consumers = (
             await self._consumers.list_consumers(call, vhost.key(request.name)) if request.with_consumers else []
@@ -166,11 +167,7 @@ class QueueAdministration:
         keys = request.routing_keys or (request.name,)
         for key in keys:
             check_routing_key(key, field="routing_keys")
-        machine, caller = self._machine(), call.caller
-        if not (
-            machine.has_session(caller)
-            and machine.vhost(caller.vhost).may_declare_reply_queue(caller.user, request.name)
-        ):
+        if self._machine().decide(call.caller, DeclareReplyQueue(request.name)):
             await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         if len(keys) > 1:
             await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))

@@ -13,11 +13,11 @@ from sybline.service.error_mapping import forbidden, queue_not_found, rejection_
 from sybline.service.header_sets import read_header_set
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name, invalid
-from sybline.service.visibility import sees_queue
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeleteReader, Replay, ReplayedMessage, ResetReader
 from sybline.state_machine.declared.stream_starts import Start
+from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
 from sybline.state_machine.streams.segments import Retained
@@ -112,7 +112,7 @@ class StreamAdministration:
         """Return the named readers of a stream."""
         check_queue_name(request.name, field="name")
         vhost = await self._gate.read_vhost(call)
-        if not sees_queue(vhost, call.caller.user, request.name):
+        if not vhost.may(call.caller.user, See("queue", request.name)):
             raise forbidden(Action.PEEK_QUEUE, request.name)
         if not (number := self._machine().queue_number(vhost.key(request.name))):
             raise queue_not_found(request.name)

@@ -5,10 +5,10 @@ from typing import Final
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.service.visibility import sees_exchange, sees_queue
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.names import name_of
+from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.queues.routing.tracing import Hop, Remark, Via
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.v1 import exchanges_pb2 as pb
@@ -52,7 +52,7 @@ def explain_route(
         problem = _REMARKS[hops[0].remark] if len(hops) == 1 else "no exchange on the route leads to a queue"
     response = pb.TraceRouteResponse(
         hops=[_show(machine, caller, hop) for hop in shown],
-        queues=[name for name in sorted(queues) if sees_queue(vhost, user, name)],
+        queues=[name for name in sorted(queues) if vhost.may(user, See("queue", name))],
         problem=problem,
         partial=not is_complete or len(shown) < len(hops),
     )
@@ -73,9 +73,9 @@ def _visible(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator[Hop]
         if hop.depth > depth_max:
             continue
         if hop.is_queue:
-            is_visible = sees_queue(vhost, user, hop.name)
+            is_visible = vhost.may(user, See("queue", hop.name))
         else:
-            is_visible = hop.name in DEFAULT_EXCHANGES or sees_exchange(vhost, user, hop.name)
+            is_visible = hop.name in DEFAULT_EXCHANGES or vhost.may(user, See("exchange", hop.name))
         depth_max = hop.depth + is_visible
         if is_visible:
             yield hop

@@ -8,9 +8,10 @@ from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
 from sybline.service.validation import check_known_fields, check_notes, invalid
 from sybline.service.vhosts import VhostOperations
-from sybline.service.visibility import sees_policies
 from sybline.state_machine.commands import Policy, SetClaim, VhostSettings
 from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.v1 import vhosts_pb2 as pb
 
 
@@ -31,7 +32,7 @@ class VhostAdministration:
     def _show(self, call: Call, name: str, number: int) -> pb.Vhost:
         """Every user may name the default virtual host, but sees its settings and figures only with a permission."""
         vhost = self._machine().vhost(number)
-        if not sees_policies(vhost, call.caller.user):
+        if not vhost.may(call.caller.user, Privilege.SEE_POLICIES):
             return pb.Vhost(name=name, is_default=number == DEFAULT_VHOST)
         settings, usage = vhost.settings, vhost.usage()
         return pb.Vhost(
@@ -83,7 +84,7 @@ class VhostAdministration:
 
     async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
         """Return a page of the claims."""
-        await self._gate.admit_all_queues(call)
+        await self._gate.admit_to(call, ManageAllQueues())
         claims = (await self._gate.read_vhost(call)).owners()
         page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
         shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
@@ -96,7 +97,7 @@ class VhostAdministration:
         check_notes((request.name,), what="name", field="name")
         check_notes((request.expected_owner,), what="expected_owner", field="expected_owner")
         owner = read_owner(request.owner)
-        await self._gate.admit_all_queues(call)
+        await self._gate.admit_to(call, ManageAllQueues())
         await self._gate.execute(call, SetClaim(call.caller, request.name, owner, request.expected_owner))
         return b""
 

@@ -81,4 +81,5 @@ async def explain_token(client: MemberClient, arguments: Namespace) -> CommandRe
 
 def _describe_access(access: pb.VhostAccess) -> str:
     roles = f"roles {', '.join(access.roles)}" if access.roles else ""
-    return "; ".join(filter(None, (roles, describe_expressions(access))))
+    allowed = f"allows {', '.join(access.allowed)}" if access.allowed else ""
+    return "; ".join(filter(None, (roles, describe_expressions(access), allowed)))

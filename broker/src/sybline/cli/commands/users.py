@@ -369,11 +369,21 @@ async def _enable(client: MemberClient, arguments: Namespace) -> CommandResult:
     "check whether a user has a permission",
     _NAME,
     argument("what", metavar="ACTION", help="an action of a role, such as SubmitMessage or GetMessages"),
-    argument("entity", nargs="?", default="", metavar="NAME", help="queue or routing key"),
+    argument("entity", nargs="?", default="", metavar="NAME", help="queue, exchange, routing key or EXCHANGE/KEY"),
+    argument("--target", default="", metavar="NAME", help="destination of a binding, or target of a redrive"),
+    argument("--amqp", action="store_true", help="ask about a client of AMQP (default: one of gRPC or REST)"),
 )
 async def _may(client: MemberClient, arguments: Namespace) -> CommandResult:
-    request = pb.CheckAccessRequest(username=arguments.name, action=arguments.what, entity=arguments.entity)
+    request = pb.CheckAccessRequest(
+        username=arguments.name,
+        action=arguments.what,
+        entity=arguments.entity,
+        target=arguments.target,
+        amqp=arguments.amqp,
+    )
     response = await client.call("Accounts.CheckAccess", request)
+    if (response.target, response.amqp) != (request.target, request.amqp):
+        raise UsageError("--target and --amqp need a member of release 0.6.0 or later")
     return CommandResult(
         response, f"{'yes' if response.allowed else 'no'}: {response.text}", 0 if response.allowed else 1
     )

@@ -3,10 +3,12 @@ import { BASE, link, namedObject, namedPage, namedVhost } from "./address.js";
 
 const TIMEOUT_MS = 8000; // Timeout of a page's poll.
 
-const NOBODY = { username: "", rights: [], tags: [], cluster: "", problem: "", vhost: "", vhosts: [] };
+const NOBODY = { username: "", denied: [], cluster: "", problem: "", vhost: "", vhosts: [] };
 const ME = `me ${BASE}`; // Consoles under different paths of one host share their storage.
 const PAGES_OF_ALL = ["", "overview", "queues", "dead-letters", "consumers", "connections", "members", "vhosts"];
+const CHECKS_MAX = 100; // In one call.
 let user = NOBODY;
+let verdicts = new Map();
 
 /**
  * As fetch, for a route such as "login". The header tells the console its URL, which a proxy may have rewritten. The
@@ -82,6 +84,7 @@ async function loadUser() {
   if (response?.ok) localStorage.setItem(ME, await response.text());
   // Without a leader, no member can identify the user. The cached response still decides which pages to show.
   user = { ...NOBODY, ...JSON.parse(localStorage.getItem(ME)) };
+  verdicts = new Map();
   return user.username;
 }
 
@@ -127,37 +130,21 @@ export const forget = () => localStorage.setItem(ME, JSON.stringify({ ...NOBODY,
 /** Renew the session. If it has expired, the pages notice at their next poll. */
 export const renew = () => send("call/Accounts/RenewSession", { method: "POST" }).catch(() => {});
 
-const permissionFor = (action) => user.rights.find((permission) => permission.action === action);
-
-const matches = (pattern, name) =>
-  pattern === "*" || pattern === name || (pattern.endsWith("*") && name.startsWith(pattern.slice(0, -1)));
-
-// The expression of RabbitMQ that each action needs.
-const EXPRESSIONS = {
-  configure: ["CreateQueue", "DeleteQueue"],
-  write: ["SubmitMessage", "SubmitBatchedMessages", "AddRoutingKey", "DeleteRoutingKey"],
-  read: ["GetMessages", "PeekQueue", "PurgeQueue", "RedriveQueue"],
-};
-
-/** Return whether an expression may allow an action. The browser's engine differs and backtracks, so it matches none. */
-const hasExpression = (action) =>
-  Object.entries(EXPRESSIONS).some(
-    ([side, actions]) => actions.includes(action) && !["", "^$"].includes(user.permissions?.[side] ?? ""),
-  );
-
-/** Return whether the user has one of the tags. */
-export const hasTag = (...tags) => tags.some((tag) => user.tags.includes(tag));
-
-/** Return whether the user may do something, to a queue or key if it has one. This hides buttons; members decide. */
-export const can = (action, name = "*") => hasExpression(action) || canByRole(action, name);
-
-/** The same without RabbitMQ's expressions. */
-export function canByRole(action, name = "*") {
-  const permission = permissionFor(action);
-  if (!permission || permission.deny.some((each) => matches(each, name))) return false;
-  return permission.allow.some((each) => matches(each, name));
+/** Ask a member for the verdicts that `can` will need on this page. Each question is a list of its arguments. */
+export async function loadVerdicts(questions) {
+  const known = verdicts,
+    open = questions.filter((each) => can(each[0]) && !known.has(JSON.stringify(each)));
+  while (open.length) {
+    const some = open.splice(0, CHECKS_MAX),
+      checks = some.map(([action, entity, target]) => ({ action, entity, target }));
+    const response = await call("Accounts/WhoAmI", { checks }).catch(() => null);
+    if (!response) return; // The page's own call reports the error.
+    some.forEach((each, at) => known.set(JSON.stringify(each), response.verdicts[at]));
+  }
 }
 
+/** Return a member's verdict on (action, name, target), or else whether it allows the action on some name. */
+export const can = (...question) => verdicts.get(JSON.stringify(question)) ?? !user.denied.includes(question[0]);
+
 /** Return whether the user may do one of the actions, to anything. */
-export const canAny = (actions) =>
-  actions.some((action) => hasExpression(action) || permissionFor(action)?.allow.length);
+export const canAny = (actions) => actions.some((action) => can(action));

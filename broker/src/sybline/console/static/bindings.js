@@ -1,6 +1,6 @@
 // The bindings of an exchange or a queue: their table, and the dialogs that add and remove one.
 import { pathOf, pathOfExchange } from "./address.js";
-import { call, can } from "./api.js";
+import { call, can, loadVerdicts } from "./api.js";
 import { ask, command, fieldFlags } from "./dialog.js";
 import { button, count, h, put, setText, table } from "./dom.js";
 
@@ -79,6 +79,12 @@ function unbind(binding) {
   });
 }
 
+const toUnbind = (binding) => [
+  "DeleteRoutingKey",
+  `${binding.exchange}/${binding.routing_key}`,
+  binding.queue || binding.destination_exchange,
+];
+
 const drawRow = (binding) =>
   h(
     "tr",
@@ -91,11 +97,7 @@ const drawRow = (binding) =>
         ? h("a", { href: pathOf(binding.queue) }, binding.queue)
         : h("a", { href: pathOfExchange(binding.destination_exchange) }, `exchange ${binding.destination_exchange}`),
     ),
-    h(
-      "td.do",
-      can("DeleteRoutingKey", binding.queue || binding.destination_exchange) &&
-        button("Unbind", () => unbind(binding), "danger"),
-    ),
+    h("td.do", can(...toUnbind(binding)) && button("Unbind", () => unbind(binding), "danger")),
   );
 
 /**
@@ -117,11 +119,12 @@ export function bindingTable(filter, shownMax, none = "") {
   return {
     section,
     // An error must not hide the rest of the page.
-    load: () =>
-      call("Exchanges/ListBindings", { ...filter, page_size: shownMax }).catch(({ message }) => ({
-        bindings: [],
-        error: message,
-      })),
+    async load() {
+      const failed = ({ message }) => ({ bindings: [], error: message });
+      const page = await call("Exchanges/ListBindings", { ...filter, page_size: shownMax }).catch(failed);
+      await loadVerdicts(page.bindings.map(toUnbind));
+      return page;
+    },
     draw(page) {
       if (drawn === JSON.stringify(page)) return; // A click or the focus would be lost.
       drawn = JSON.stringify(page);

@@ -1,6 +1,6 @@
 // The dead letters page: the queues that hold dead letters, with their source queues and reasons.
 import { namedVhost, pathOf } from "./address.js";
-import { call, can, fetchListing, vhostOf } from "./api.js";
+import { call, can, fetchListing, loadVerdicts, vhostOf } from "./api.js";
 import { age, button, count, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 import { countRedrivable, explain, redriveDialog } from "./redrive.js";
@@ -41,6 +41,8 @@ export function deadLettersPage(main) {
 
   async function find() {
     const found = await fetchListing("dead-letters");
+    const here = found.queues.filter(({ vhost }) => vhost === namedVhost());
+    await loadVerdicts(["PeekQueue", "RedriveQueue"].flatMap((action) => here.map(({ name }) => [action, name])));
     const why = await Promise.all(
       found.queues.map((queue) =>
         mayTry("PeekQueue", queue) ? explainAll(queue).catch((error) => ({ text: error.message })) : {},

@@ -1,6 +1,6 @@
 // The frame around every page: navigation, shortcuts, theme, login and routing.
 import { go, link, namedObject, namedPage, namedVhost, pathIn } from "./address.js";
-import { canAny, clusterName, forget, hasTag, hasVhost, identify, knownVhosts, renew, send } from "./api.js";
+import { canAny, clusterName, forget, hasVhost, identify, knownVhosts, loadVerdicts, renew, send } from "./api.js";
 import { connectionsPage } from "./connections.js";
 import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
@@ -20,19 +20,18 @@ const PAGES = [
   // path (as in app.py), title, page, actions of which one is needed
   ["overview", "Overview", overviewPage],
   ["queues", "Queues", queuesPage],
-  ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ManageCluster"]],
-  ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ManageCluster"]],
-  ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue"]],
-  ["consumers", "Consumers", consumersPage, ["ListAccounts"]],
-  ["connections", "Connections", connectionsPage, ["ListAccounts"]],
-  ["members", "Members", membersPage, ["ManageCluster"]],
+  ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ListEverything"]],
+  ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ChangePolicies", "ListEverything"]],
+  ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue", "ListEverything"]],
+  ["consumers", "Consumers", consumersPage, ["SeeClients"]],
+  ["connections", "Connections", connectionsPage, ["SeeClients"]],
+  ["members", "Members", membersPage, ["SeeCluster"]],
   ["users", "Users", usersPage, ["ListAccounts"]],
   ["vhosts", "Virtual hosts", vhostsPage],
 ];
-// The pages that a tag opens too.
 const LISTS = ["exchanges", "policies", "dead-letters"];
-const MONITORED = [...LISTS, "consumers", "connections", "members"];
-const TAGS = { management: LISTS, policymaker: LISTS, monitoring: MONITORED, administrator: MONITORED };
+// What the page of a queue or an exchange asks about its name.
+const ASKED = "PeekQueue PurgeQueue RedriveQueue CreateQueue DeleteQueue AddRoutingKey DeleteRoutingKey".split(" ");
 const PAGES_OF_ONE = { queues: queuePage, exchanges: exchangePage };
 const RENEW_MS = 300_000;
 const main = document.getElementById("main");
@@ -65,14 +64,11 @@ const drawFoot = (user) =>
     button([icon("leave"), h("span", `Log out ${user}`)], logOut, "quiet"),
   );
 
-const isOpenedByTag = (path) => Object.entries(TAGS).some(([tag, paths]) => hasTag(tag) && paths.includes(path));
-
 /** Until a virtual host is selected, only the permissions in the default one are known. */
 const mayBeOpenElsewhere = (path) => LISTS.includes(path) && !namedVhost() && knownVhosts().length > 1;
 
 /** Return the pages that the user may use. */
-const usable = () =>
-  PAGES.filter(([path, , , needed]) => !needed || canAny(needed) || isOpenedByTag(path) || mayBeOpenElsewhere(path));
+const usable = () => PAGES.filter(([path, , , needed]) => !needed || canAny(needed) || mayBeOpenElsewhere(path));
 
 /** Return the entry of PAGES that the address bar names, or else the first. */
 const findPage = () => usable().find(([path]) => path === namedPage()) ?? PAGES[0];
@@ -128,6 +124,7 @@ async function show() {
   }
   const user = await identify();
   if (!user) return askLogin();
+  if (namedObject() && hasVhost()) await loadVerdicts(ASKED.map((action) => [action, namedObject()]));
   leave(); // another click may have shown a page meanwhile
   if (!namedVhost() && !hasVhost()) {
     // The user has no role in the default virtual host.

@@ -1,7 +1,7 @@
 // The page of one queue: its counters, recent history, messages and actions.
 import { actionsOf } from "./actions.js";
 import { link } from "./address.js";
-import { call, can, fetchData } from "./api.js";
+import { call, can, fetchData, loadVerdicts } from "./api.js";
 import { bindingTable } from "./bindings.js";
 import { depthChart, flowChart } from "./chart.js";
 import { age, button, bytes, count, h, icon, messages, pairs, put, rate, setText } from "./dom.js";
@@ -80,6 +80,8 @@ function features({ counts, totals, options, effective_options: effective, defin
   ];
 }
 
+const toPublish = (key) => ["SubmitMessage", `sybline/${key}`];
+
 export function queuePage(main, name) {
   const figures = h("dl.card.facts-row");
   let stats, readers;
@@ -112,7 +114,7 @@ export function queuePage(main, name) {
     put(
       actions,
       can("RedriveQueue", name) && redrive,
-      queue.routing_keys.some((key) => can("SubmitMessage", key)) && button("Publish", act.publish, "primary"),
+      queue.routing_keys.some((key) => can(...toPublish(key))) && button("Publish", act.publish, "primary"),
       can("CreateQueue", name) && button("Limits", act.limits),
       can("CreateQueue", name) && button("Options", act.options),
       isOrdinary && can("AddRoutingKey", name) && can("DeleteRoutingKey", name) && button("Routing keys", act.keys),
@@ -130,6 +132,7 @@ export function queuePage(main, name) {
 
   async function load() {
     const [data, bound] = await Promise.all([fetchData("queue", { name }), bindings.load()]);
+    await loadVerdicts(data.queue.routing_keys.map(toPublish));
     return [data, bound, data.queue.stream && (await call("Queues/ListReaders", { name })).readers];
   }
 

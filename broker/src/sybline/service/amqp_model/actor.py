@@ -1,7 +1,6 @@
 """The user on whose behalf declarations run."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
 
 from sybline.service.amqp_model.errors import AmqpError, Failure, to_amqp_error
 from sybline.service.call import Call
@@ -10,10 +9,10 @@ from sybline.service.context import ApiContext
 from sybline.service.declarations import QueueDeclarations
 from sybline.service.errors import quote
 from sybline.service.gate import Gate
-from sybline.state_machine.accounts.expressions import Need
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
 from sybline.state_machine.names import QueueKey
+from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.read_vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 
@@ -36,11 +35,6 @@ class Actor(ABC):
     def queue_declarations(self) -> QueueDeclarations:
         """Return what declares queues on the user's behalf."""
         return QueueDeclarations(self._api_context, self.login, self.propose)
-
-    def check_session(self) -> None:
-        """Check in the local state that the connection's session and virtual host still exist."""
-        if (rejected := self.machine().authenticate(self.login)) is not None:
-            raise self.error(rejected)
 
     @abstractmethod
     def new_call(self) -> Call:
@@ -77,9 +71,9 @@ class Actor(ABC):
         if (rejected := self.machine().authorise(self.login, action, entities)) is not None:
             raise self.error(rejected)
 
-    def check_expressions(self, action: Action, needs: Sequence[Need]) -> None:
-        """Check in the local state what RabbitMQ requires of a method, even of one that changes nothing."""
-        if (rejected := self.machine().authorise_method(self.login, action, needs)) is not None:
+    def check(self, operation: GuardedOperation) -> None:
+        """Like `check_permission`, for any operation."""
+        if (rejected := self.machine().decide(self.login, operation)) is not None:
             raise self.error(rejected)
 
     def check_not_foreign(self, queue: str) -> None:

@@ -11,18 +11,18 @@ from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arg
 from sybline.service.amqp_model.names import check_not_default, check_not_reserved, check_text, stored_exchange
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.validation import check_binding_key, check_exchange_name
-from sybline.service.visibility import uses_messages
 from sybline.state_machine import commands
-from sybline.state_machine.access import forbidden
 from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, needs_to_forward
 from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.declarations import read_declaration
+from sybline.state_machine.permissions.messages import Publish
+from sybline.state_machine.permissions.privileges import DeclarePassively
+from sybline.state_machine.permissions.topology import SendMethod
 from sybline.state_machine.queues.routing.exchanges import Binding, ExchangeTraits
 from sybline.state_machine.read_vhost import DeclaredExchange
 from sybline.state_machine.replies import Done, Reason, Rejected
 
-_MANAGING: Final = (Action.CREATE_QUEUE, Action.ADD_ROUTING_KEY)
 _DEFAULTS: Final = ("", BY_QUEUE_NAME, ROUTING_KEYS_ALIAS)
 _ROUTING_KEYS: Final = DeclaredExchange("direct", "", 0, ExchangeTraits())
 
@@ -34,9 +34,9 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
     check_not_default(name)
     while True:  # It repeats only if another client has created the exchange in between.
         await client.catch_up()
-        _check_visible(client, name)
+        client.check(DeclarePassively("exchange", name))
         if not method.passive:
-            client.check_expressions(Action.CREATE_QUEUE, needs_of(Action.CREATE_QUEUE, name))
+            client.check(SendMethod(Action.CREATE_QUEUE, needs_of(Action.CREATE_QUEUE, name)))
         found = _ROUTING_KEYS if name == ROUTING_KEYS_ALIAS else client.vhost().declared_exchange(name)
         if found is not None or method.passive:
             if found is None:
@@ -46,7 +46,7 @@ async def declare_exchange(client: Actor, method: methods.ExchangeDeclare) -> me
             return methods.ExchangeDeclareOk()
         check_not_reserved("exchange", name)
         if isinstance(alternate := method.arguments.get("alternate-exchange"), str):
-            client.check_expressions(Action.CREATE_QUEUE, needs_to_forward(name, alternate))
+            client.check(SendMethod(Action.CREATE_QUEUE, needs_to_forward(name, alternate)))
         reply = await client.propose(_build_declaration(client, method))
         if reply == Done():
             return methods.ExchangeDeclareOk()
@@ -65,22 +65,9 @@ def is_public(client: Actor, name: str) -> bool:
 async def check_destination(client: Actor, method: methods.BasicPublish) -> None:
     """Fail a publish to a missing or internal exchange at once, so that the channel's later ones are not stored."""
     await client.catch_up()
-    if rejected := client.machine().authorise_publish(
-        client.login, stored_exchange(method.exchange), method.routing_key
-    ):
-        raise client.error(rejected)
+    client.check(Publish(Action.SUBMIT_BATCHED_MESSAGES, stored_exchange(method.exchange), method.routing_key, None))
     if not is_public(client, method.exchange):
         raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, method.exchange))
-
-
-def _check_visible(client: Actor, name: str) -> None:
-    """Clients declare their exchanges at every start, so any user of messages may learn whether one exists."""
-    client.check_session()
-    vhost, user = client.vhost(), client.login.user
-    if vhost.has_expressions(user):  # A passive declaration needs none of them.
-        return
-    if not (uses_messages(vhost, user) or any(vhost.permits(user, each, name) for each in _MANAGING)):
-        raise client.error(forbidden(Action.CREATE_QUEUE, name))
 
 
 def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> commands.DeclareExchange:
@@ -149,8 +136,9 @@ async def bind_exchange(client: Actor, method: methods.ExchangeBind) -> methods.
     """Bind an exchange to another one. An existing binding writes nothing to the log."""
     binding = _read_binding(method)
     await client.catch_up()
-    _check_visible(client, binding.destination)
-    client.check_expressions(Action.ADD_ROUTING_KEY, needs_to_bind(binding.exchange, binding.destination))
+    client.check(DeclarePassively("exchange", binding.destination))
+    needs = needs_to_bind(binding.exchange, binding.destination)
+    client.check(SendMethod(Action.ADD_ROUTING_KEY, needs, (method.source, method.routing_key)))
     await add_binding(client, binding, method.arguments)
     return methods.ExchangeBindOk()
 

@@ -3,8 +3,6 @@
 A declaration or a binding that changes nothing writes nothing to the log, and needs only some permission on the queue.
 """
 
-from typing import Final
-
 from sybline import limits
 from sybline.amqp_codec import methods
 from sybline.exchange_kinds import ROUTING_KEYS_ALIAS
@@ -14,21 +12,25 @@ from sybline.service.amqp_model.bindings import add_binding, propose_removal, re
 from sybline.service.amqp_model.declarations import inequivalent
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
 from sybline.service.amqp_model.misspellings import warn_of_arguments
-from sybline.service.amqp_model.names import check_not_default, check_not_reserved, check_text, random_name
+from sybline.service.amqp_model.names import (
+    check_not_default,
+    check_not_reserved,
+    check_text,
+    random_name,
+    stored_exchange,
+)
 from sybline.service.declarations import compare_arguments
 from sybline.service.validation import check_binding_key, check_queue_name, check_routing_key
-from sybline.service.visibility import sees_queue, uses_messages
 from sybline.state_machine import commands
-from sybline.state_machine.access import forbidden
 from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, needs_to_forward
 from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_requests import QueueRequest
+from sybline.state_machine.permissions.privileges import DeclarePassively
+from sybline.state_machine.permissions.topology import SendMethod
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.read import QueueStats
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected
-
-_REPLY_PREFIXES: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 
 
 class QueueMethods:
@@ -75,7 +77,7 @@ class QueueMethods:
         while True:  # It repeats only if another client has created the queue in between.
             consumers = await self._count_consumers(name)
             queue = self._find(name)
-            self._check_visible(name, queue)
+            self._client.check(DeclarePassively("queue", name))
             if not (method.passive or is_reply_queue):
                 self._check_expressions(name, method, is_new=queue is None)
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
@@ -132,21 +134,7 @@ class QueueMethods:
         needs = needs_of(Action.CREATE_QUEUE, name)
         if is_new and isinstance(exchange := method.arguments.get("x-dead-letter-exchange"), str):
             needs += needs_to_forward(name, exchange)
-        self._client.check_expressions(Action.CREATE_QUEUE, needs)
-
-    def _check_visible(self, name: str, queue: QueueStats | None) -> None:
-        """Check that the user has some permission on the queue, before revealing whether it exists (A-2)."""
-        self._client.check_session()
-        vhost, login = self._client.vhost(), self._client.login
-        if vhost.has_expressions(login.user):  # A passive declaration needs none of them.
-            return
-        keys = (name,) if queue is None or not queue.keys else queue.keys
-        if sees_queue(vhost, login.user, name) or vhost.permits(login.user, Action.ADD_ROUTING_KEY, name):
-            return
-        if name.startswith(_REPLY_PREFIXES) and uses_messages(vhost, login.user):  # Nobody can guess these (F-12).
-            return
-        if not any(vhost.permits(login.user, Action.SUBMIT_BATCHED_MESSAGES, key) for key in keys):
-            raise self._client.error(forbidden(Action.CREATE_QUEUE, name))
+        self._client.check(SendMethod(Action.CREATE_QUEUE, needs))
 
     def _compare(self, queue: QueueStats, method: methods.QueueDeclare) -> None:
         if method.exclusive != queue.options.exclusive:
@@ -174,9 +162,9 @@ class QueueMethods:
         exchange, key, name, _ = binding
         await client.catch_up()
         queue = self._find(name)
-        self._check_visible(name, queue)
+        self._client.check(DeclarePassively("queue", name))
         source = key if exchange == ROUTING_KEYS_ALIAS else exchange
-        client.check_expressions(Action.ADD_ROUTING_KEY, needs_to_bind(source, name))
+        client.check(SendMethod(Action.ADD_ROUTING_KEY, needs_to_bind(source, name), (stored_exchange(exchange), key)))
         client.check_not_foreign(name)
         if exchange != ROUTING_KEYS_ALIAS:
             await add_binding(client, binding, method.arguments)

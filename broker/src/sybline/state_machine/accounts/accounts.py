@@ -275,16 +275,14 @@ class Accounts:
         for user in self._token_users.values():
             user.resolve_roles(self._roles)
 
-    def leave_vhost(self, vhost: int) -> None:
+    def leave_vhost(self, vhost: int, version: int) -> None:
         """Remove all assignments and permissions in a virtual host that is deleted."""
         for user in self:
             user.grants.pop(vhost, None)
             if vhost in user.permissions:
                 self.set_permissions(user, vhost, NO_PERMISSIONS)
-            if vhost in user.other_roles:
-                self._users.changes(user.name)
-                for role in user.other_roles.pop(vhost).values():
-                    role.user_count -= 1
+            for role in list(user.other_roles.get(vhost, {}).values()):
+                self.unassign(user, role, vhost, version)
 
     def remove_user(self, user: User) -> None:
         """Remove a user whose sessions have all ended."""
@@ -327,12 +325,14 @@ class Accounts:
         role.user_count += 1
         user.grants.clear()
 
-    def unassign(self, user: User, role: Role, vhost: int = DEFAULT_VHOST) -> None:
+    def unassign(self, user: User, role: Role, vhost: int, version: int) -> None:
         """Take away a role that the user has in a virtual host."""
         self._users.changes(user.name)
         del (user.other_roles[vhost] if vhost else user.roles)[role.name]
         if vhost and not user.other_roles[vhost]:
             del user.other_roles[vhost]
+            # Otherwise it would count as a new user, who may connect to the default virtual host (A-12).
+            user.is_provisioned |= version >= versions.MONOTONIC_PERMISSIONS
         role.user_count -= 1
         user.grants.clear()
 

@@ -6,7 +6,7 @@ Every decision checks in the same order: session, permission, duplicate, existen
 from sybline import limits
 from sybline.role_names import ROLE_PREFIX
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, authorise, forbidden, unlist
+from sybline.state_machine.access import authenticate, authorise, decide, unlist
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.users import User
@@ -29,6 +29,8 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.dedup.operations import Operation
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.names import principal_of
+from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.subject import forbidden
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 
@@ -92,7 +94,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         if _is_duplicate(state, command.caller, operation):
             return _ALREADY
         return Rejected(Reason.USER_NOT_FOUND, command.username)
-    if roles.ROOT in user.roles and not _is_root(state, command.caller):
+    if roles.ROOT in user.roles and decide(state, command.caller, Privilege.ACT_AS_ROOT):
         return forbidden(Action.DELETE_USER, command.username)
     if len(state.accounts) == 1:
         return Rejected(Reason.LAST_USER)
@@ -149,7 +151,7 @@ def _find_for_new_login(state: State, command: SetPassword | SetIdentities) -> U
     user = state.accounts.user(command.username)
     if user is None:
         return Rejected(Reason.USER_NOT_FOUND, command.username)
-    if roles.ROOT in user.roles and not _is_root(state, command.caller):
+    if roles.ROOT in user.roles and decide(state, command.caller, Privilege.ACT_AS_ROOT):
         return forbidden(Action.CHANGE_PASSWORD, command.username)
     return user
 
@@ -342,7 +344,7 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
         return Rejected(Reason.LAST_ROOT)
 
     def change() -> AnyReply:
-        accounts.unassign(user, role, vhost)
+        accounts.unassign(user, role, vhost, state.version)
         _remember(state, command.caller, operation)
         return Done()
 
@@ -353,13 +355,9 @@ def _authorise_assignment(state: State, command: AssignRole | UnassignRole, acti
     rejected = authorise(state, command.caller, action, ())
     if rejected is not None:
         return rejected
-    if command.role == roles.ROOT and not _is_root(state, command.caller):
+    if command.role == roles.ROOT and decide(state, command.caller, Privilege.ACT_AS_ROOT):
         return forbidden(action, command.role)
     return None
-
-
-def _is_root(state: State, caller: Caller) -> bool:
-    return state.accounts.has_role(caller.user, roles.ROOT)
 
 
 # --- deduplication (G-4) ---

@@ -8,14 +8,15 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.identities import CERTIFICATES
-from sybline.state_machine.access import admits
+from sybline.state_machine.access import decide
 from sybline.state_machine.accounts import login
 from sybline.state_machine.accounts.roles import DENY
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.commands import ClientIdentity, OpenIdentitySession, VerifiedLogin
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import token_user_name
+from sybline.state_machine.names import DEFAULT_VHOST, token_user_name
+from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, SessionOpened
@@ -92,9 +93,9 @@ def _check_new(state: State, command: OpenIdentitySession, user: User) -> Reject
 
 
 def _check_renewal(state: State, session: Session, user: User) -> Rejected | None:
-    return (
-        None if session.connection is None or admits(state, user, session.vhost) else Rejected(Reason.VHOST_NOT_FOUND)
-    )
+    if session.connection is None:
+        return None
+    return decide(state, (user, state.vhosts[DEFAULT_VHOST]), Connect(session.vhost))
 
 
 def _check_size(state: State, user: User) -> Rejected | None:

@@ -4,17 +4,15 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
-from sybline.state_machine import access
-from sybline.state_machine.accounts.expressions import NO_PERMISSIONS, VhostPermissions, needs_of, needs_to_publish
+from sybline.state_machine.accounts.expressions import NO_PERMISSIONS, VhostPermissions
 from sybline.state_machine.accounts.grants import ADMINISTRATOR_ACTIONS
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, KEY_ACTIONS, Action
-from sybline.state_machine.commands import Caller, ClientIdentity, ConnectionInfo, Permission
-from sybline.state_machine.names import DEFAULT_VHOST, account_of, principal_of
+from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS
+from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, Permission
+from sybline.state_machine.names import DEFAULT_VHOST, account_of
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
-from sybline.state_machine.vhosts.vhost import Vhost
 
 
 class ListedUser(Struct, frozen=True):
@@ -64,12 +62,6 @@ class ListedSession(Struct, frozen=True):
     used_ms: int  # The log time of its last command, to the second, or 0 if unknown.
     held: tuple[Held, ...]  # sorted by queue
     connection: ListedConnection | None = None  # The connection that it is, or of which it is a consumer.
-
-
-class Denial(Struct, frozen=True):
-    """Why a user may not do something."""
-
-    queue: str = ""  # The queue whose access list denies it, or "" if the user's roles do.
 
 
 def show_user(state: State, user: User, vhost: int) -> ListedUser:
@@ -149,33 +141,6 @@ def joined_permissions(state: State, user: str, vhost: int) -> tuple[Permission,
     for _, each in sorted(own, key=lambda pair: pair[0].name):
         allowed.setdefault(each.action, {}).update(dict.fromkeys(each.allow))
         denied.setdefault(each.action, {}).update(dict.fromkeys(each.deny))
-    for action in ADMINISTRATOR_ACTIONS if access.has_tag(state, user, ADMINISTRATOR) else ():
+    for action in ADMINISTRATOR_ACTIONS if ADMINISTRATOR in state.accounts.grants_of(user, vhost).tags else ():
         allowed.setdefault(action.value, {})[ANY] = None
     return tuple(Permission(action, tuple(allow), tuple(denied.get(action, ()))) for action, allow in allowed.items())
-
-
-def _is_allowed(state: State, caller: Caller, action: Action, entity: str) -> bool:
-    exchange, separator, key = entity.partition("/")
-    grants, is_binding = access.grants_of(state, caller), action in (Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY)
-    if not (separator and (is_binding or action in KEY_ACTIONS)):
-        return access.allows(state, caller, action, entity)
-    needs = needs_of(action, exchange, is_first=False) if is_binding else needs_to_publish(exchange)
-    is_granted = access.permits(state, caller, action, entity) or not access.check_needs(grants, action, entity, needs)
-    return is_granted and not access.check_topic(state, caller, action, exchange, key)
-
-
-def explain(state: State, vhost: Vhost, user: str, action: Action, entity: str) -> Denial | None:
-    """Return why an existing user is denied the action on a queue or routing key, or None if it is allowed."""
-    if not _is_allowed(state, Caller(principal_of(user, vhost.number), b""), action, entity):
-        return Denial()
-    if action is Action.GET_MESSAGES:
-        queue = vhost.queues.get(entity)
-        if queue is not None and not access.may_consume(state, queue, user):
-            return Denial(queue.name)
-    elif action in KEY_ACTIONS:
-        exchange, separator, key = entity.partition("/")
-        routed = vhost.exchanges.route(exchange, key) if separator else None
-        for queue in (*(vhost.routing.keys.get(entity) or ()), *(routed or ())):
-            if not access.may_produce(state, queue, user):
-                return Denial(queue.name)
-    return None

@@ -7,7 +7,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import admits, authenticate, authorise
+from sybline.state_machine.access import authenticate, authorise, decide
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import User
@@ -20,6 +20,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.names import DEFAULT_VHOST, TOKEN_ACCOUNT_PREFIX
+from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.leases import leasing, subscriptions
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
@@ -68,8 +69,8 @@ def decide_open_session(state: State, meta: Meta, command: OpenSession) -> Decis
 
 def check_vhost(state: State, user: User, vhost: int) -> Rejected | None:
     """Return a rejection unless the user may connect to the virtual host, and that has room (V-3, V-4)."""
-    if not admits(state, user, vhost):
-        return Rejected(Reason.VHOST_NOT_FOUND)
+    if rejected := decide(state, (user, state.vhosts[DEFAULT_VHOST]), Connect(vhost)):
+        return rejected
     most = state.vhosts[vhost].settings.max_connections
     if most is not None and state.sessions.connection_counts[vhost] >= most:
         return Rejected(Reason.LIMIT, VHOST_CONNECTIONS, (most,))

@@ -6,6 +6,7 @@ from sybline import limits
 from sybline.state_machine.accounts import login, roles
 from sybline.state_machine.commands import PasswordHash, ResetAccess
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.ownership import OwnedUser
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
@@ -36,7 +37,7 @@ def _hold_owned_users(state: State) -> None:
         if owned is None or roles.ROOT in user.roles or roles.DENY in user.roles:
             continue
         if len(user.roles) >= limits.ROLES_PER_USER_MAX:  # The owner assigns it again, unless it was added by hand.
-            accounts.unassign(user, next(reversed(user.roles.values())))
+            accounts.unassign(user, next(reversed(user.roles.values())), DEFAULT_VHOST, state.version)
         accounts.assign(user, deny)
         state.ownership.users.put(user.name, structs.replace(owned, is_held=True))
 

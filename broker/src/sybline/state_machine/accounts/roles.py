@@ -64,6 +64,10 @@ class Role:
             (each.action, _entities(each.allow), _entities(each.deny)) for each in permissions
         )
 
+    @property
+    def has_allows(self) -> bool:
+        return any(each.allow for each in self.permissions)
+
     def denies(self, action: Action) -> bool:
         """Return whether the role denies the action, to some entity or altogether."""
         return any(name == action and denied.names for name, _, denied in self.rules)

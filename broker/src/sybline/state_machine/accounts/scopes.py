@@ -1,6 +1,6 @@
 """Joins the scopes of a token into the expressions and topic permissions that `Grants` evaluates (J-2)."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from sybline.state_machine.accounts.expressions import EVERYTHING, NOTHING, escape_name, matches
@@ -52,11 +52,9 @@ def list_widest_expressions(scopes: Sequence[Scope]) -> tuple[list[str], list[st
 class ScopedTopics:
     """The topic permissions of scopes. Unlike those of a user, they name their exchanges by patterns."""
 
-    __slots__ = ("_found", "_scopes", "has_role_for")
+    __slots__ = ("_found", "_scopes")
 
-    def __init__(self, scopes: Sequence[Scope], has_role_for: Callable[[str, str], bool]) -> None:
-        """`has_role_for` takes an action and an entity. Scopes add to roles, and do not restrict them."""
-        self.has_role_for = has_role_for
+    def __init__(self, scopes: Sequence[Scope]) -> None:
         self._scopes = scopes
         self._found: dict[str, TopicExpressions] = {}
 

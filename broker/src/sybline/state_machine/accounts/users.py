@@ -1,7 +1,6 @@
 """A stored user, and the temporary one that holds the permissions of a token."""
 
 from collections.abc import Callable, Mapping
-from functools import partial
 from typing import Final
 
 from msgspec import msgpack
@@ -47,7 +46,7 @@ class User:
         self.identities: tuple[ClientIdentity, ...] = ()  # They log in as this user (J-1).
         self.tags: tuple[str, ...] = ()
         self.has_active_tags = False  # They were set since all tags take effect (A-11).
-        self.is_provisioned = False  # Its tags or its expressions were, so it has only the access that they give.
+        self.is_provisioned = False  # It has only the access that it is given, unlike a new user (A-10, A-12).
         self.permissions: dict[int, VhostPermissions] = {}  # By virtual host. None of these is empty.
         self.roles: dict[str, Role] = {}  # Those in the default virtual host.
         self.other_roles: dict[int, dict[str, Role]] = {}  # By virtual host. None of these is empty.
@@ -65,11 +64,6 @@ class User:
     def permissions_in(self, vhost: int) -> VhostPermissions:
         """Return its expressions and topic permissions in a virtual host."""
         return self.permissions.get(vhost, NO_PERMISSIONS)
-
-    @property
-    def has_roles(self) -> bool:
-        """Return whether it has a role other than DENY in any virtual host."""
-        return any(name != roles.DENY for assigned in self.assignments for name in assigned)
 
     @property
     def expression_bytes(self) -> int:
@@ -111,8 +105,8 @@ class TokenUser(User):
         self.has_active_tags = self.is_provisioned = True
 
     @property
-    def has_permissions(self) -> bool:
-        return bool(self._claimed.scopes or self.tags or self.has_roles)
+    def has_scopes(self) -> bool:
+        return bool(self._claimed.scopes or self.tags)
 
     def resolve_roles(self, existing: Mapping[str, Role]) -> None:
         """Look up its roles, at first and after any role has changed."""
@@ -134,10 +128,5 @@ class TokenUser(User):
     def build_grants(self, vhost: int) -> Grants:
         grants, scopes = super().build_grants(vhost), self._scopes_in(vhost)
         if any(each.key != EVERYTHING for each in scopes):
-            of_roles = Grants(rule for role in self.effective_roles(vhost) for rule in role.rules)
-            grants.topics = ScopedTopics(scopes, partial(_permits, of_roles))
+            grants.topics = ScopedTopics(scopes)
         return grants
-
-
-def _permits(grants: Grants, action: str, entity: str) -> bool:
-    return action in grants and grants[action].permits(entity, with_patterns=True)

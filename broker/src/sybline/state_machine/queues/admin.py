@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authorise
+from sybline.state_machine.access import authorise, decide
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Bind,
@@ -24,6 +24,7 @@ from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.topology import DefineQueue
 from sybline.state_machine.policy import FIXED_FIELDS, NO_RETRY_LIMIT, QueueConfig, QueuePolicy, StoredOptions
 from sybline.state_machine.queues import deletion, options, peeking, removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
@@ -31,14 +32,13 @@ from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.topology_access import authorise_declaration, authorise_options
 from sybline.state_machine.vhosts import shares
 
 
 # --- queues ---
 def decide_declare_queue(state: State, meta: Meta, command: DeclareQueue) -> Decision:
     """Decide CreateQueue, with the dead-letter queue and the binding (Q-1)."""
-    rejected = authorise_declaration(state, command)
+    rejected = decide(state, command.caller, DefineQueue(command))
     if rejected is not None:
         return rejected
     if state.version >= versions.VHOSTS:
@@ -146,7 +146,7 @@ def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
 
 def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) -> Decision:
     """Decide new options for a queue (Q-9). A dead-letter queue never limits the attempts of its messages (D-3)."""
-    rejected = authorise_options(state, command)
+    rejected = decide(state, command.caller, DefineQueue(command))
     if rejected is not None:
         return rejected
     queue = state.find_queue(command.caller, command.queue)

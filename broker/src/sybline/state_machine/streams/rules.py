@@ -6,7 +6,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
-from sybline.state_machine.access import authorise, forbidden, may_consume, may_produce
+from sybline.state_machine.access import authorise, decide
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Caller,
@@ -20,6 +20,7 @@ from sybline.state_machine.commands import (
     StreamCall,
 )
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform
 from sybline.state_machine.queues import options
 from sybline.state_machine.queues.dead_lettering import moving
 from sybline.state_machine.queues.queue import Queue
@@ -36,13 +37,13 @@ _HELD_PER_COMMAND_MAX: Final = 500  # The leader repeats the command for further
 
 def find_stream(state: State, caller: Caller, name: str, action: Action, number: int = 0) -> Queue | Rejected:
     """Return a stream on which the caller has a permission. With `number`, it must be that incarnation."""
-    if (rejected := authorise(state, caller, action, (name,))) is not None:
-        return rejected
-    stream = state.find_queue(caller, name)
+    vhost = state.vhosts.get(caller.vhost)
+    stream = None if vhost is None else vhost.queues.get(name)
     if stream is None or number not in (0, stream.number):
-        return Rejected(Reason.QUEUE_NOT_FOUND, name)
-    if action in (Action.GET_MESSAGES, Action.REDRIVE_QUEUE) and not may_consume(state, stream, caller.user):
-        return forbidden(action, name)
+        return authorise(state, caller, action, (name,)) or Rejected(Reason.QUEUE_NOT_FOUND, name)
+    is_reading = action in (Action.GET_MESSAGES, Action.REDRIVE_QUEUE)
+    if rejected := decide(state, caller, Consume(name, action) if is_reading else Perform(action, (name,))):
+        return rejected
     return Rejected(Reason.NOT_A_STREAM, name) if stream.history is None else stream
 
 
@@ -134,8 +135,8 @@ def decide_replay(state: State, meta: Meta, command: Replay) -> Decision:
         return history
     if (target := state.find_queue(command.caller, command.target)) is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
-    if not may_produce(state, target, command.caller.user):
-        return forbidden(Action.REDRIVE_QUEUE, target.name)
+    if rejected := decide(state, command.caller, EnterQueue(target.name, Action.REDRIVE_QUEUE)):
+        return rejected
     if target.history is not None:
         return Rejected(Reason.NOT_FOR_STREAMS, target.name, ("being the target of a replay",))
     if len(command.messages) > limits.MOVES_PER_COMMAND_MAX:

@@ -4,14 +4,14 @@ from itertools import islice
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.access import authorise
+from sybline.state_machine.access import authorise, decide
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeleteVhost, PutVhost, SetClaim
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.topology_access import authorise_all_queues
 from sybline.state_machine.vhosts import shares
 
 _ALREADY: Final = Done(changed=False)
@@ -51,7 +51,7 @@ def decide_delete_vhost(state: State, _meta: Meta, command: DeleteVhost) -> Deci
     def change() -> AnyReply:
         vhost.is_deleted, vhost.stale_queues = True, []
         del state.named_vhosts[vhost.name]
-        state.accounts.leave_vhost(vhost.number)
+        state.accounts.leave_vhost(vhost.number, state.version)
         state.busy_vhosts.add(vhost.number)
         return Done()
 
@@ -78,7 +78,7 @@ def clear_deleted(state: State) -> None:
 
 def decide_set_claim(state: State, _meta: Meta, command: SetClaim) -> Decision:
     """Decide a compare-and-set of the owner of a name."""
-    rejected = authorise_all_queues(state, command.caller)
+    rejected = decide(state, command.caller, ManageAllQueues())
     if rejected is not None:
         return rejected
     owners, wanted = state.vhost_of(command.caller).owners, command.owner

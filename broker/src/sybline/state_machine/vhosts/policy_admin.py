@@ -5,12 +5,13 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
+from sybline.state_machine.access import decide
 from sybline.state_machine.commands import DeletePolicy, PutPolicy
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.topology import change_policy
 from sybline.state_machine.queues import options
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.topology_access import authorise_policy
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.policies import compile_policy
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -22,7 +23,7 @@ STEPS_PER_ENTRY_MAX: Final = 30_000  # Each takes at most about 1 us.
 def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision:
     """Decide a new or changed policy, which the API has validated."""
     policy = command.policy
-    rejected = authorise_policy(state, command.caller, is_operator=policy.is_operator)
+    rejected = decide(state, command.caller, change_policy(is_operator=policy.is_operator))
     if rejected is not None:
         return rejected
     vhost = state.vhost_of(command.caller)
@@ -42,7 +43,7 @@ def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision
 
 def decide_delete_policy(state: State, _meta: Meta, command: DeletePolicy) -> Decision:
     """Decide the deletion of a policy. Its queues return to their own options, or follow another policy."""
-    rejected = authorise_policy(state, command.caller, is_operator=command.is_operator)
+    rejected = decide(state, command.caller, change_policy(is_operator=command.is_operator))
     if rejected is not None:
         return rejected
     vhost = state.vhost_of(command.caller)

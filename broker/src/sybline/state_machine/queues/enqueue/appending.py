@@ -15,11 +15,12 @@ from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, Enqueue
 from sybline.state_machine.header_values import COPIES_MARK
 from sybline.state_machine.queues.enqueue import storing
 from sybline.state_machine.queues.enqueue.parts import are_options_valid, uncounted_header_bytes
-from sybline.state_machine.queues.enqueue.publishing import action_of, check_key
+from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import group_number
 from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.replies import Rejected
 from sybline.state_machine.sizes import join_sizes
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -68,12 +69,12 @@ class _Route(Struct, frozen=True, gc=False):
 def _find_route(state: State, command: Enqueue) -> _Route | None:
     """Return None if the publish is rejected, or if its route depends on its headers."""
     caller, (exchange, key) = command.caller, command.destination(0)
-    if check_key(state, caller, key, action_of(command), exchange) is not None:
+    if isinstance(queues := find_queues(state, caller, key, action_of(command), exchange), Rejected):
         return None
     vhost = state.vhost_of(caller)
     if vhost.exchanges.reads_headers(exchange, key):
         return None
-    scope, queues = state.accounts.scope_of(caller), vhost.route(exchange, key) or ()
+    scope = state.accounts.scope_of(caller)
     return _Route(caller.user, scope, vhost, key, queues, uncounted_header_bytes(state, vhost))
 
 

@@ -9,11 +9,13 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.access import authenticate, authorise, authorise_publish, forbidden, grants_of, may_produce
+from sybline.state_machine.access import authenticate, decide
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
 from sybline.state_machine.header_values import read_copies
 from sybline.state_machine.meta import Decision, Effect, Meta
+from sybline.state_machine.names import split_principal
+from sybline.state_machine.permissions.messages import EnterQueue, Perform, Publish
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.filling import fill
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
@@ -50,7 +52,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
     """Decide SubmitMessage and SubmitBatchedMessages; the order of the checks is P-1."""
     caller = command.caller
     action = action_of(command)
-    rejected = authorise(state, caller, action, command.routing_keys)
+    rejected = decide(state, caller, Perform(action, command.routing_keys))
     if rejected is not None:
         return rejected
     check_runs(command)
@@ -68,8 +70,8 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
         return rejected
     loads = _loads(vhost, command)
     for queue in loads:
-        if not may_produce(state, queue, caller.user):
-            return forbidden(action, queue.name)
+        if queue.producers is not None and (rejected := decide(state, caller, EnterQueue(queue.name, action))):
+            return rejected
     for queue, load in loads.items():
         rejected = _no_room(state, queue, load)
         if rejected is not None:
@@ -151,8 +153,8 @@ def _reject_keys(state: State, destinations: Destinations, parts: Sequence[Part]
         if number in destinations.mixed:
             rejections[number] = KeyRejected(number, Rejected(Reason.ROUTES_CHANGED, exchange))
             continue
-        rejected = check_key(state, caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange, headers)
-        queues = vhost.route(*destination) or ()
+        found = find_queues(state, caller, key, Action.SUBMIT_BATCHED_MESSAGES, exchange, headers)
+        rejected, queues = (found, vhost.route(*destination) or ()) if isinstance(found, Rejected) else (None, found)
         runs = sum([1 if own is None else 1 + run.count // SIZES_PER_RUN for run, own, _, _, _ in of_key])
         stored_runs += runs * len(queues)
         rejected = rejected or check_run_count(stored_runs)
@@ -225,13 +227,12 @@ def _note_full_vhost(state: State, queues: Iterable[Queue], rejected: Rejected) 
     return rejected
 
 
-def check_key(
+def find_queues(
     state: State, caller: Caller, key: str, action: Action, exchange: str = "", headers: bytes = b""
-) -> Rejected | None:
-    """Return a rejection unless the key has a route and the caller may publish to it and to all its queues."""
-    for each in (key, *read_copies(headers)) if headers else (key,):
-        if (rejected := authorise_publish(state, caller, action, exchange, each)) is not None:
-            return rejected
+) -> tuple[Queue, ...] | Rejected:
+    """Return the queues of a key, if it has some and the caller may publish to it and to all of them."""
+    if (rejected := decide(state, caller, Publish(action, exchange, key, headers))) is not None:
+        return rejected
     vhost = state.vhost_of(caller)
     queues = vhost.route(exchange, key, headers)
     if queues is None:
@@ -242,15 +243,12 @@ def check_key(
         if vhost.route_steps(exchange, key, headers) > limits.ROUTE_STEPS_MAX:
             return Rejected(Reason.ROUTE_TOO_COMPLEX, exchange, (key, limits.ROUTE_STEPS_MAX))
         return Rejected(Reason.UNROUTABLE, exchange, (key,))
-    for queue in queues:
-        if not may_produce(state, queue, caller.user):
-            return forbidden(action, queue.name)
-    return None
+    return queues
 
 
 def permission_steps(state: State, caller: Caller, exchange: str, key: str, headers: bytes) -> int:
-    """Return the most work that an existing user's expressions add to `check_key`."""
-    grants = grants_of(state, caller)
+    """Return the most work that an existing user's expressions add to `find_queues`."""
+    grants = state.accounts.grants_of(*split_principal(caller.principal))
     if not exchange or (grants.expressions is None and not grants.topics):
         return 0
     return sum([grants.publish_steps(exchange, each) for each in (key, *(read_copies(headers) if headers else ()))])

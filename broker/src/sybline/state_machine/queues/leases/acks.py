@@ -13,11 +13,12 @@ from typing import TypeAlias
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authorise
+from sybline.state_machine.access import decide
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 from sybline.state_machine.dedup.retries import Outcome, scope_of
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
@@ -220,7 +221,7 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
 
 def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> Queue | Rejected:
     """Return the queue of a command that is permitted and well-formed."""
-    rejected = authorise(state, command.caller, action, (command.queue,))
+    rejected = decide(state, command.caller, Perform(action, (command.queue,)))
     if rejected is not None:
         return rejected
     queue = state.find_queue(command.caller, command.queue)

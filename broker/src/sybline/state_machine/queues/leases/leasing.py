@@ -14,11 +14,11 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, authorise, forbidden, may_consume
+from sybline.state_machine.access import authenticate, decide
 from sybline.state_machine.accounts.sessions import Session
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnnounceConsumers, Caller, LeaseMessages, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.queues import ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import requeuing, subscriptions
@@ -105,14 +105,12 @@ class _Plan:
 def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
     """Decide GetMessages (L-1, L-2). `authenticated` is the caller, or the login that its session is opened for."""
     caller = command.caller
-    rejected = authorise(state, authenticated, Action.GET_MESSAGES, (command.queue,))
+    rejected = decide(state, authenticated, Consume(command.queue))
     if rejected is not None:
         return rejected
     queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
-    if not may_consume(state, queue, caller.user):
-        return forbidden(Action.GET_MESSAGES, queue.name)
     if queue.subscribers is None and (queue.marked is None or not ttl.has_expired(state, queue)):
         return _decide_leases(state, queue, command)
     is_subscribed = queue.subscribers is not None and caller.consumer in queue.subscribers.by_consumer

@@ -10,10 +10,10 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authorise, forbidden, may_consume
-from sybline.state_machine.actions import Action
+from sybline.state_machine.access import decide
 from sybline.state_machine.commands import Caller, RenewSubscriptions, Subscribe, Unsubscribe
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.queues import deletion, removal
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES, Subscriber, Subscribers
@@ -27,14 +27,12 @@ _UNNOTED_SHARE: Final = 4  # Empty fetches write to the log at most this often p
 def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
     """Decide a new subscription, or the takeover of the one with the same user and name."""
     caller = command.caller
-    rejected = authorise(state, caller, Action.GET_MESSAGES, (command.queue,))
+    rejected = decide(state, caller, Consume(command.queue))
     if rejected is not None:
         return rejected
     queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
-    if not may_consume(state, queue, caller.user):
-        return forbidden(Action.GET_MESSAGES, queue.name)
     if (queue.subscribers is None and not command.is_sole) or command.consumer in state.subscribed:
         return Done(changed=False)
     subscribers = queue.subscribers or Subscribers(caller.account)

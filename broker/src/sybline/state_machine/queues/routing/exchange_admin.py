@@ -8,7 +8,7 @@ from functools import partial
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, authorise
+from sybline.state_machine.access import authenticate, authorise, decide
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AddBinding,
@@ -20,11 +20,11 @@ from sybline.state_machine.commands import (
     RemoveBinding,
 )
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.topology import ChangeBinding, DefineExchange
 from sybline.state_machine.queues.routing import matching, topics
 from sybline.state_machine.queues.routing.exchanges import UNKNOWN_ARGUMENTS, Binding, Exchange, ExchangeTraits
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.topology_access import authorise_binding, authorise_exchange
 from sybline.state_machine.vhosts import shares
 
 _ALREADY = Done(changed=False)
@@ -46,7 +46,7 @@ def _count_max(state: State, most: int) -> int:
 # --- exchanges ---
 def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange) -> Decision:
     """Decide CreateExchange. A declaration without an alternate matches any, so an administrator can add one later."""
-    rejected = authorise_exchange(state, command)
+    rejected = decide(state, command.caller, DefineExchange(command.name, command.alternate))
     if rejected is not None:
         return rejected
     exchanges = state.vhost_of(command.caller).exchanges
@@ -72,7 +72,7 @@ def decide_declare_exchange(state: State, _meta: Meta, command: DeclareExchange)
 
 def decide_configure_exchange(state: State, _meta: Meta, command: ConfigureExchange) -> Decision:
     """Decide another alternate exchange, or none."""
-    rejected = authorise_exchange(state, command)
+    rejected = decide(state, command.caller, DefineExchange(command.name, command.alternate))
     if rejected is not None:
         return rejected
     exchanges = state.vhost_of(command.caller).exchanges
@@ -108,7 +108,7 @@ def decide_delete_exchange(state: State, _meta: Meta, command: DeleteExchange) -
 # --- bindings ---
 def _find_binding(state: State, command: AddBinding | RemoveBinding) -> Binding | Rejected:
     """Return the binding that a command names, if the caller may change it and both its ends exist."""
-    rejected = authorise_binding(state, command)
+    rejected = decide(state, command.caller, ChangeBinding.of(command))
     if rejected is not None:
         return rejected
     vhost = state.vhost_of(command.caller)

@@ -1,0 +1,137 @@
+"""Plain actions, publishing and consuming, with the exemption of reply queues (F-12)."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.state_machine import versions
+from sybline.state_machine.accounts.expressions import matches, needs_of, needs_to_publish
+from sybline.state_machine.actions import ANY, KEY_ACTIONS, Action
+from sybline.state_machine.header_values import read_copies
+from sybline.state_machine.names import account_of
+from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
+from sybline.state_machine.replies import Reason, Rejected
+
+_MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
+# RabbitMQ wants permissions for server-named queues, but none for direct reply-to.
+_OPEN_TO_EXPRESSIONS: Final = (limits.REPLY_QUEUE_PREFIX, limits.DIRECT_REPLY_TO + ".")
+_REPLY_PREFIXES: Final = (*_OPEN_TO_EXPRESSIONS, limits.SERVER_NAMED_PREFIX)
+
+
+class Perform(Struct, gc=False):
+    """An action on all of these names. Most administrative actions have none."""
+
+    action: Action
+    names: Sequence[str] = ()
+
+    def check(self, who: Subject) -> Verdict:
+        action, names, grant = self.action, self.names, who.grants.get(self.action)
+        if grant is not None and (grant.is_unlimited or not names):
+            return None
+        if (read := who.grants.consuming.get(action)) and len(names) == 1 and matches(read, names[0]):
+            return None
+        for number, name in enumerate(names):
+            rejected = who.check(action, name, needs_of(action, name, is_first=False) if number else None)
+            if rejected and not _may_use_reply_queue(who, action, name):
+                return rejected
+        return None if names else forbidden(action, "")
+
+
+class Consume(Struct, gc=False):
+    """Take messages from a queue, which its access list must allow too."""
+
+    queue: str
+    action: Action = Action.GET_MESSAGES
+
+    def check(self, who: Subject) -> Verdict:
+        rejected, queue = Perform(self.action, (self.queue,)).check(who), who.vhost.queues.get(self.queue)
+        return rejected or who.check_list(self.action, self.queue, None if queue is None else queue.consumers)
+
+
+class EnterQueue(Struct, gc=False):
+    """Add messages to an existing queue, by an action that is already allowed."""
+
+    queue: str
+    action: Action
+
+    def check(self, who: Subject) -> Verdict:
+        return who.check_list(self.action, self.queue, who.vhost.queues[self.queue].producers)
+
+
+class Publish(Struct, gc=False):
+    """Publish with a routing key and the copies in the headers, to all queues of that route."""
+
+    action: Action
+    exchange: str
+    key: str
+    headers: bytes | None = b""  # With None, they are not known yet, and so neither is the route.
+
+    def check(self, who: Subject) -> Verdict:
+        headers = self.headers
+        for key in (self.key, *read_copies(headers)) if headers else (self.key,):
+            if rejected := self._check_key(who, key):
+                return rejected
+        for queue in () if headers is None else who.vhost.route(self.exchange, self.key, headers) or ():
+            if rejected := who.check_list(self.action, queue.name, queue.producers):
+                return rejected
+        return None
+
+    def _check_key(self, who: Subject, key: str) -> Verdict:
+        action, exchange, entity = self.action, self.exchange, destination_entity(self.exchange, key)
+        # A queue's name needs the permission on one of its keys, so it gets around no deny (R-9). A dead-letter queue
+        # without keys is guarded like its owner, to which a redrive would move the message.
+        guard = who.vhost.queues.get(key) if exchange == BY_QUEUE_NAME else None
+        if guard is not None and not guard.keys and guard.source is not None:
+            guard = guard.source
+        if guard is not None and guard.keys and key not in guard.keys:
+            if not any(who.may(action, on=each) for each in guard.keys):
+                return forbidden(action, key)
+        else:
+            rejected = who.check(action, entity, needs_to_publish(exchange))
+            if rejected and not _may_use_reply_queue(who, action, entity):
+                return rejected
+        if guard is not None:
+            return who.check_list(action, key, guard.producers)
+        if who.grants.topics and (rejected := who.check_topic(action, exchange, key)):
+            return rejected
+        found = who.vhost.exchanges.named.get(exchange)
+        return Rejected(Reason.EXCHANGE_INTERNAL, exchange) if found is not None and found.traits.is_internal else None
+
+
+class DeclareReplyQueue(Struct):
+    """Whoever may send requests needs a reply queue, and so no permission for its name."""
+
+    name: str
+
+    def check(self, who: Subject) -> Verdict:
+        is_allowed = _is_open_reply_name(who, Action.CREATE_QUEUE, self.name) and _may_request(who, self.name)
+        return None if is_allowed else forbidden(Action.CREATE_QUEUE, self.name)
+
+
+def _may_use_reply_queue(who: Subject, action: Action, name: str) -> bool:
+    """Return whether the user may reply to this queue or read its replies. If it is gone, the user may learn that."""
+    if action not in _MESSAGE_ACTIONS or not _is_open_reply_name(who, action, name):
+        return False
+    queue, bound = who.vhost.queues.get(name), who.vhost.routing.keys.get(name)
+    may_reply = not who.grants.keys().isdisjoint(_MESSAGE_ACTIONS)
+    if queue is None or queue.subscribers is None or not queue.options.exclusive:
+        is_requester = action not in KEY_ACTIONS and _may_request(who, name)
+        return queue is None and bound is None and (is_requester or may_reply)
+    if action in KEY_ACTIONS:
+        return bound == (queue,) and may_reply
+    return queue.subscribers.declared_by == account_of(who.user.name) and _may_request(who, name)
+
+
+def _is_open_reply_name(who: Subject, action: Action, name: str) -> bool:
+    # With a slash, the name could stand for a routing key of an exchange (A-7).
+    if who.state.version < versions.OPEN_REPLY_QUEUES or not name.startswith(_REPLY_PREFIXES) or "/" in name:
+        return False
+    return not who.role_denies(action, name) and not who.role_denies(action, ANY)
+
+
+def _may_request(who: Subject, reply_queue: str) -> bool:
+    by_expressions = who.grants.expressions is not None and reply_queue.startswith(_OPEN_TO_EXPRESSIONS)
+    return by_expressions or not who.grants.keys().isdisjoint(KEY_ACTIONS)

@@ -1,0 +1,88 @@
+"""Translates a question of `sybline users may` or of the console into the operations that a client would attempt."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct, structs
+
+from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
+from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind
+from sybline.state_machine.actions import KEY_ACTIONS, Action
+from sybline.state_machine.commands import Caller, DeclareQueue
+from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform, Publish
+from sybline.state_machine.permissions.privileges import Connect, DeclarePassively, PerformSomewhere, Privilege
+from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict
+from sybline.state_machine.permissions.topology import ChangeBinding, DefineQueue, SendMethod, change_policy
+from sybline.state_machine.queues.routing.exchanges import Binding
+from sybline.state_machine.vhosts.vhost import Vhost
+
+BINDING_ACTIONS: Final = (Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY)
+_PUBLIC: Final = (Privilege.LIST_EVERYTHING, Privilege.SEE_CLUSTER, Privilege.SEE_CLIENTS, Privilege.USE_MANAGEMENT)
+# What can be asked without a name.
+GENERAL_QUESTIONS: Final[Mapping[str, GuardedOperation]] = {
+    **{each.value: PerformSomewhere(each) for each in Action},
+    **{each.value: each for each in _PUBLIC},
+    "ChangePolicies": change_policy(is_operator=False),
+}
+
+
+class Question(Struct):
+    """The fields are those of CheckAccessRequest."""
+
+    action: str
+    name: str = ""
+    target: str = ""
+    amqp: bool = False
+
+    def check(self, who: Subject) -> Verdict:
+        who = structs.replace(who, names_lists=True)
+        return next(filter(None, (each.check(who) for each in self._list_operations(who.vhost))), None)
+
+    def _list_operations(self, vhost: Vhost) -> Iterator[GuardedOperation]:
+        if self.amqp:
+            yield Connect(vhost.number)
+        if not (name := self.name):
+            yield GENERAL_QUESTIONS[self.action]
+        elif (action := Action(self.action)) in KEY_ACTIONS:
+            is_queue = self.amqp or (name in vhost.queues and name not in vhost.routing.keys)
+            yield Publish(action, *self._split(vhost) or (BY_QUEUE_NAME if is_queue else "", name))
+        elif action in BINDING_ACTIONS and (self.target or self._split(vhost)):
+            yield from self._list_for_binding(vhost, action, *self._split(vhost) or ("", name))
+        elif action is Action.GET_MESSAGES:
+            yield Consume(name)
+            if self.amqp:
+                yield Perform(Action.BATCH_ACK, (name,))
+        elif action is Action.CREATE_QUEUE:
+            if self.amqp:
+                yield from (_declare_passively(vhost, name), SendMethod(action, needs_of(action, name)))
+            if name not in vhost.queues and vhost.exchanges.find(name) is None:
+                yield DefineQueue(DeclareQueue(Caller("", b""), name, name, 0, 0, dead_letter=False))
+            elif not self.amqp:
+                yield Perform(action, (name,))
+        else:
+            yield Perform(action, (name, self.target) if self.target else (name,))
+            if self.target in vhost.queues and name in vhost.queues and vhost.queues[name].history is not None:
+                yield from (Consume(name, action), EnterQueue(self.target, action))  # A replay.
+
+    def _list_for_binding(self, vhost: Vhost, action: Action, exchange: str, key: str) -> Iterator[GuardedOperation]:
+        target, queue = self.target, vhost.queues.get(self.target)
+        if self.amqp and target and action is Action.ADD_ROUTING_KEY:
+            yield _declare_passively(vhost, target)
+            yield SendMethod(action, needs_to_bind(exchange or key, target), (exchange, key))
+            has_key = not exchange and queue is not None and key in queue.keys
+            if has_key or Binding(exchange, key, target, queue is None) in vhost.exchanges.bindings:
+                return
+        yield PerformSomewhere(action)
+        yield ChangeBinding(action, exchange, key, target or None) if exchange else Perform(action, (target, key))
+
+    def _split(self, vhost: Vhost) -> tuple[str, str] | None:
+        """Return the exchange and the key in the name, unless the slash is part of a queue's name or key."""
+        splits = [(self.name[:at], self.name[at + 1 :]) for at, each in enumerate(self.name) if each == "/" and at]
+        for exchange, key in reversed(splits):
+            if exchange in (BY_QUEUE_NAME, ROUTING_KEYS_ALIAS) or vhost.exchanges.find(exchange) is not None:
+                return "" if exchange == ROUTING_KEYS_ALIAS else exchange, key
+        return None if not splits or self.name in vhost.queues or self.name in vhost.routing.keys else splits[0]
+
+
+def _declare_passively(vhost: Vhost, name: str) -> GuardedOperation:
+    return DeclarePassively("queue" if name in vhost.queues or vhost.exchanges.find(name) is None else "exchange", name)

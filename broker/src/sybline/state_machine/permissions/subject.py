@@ -1,0 +1,134 @@
+"""A user in a virtual host, and what each source of its permissions says (A-1, A-5, A-8, A-9)."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, Protocol, TypeAlias
+
+from msgspec import UNSET, Struct, UnsetType
+
+from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.role_names import ROLE_PREFIX
+from sybline.state_machine import versions
+from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, needs_of
+from sybline.state_machine.accounts.grants import Grants
+from sybline.state_machine.accounts.roles import DENY, ROOT, Rule
+from sybline.state_machine.accounts.users import TokenUser, User
+from sybline.state_machine.actions import KEY_ACTIONS, NAMED_ACTIONS, Action
+from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
+
+Verdict: TypeAlias = Rejected | None  # None allows an operation. A rejection has the reason.
+ACCESS_LIST: Final = "access list"
+
+
+class GuardedOperation(Protocol):
+    def check(self, who: "Subject") -> Verdict:
+        """Apply the operation's rule. Only `access.decide` and other operations call this."""
+
+
+def forbidden(action: Action, subject: str, *cause: str) -> Rejected:
+    """Return the permission-denied reply for an action."""
+    return Rejected(Reason.FORBIDDEN, subject, (action.value, *cause))
+
+
+def destination_entity(exchange: str, routing_key: str) -> str:
+    """Return the name by which roles refer to a routing key of an exchange (A-7)."""
+    return f"{exchange}/{routing_key}" if exchange and exchange != BY_QUEUE_NAME else routing_key
+
+
+class Subject(Struct, gc=False):
+    """The inputs of one decision."""
+
+    state: State
+    user: User
+    vhost: Vhost
+    grants: Grants
+    names_lists: bool = False  # A denial by an access list says so. Replies to commands must stay as they were.
+
+    def check(
+        self, action: Action, name: str, needs: Sequence[Need] | None = None, by_roles: Verdict | UnsetType = UNSET
+    ) -> Verdict:
+        """Combine roles and expressions: one of them must allow an operation, and no role may deny it.
+
+        `needs` is what the expressions must match, and `by_roles` the verdict of the roles. Both default to those for
+        the action on the name.
+        """
+        grant, expressions = self.grants.get(action), self.grants.expressions
+        if by_roles is UNSET and grant is not None:
+            if grant.is_unlimited or grant.permits(name, with_patterns=self.state.version >= versions.ROLE_PATTERNS):
+                return None
+        elif by_roles is None:
+            return None
+        if expressions is None and isinstance(by_roles, Rejected):
+            return by_roles
+        if expressions is None:
+            # Members of earlier releases name no entity for NAMED_ACTIONS, and all members must reply alike.
+            return forbidden(action, "" if grant is None and action in NAMED_ACTIONS else name)
+        if (ceiling := self.grants.ceiling(action)) is None or not (needs := needs or needs_of(action, name)):
+            return forbidden(action, name)
+        for access, needed in needs:
+            if not matches(getattr(expressions, access), needed):
+                return forbidden(action, name, access, needed)
+        return None if ceiling.is_unlimited or not ceiling.denies(name) else forbidden(action, name)
+
+    def may(self, *actions: Action, on: str = "") -> bool:
+        """Return whether `check` allows one of the actions on a name, or could on some name if that is ""."""
+        return any(self.check(each, on) is None if on else self._may_somewhere(each) for each in actions)
+
+    def _may_somewhere(self, action: Action) -> bool:
+        sides = [getattr(self.grants.expressions, access, "") or NOTHING for access, _ in needs_of(action, "")]
+        return action in self.grants or bool(sides and NOTHING not in sides and self.grants.ceiling(action))
+
+    @property
+    def is_monotonic(self) -> bool:
+        """Return whether A-12 applies yet."""
+        return self.state.version >= versions.MONOTONIC_PERMISSIONS
+
+    def role_allows(self, action: Action, name: str = "") -> bool:
+        """Like `may`, without the expressions."""
+        grant, with_patterns = self.grants.get(action), self.state.version >= versions.ROLE_PATTERNS
+        return grant is not None and (not name or grant.permits(name, with_patterns=with_patterns))
+
+    def role_covers(self, action: Action, prefix: str) -> bool:
+        return action in self.grants and self.grants[action].covers(prefix)
+
+    def role_denies(self, action: Action, name: str) -> bool:
+        """Return whether a deny has this name or a prefix of it. A deny of `*` has only the name `*`."""
+        return any(each == action and (name in deny.names or deny.match(name)) for each, _, deny in self._rules())
+
+    def _rules(self) -> Iterator[Rule]:
+        return (rule for role in self.user.effective_roles(self.vhost.number) for rule in role.rules)
+
+    def has_role_in(self, vhost: int) -> bool:
+        """Return whether the user has a role there that allows something (A-12)."""
+        roles = self.user.roles_in(vhost).values()
+        return ROOT in self.user.roles or any(each.has_allows or not self.is_monotonic for each in roles)
+
+    @property
+    def has_role(self) -> bool:
+        """Like `has_role_in`, for any virtual host."""
+        roles = (role for assigned in self.user.assignments for role in assigned.values())
+        return any(each.has_allows if self.is_monotonic else each.name != DENY for each in roles)
+
+    def check_topic(self, action: Action, exchange: str, key: str, *, with_tags: bool = True) -> Verdict:
+        """Deny the key of a publish or a binding if a topic permission excludes it (A-9)."""
+        access, topic = "write" if action in KEY_ACTIONS else "read", self.grants.topics.get(exchange)
+        if topic is None or matches(getattr(topic, access), key):
+            return None
+        found, entity = self.vhost.exchanges.find(exchange), destination_entity(exchange, key)
+        if found is None or found.kind != "topic":
+            return None
+        if isinstance(self.user, TokenUser):  # Scopes add to roles and tags, and do not restrict them.
+            counts_all = action in KEY_ACTIONS or (with_tags and self.is_monotonic)  # No tag allows a publish.
+            grant = (self.grants if counts_all else Grants(self._rules())).get(action)
+            if grant is not None and grant.permits(entity, with_patterns=True):
+                return None
+        return forbidden(action, entity, f"topic {access}", key)
+
+    def check_list(self, action: Action, queue: str, entries: frozenset[str] | None) -> Verdict:
+        """Deny an action if one side of a queue's access list has neither the user nor one of its roles (A-5)."""
+        if entries is None or self.user.name in entries:
+            return None
+        if any(ROLE_PREFIX + role.name in entries for role in self.user.effective_roles(self.vhost.number)):
+            return None
+        return forbidden(action, queue, ACCESS_LIST) if self.names_lists else forbidden(action, queue)

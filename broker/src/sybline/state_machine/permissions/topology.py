@@ -1,0 +1,193 @@
+"""Creating and binding queues and exchanges, and changing policies (A-7, A-8).
+
+A binding lets its destination read messages, and an alternate exchange or a dead-letter target receives them. So each
+needs a permission on both ends.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from sybline import limits
+from sybline.exchange_kinds import BY_QUEUE_NAME
+from sybline.state_machine import versions
+from sybline.state_machine.accounts.expressions import Need, needs_of, needs_to_bind, needs_to_forward
+from sybline.state_machine.accounts.grants import Grant
+from sybline.state_machine.accounts.users import TokenUser
+from sybline.state_machine.actions import ADMINISTRATOR, ANY, KEY_ACTIONS, POLICYMAKER, Action
+from sybline.state_machine.commands import AddBinding, ConfigureQueue, DeclareQueue, RemoveBinding
+from sybline.state_machine.declared.queue_definition import TYPES
+from sybline.state_machine.permissions.messages import DeclareReplyQueue, Perform, Publish
+from sybline.state_machine.permissions.privileges import Connect
+from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
+from sybline.state_machine.queues.dead_lettering.dead_letter_routes import named_target
+from sybline.state_machine.queues.routing import topics
+from sybline.state_machine.replies import Reason, Rejected
+
+_CREATE: Final = Action.CREATE_QUEUE
+_BIND: Final = Action.ADD_ROUTING_KEY
+
+
+class DefineQueue(Struct):
+    """Create a queue with its first routing key, or change one. An unchanged dead-letter target may stay."""
+
+    command: DeclareQueue | ConfigureQueue
+
+    def check(self, who: Subject) -> Verdict:
+        command, policy = self.command, self.command.policy
+        if isinstance(command, ConfigureQueue):
+            return self._check_options(who, command.queue)
+        name, key = command.name, command.routing_key
+        rejected = self._check_options(who, name)
+        if command.dead_letter and not who.role_allows(_CREATE, name):  # A role covers it.
+            rejected = rejected or who.check(_CREATE, name + limits.DEAD_LETTER_SUFFIX)
+        # CreateQueue implies the first binding, but must not get around a deny that names the key.
+        may_bind = who.role_allows(_BIND, key) or (who.role_allows(_CREATE, key) and not who.role_denies(_BIND, key))
+        needs = needs_of(_CREATE, name) if key == name else needs_to_bind(key, name)
+        rejected = rejected or who.check(_BIND, key, needs, None if may_bind else forbidden(_BIND, key))
+        is_plain = policy is not None and policy.exclusive and not (policy.routes_dead_letters or command.dead_letter)
+        if rejected is None or not is_plain or key != name or DeclareReplyQueue(name).check(who):
+            return rejected
+        # Reply queues stop at half of the maximum, so that others can still be created (F-12).
+        has_shares, most = who.state.version >= versions.SHARES, limits.QUEUES_MAX // 2
+        if name in who.vhost.queues or len(who.vhost.queues if has_shares else who.state.queues) < most:
+            return None
+        limit = Rejected(Reason.LIMIT, "queues up to which reply queues need no permission", (most,))
+        return limit if has_shares else rejected
+
+    def _check_options(self, who: Subject, name: str) -> Verdict:
+        command, policy, existing = self.command, self.command.policy, who.vhost.queues.get(name)
+        if (rejected := who.check(_CREATE, name)) or policy is None or not policy.routes_dead_letters:
+            return rejected
+        exchange, key = policy.dead_letter_exchange, policy.dead_letter_routing_key
+        if command.definition is not None:
+            kind = TYPES[command.definition.type]
+        elif existing is not None:
+            kind = existing.declared.type
+        else:
+            kind = command.declared.type if isinstance(command, DeclareQueue) else TYPES[""]
+        if existing is not None and kind == existing.declared.type:
+            before = existing.declared.own.policy
+            if (before.dead_letter_exchange, before.dead_letter_routing_key) == (exchange, key):
+                return None
+        by_roles = _check_target(who, exchange, key)
+        may_be_name = not exchange and who.state.version >= versions.DEAD_LETTERS_BY_NAME
+        if may_be_name and named_target(who.vhost, key, kind) is not None:
+            may_publish = any(Publish(each, BY_QUEUE_NAME, key, None).check(who) is None for each in KEY_ACTIONS)
+            if not who.role_allows(_CREATE, "" if may_publish else key):  # Expressions alone need `read` too.
+                by_roles = forbidden(Action.SUBMIT_MESSAGE, key)
+            elif key not in who.vhost.routing.keys:
+                by_roles = None
+        return _check_forwarding(who, name, exchange, by_roles)
+
+
+class DefineExchange(Struct):
+    """Create or change an exchange."""
+
+    name: str
+    alternate: str
+
+    def check(self, who: Subject) -> Verdict:
+        if (rejected := who.check(_CREATE, self.name)) or not self.alternate:
+            return rejected
+        return _check_forwarding(who, self.name, self.alternate, _check_target(who, self.alternate, ""))
+
+
+def _check_forwarding(who: Subject, source: str, exchange: str, by_roles: Verdict) -> Verdict:
+    # Messages may keep any key, and a key of the default exchange may name any queue. So no deny may be in reach.
+    if not all(each and each.covers(destination_entity(exchange, "")) for each in map(who.grants.ceiling, KEY_ACTIONS)):
+        return by_roles
+    return who.check(_CREATE, source, needs_to_forward(source, exchange), by_roles)
+
+
+def _check_target(who: Subject, exchange: str, key: str) -> Verdict:
+    """Return whether roles let messages be forwarded there. Without a key, they keep their own."""
+    if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
+        key, may_create = "", who.role_covers(_CREATE, "")
+    else:
+        may_create = who.role_allows(_CREATE, exchange or key)
+    entity, allows = destination_entity(exchange, key), who.role_allows if key else who.role_covers
+    if may_create or any(allows(action, entity) for action in KEY_ACTIONS):
+        return None
+    return forbidden(Action.SUBMIT_MESSAGE, entity if key else entity + ANY)
+
+
+class ChangeBinding(Struct):
+    """Add or remove a binding to a named exchange."""
+
+    action: Action
+    exchange: str
+    key: str
+    destination: str | None  # None asks only about the exchange's end.
+
+    @classmethod
+    def of(cls, command: AddBinding | RemoveBinding) -> "ChangeBinding":
+        action = _BIND if isinstance(command, AddBinding) else Action.DELETE_ROUTING_KEY
+        return cls(action, command.exchange, command.routing_key, command.destination)
+
+    def check(self, who: Subject) -> Verdict:
+        action, entity = self.action, destination_entity(self.exchange, self.key)
+        names = (entity,) if self.destination is None else (self.destination, entity)
+        needs = needs_to_bind(self.exchange, names[0])[-len(names) :]
+        return (
+            who.check(action, names[0], needs, self._check_grant(who, who.grants.get(action), names))
+            or self._check_grant(who, who.grants.ceiling(action), names)
+            or who.check_topic(action, self.exchange, self.key)
+        )
+
+    def _check_grant(self, who: Subject, grant: Grant | None, names: Sequence[str]) -> Verdict:
+        """A grant must have the names, and every key that would match."""
+        if grant is None:
+            return forbidden(self.action, "")
+        for name in names:
+            if not grant.permits(name, with_patterns=True):
+                return forbidden(self.action, name)
+        exchange = who.vhost.exchanges.find(self.exchange)
+        if exchange is None or (exchange.matches_keys and not exchange.is_pattern(self.key)):
+            return None
+        prefix = topics.literal_prefix(self.key) if exchange.matches_keys else ""
+        if not grant.covers(entity := destination_entity(exchange.name, prefix)):
+            return forbidden(self.action, entity + ANY)
+        stem = entity.removesuffix(".")  # `orders.#` also matches the key `orders`, which is shorter than its prefix.
+        return forbidden(self.action, stem) if prefix and grant.denies(stem) else None
+
+
+class SendMethod(Struct):
+    """Declare or bind over AMQP, even if that changes nothing. A change needs the permission for its command too.
+
+    Roles let a client repeat a declaration that it could not make, and an administrator may declare for an import.
+    RabbitMQ allows neither, so a user without a role needs the expressions.
+    """
+
+    action: Action
+    needs: Sequence[Need]
+    topic: tuple[str, str] | None = None  # The exchange and the key of a binding.
+
+    def check(self, who: Subject) -> Verdict:
+        has_role = who.has_role_in(who.vhost.number) or who.state.version < versions.EVALUATED_PERMISSIONS
+        name = self.needs[0][1]
+        rejected = who.check(self.action, name, self.needs, None if has_role else forbidden(self.action, name))
+        if rejected or self.topic is None or (has_role and who.is_monotonic and isinstance(who.user, TokenUser)):
+            return rejected
+        return who.check_topic(self.action, *self.topic, with_tags=False)
+
+
+class ManageAllQueues(Struct):
+    """Create and delete every queue and exchange of a virtual host, or change its policies, which can do as much."""
+
+    by_policy: bool = False
+
+    def check(self, who: Subject) -> Verdict:
+        actions, tags = (_CREATE, Action.DELETE_QUEUE), who.grants.tags
+        is_policymaker = self.by_policy and POLICYMAKER in tags and not Connect(who.vhost.number).check(who)
+        has_no_deny = all(each and each.is_unlimited for each in map(who.grants.ceiling, actions))
+        if has_no_deny and (is_policymaker or ADMINISTRATOR in tags):
+            return None
+        advice = (POLICYMAKER,) if self.by_policy and who.grants.expressions is not None else ()
+        return next((forbidden(each, ANY, *advice) for each in actions if not who.role_covers(each, "")), None)
+
+
+def change_policy(*, is_operator: bool) -> Perform | ManageAllQueues:
+    """Return the operation that changes a policy. An operator policy also binds those who manage all queues."""
+    return Perform(Action.MANAGE_CLUSTER) if is_operator else ManageAllQueues(by_policy=True)
