@@ -2,10 +2,17 @@
 
 import errno
 import random
+from hashlib import sha256
 
 import pytest
 
+from sybline.backup.manifest import BackedUpFile, Manifest
+from sybline.backup.repository import Repository, open_store
+from sybline.backup.verify import Verifier
+from sybline.membership.configuration import ChangeRejected, Remove
+from sybline.membership.integrity import Integrity
 from sybline.replication.calls import codec
+from sybline.replication.raft.messages import HealthReport
 from sybline.state_machine import commands as c
 from sybline.storage.journal import Entry
 from tests.simulation.disk import SimulatedFile
@@ -340,3 +347,35 @@ def test_a_lost_page_of_a_stream_index_blocks_neither_checkpoints_nor_starts_and
     for member in scene.members:
         assert [member.body(each, SIZE) for each in member.stream_positions("s")] == expected
         assert member.findings() == []
+
+
+def test_the_only_voter_without_damage_is_not_removed():
+    cluster = SteppedCluster()
+    node, (damaged, sound) = cluster.leader.node, cluster.followers
+    node.health.integrity = Integrity(damaged_files=1)
+    node.health.on_report(damaged.number, HealthReport(integrity=node.health.integrity))
+    arguments = {"expected_version": node.configuration.version, "done": lambda _: None}
+    with pytest.raises(ChangeRejected, match="last good copy"):
+        node.change_members(Remove(sound.number), **arguments)
+    node.change_members(Remove(damaged.number), **arguments)
+
+
+def test_backup_verify_finds_a_hole_that_no_checksum_shows(tmp_path):
+    scene, repository, uid = Scene(size=1), Repository(open_store(str(tmp_path))), "0" * 16
+    [member] = scene.members
+
+    def verify_backup():
+        snapshot, files = member.journal.open_snapshot(), []
+        for name, size in snapshot.sizes.items():
+            data = snapshot.read_file(name, 0, size)
+            repository.write_chunk(uid, sha256(data).hexdigest(), data)
+            files.append(BackedUpFile(name, ((sha256(data).hexdigest(), size),)))
+        source = {"cluster_id": "test", "cluster_uid": uid, "member": 1, "state_version": 5, "pepper_checks": ()}
+        manifest = Manifest(time_ms=0, index=snapshot.index, term=snapshot.term, files=tuple(files), **source)
+        repository.save(manifest)
+        return Verifier(repository, repository.marks(uid), lambda *_: None, print).verify(manifest)
+
+    assert verify_backup() == []
+    cut_between_records(member, list(scene.queued)[2])
+    member.start()
+    assert "messages are missing" in verify_backup()[0]

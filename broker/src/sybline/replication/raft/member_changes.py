@@ -83,8 +83,19 @@ class MemberChanges:
             case Remove() if change.id == core.member and not force:
                 text = f"member {change.id} leads: leadership must move first"
                 raise ChangeRejected(ChangeReason.LEADS, text)
+            case Remove() if self._may_have_last_copy(change.id, after) and not force:
+                text = f"member {change.id} may have the last good copy: all other voters are repairing damaged files"
+                raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)
         if after.voters != core.voters and not force:
             quorums.check_quorum(after, self._fit_members())
+
+    def _may_have_last_copy(self, member: int, after: Configuration) -> bool:
+        """A member that is down does not count, because a loss could otherwise never be declared."""
+        reports = (self._health.report_of(each).integrity for each in after.voters)
+        is_up = (
+            self._condition(member)[1] <= self._core.timing.election_s if member in self._core.voting_peers else False
+        )
+        return is_up and all(each and each.damaged_files for each in reports)
 
     def _condition(self, peer: int) -> tuple[int, float]:
         """Return a follower's lag in entries, and the seconds since it last responded (inf if it has not yet)."""

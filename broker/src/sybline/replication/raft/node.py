@@ -249,7 +249,8 @@ class RaftNode(RaftCore):
             self._demands.step(now_s)
         self.checkpointing.begin_if_due()
         if not self.follower.is_verifying:  # otherwise a snapshot is about to reuse or replace all files
-            self.repairs.step()
+            if now_s >= self.repairs.due_s:
+                self.repairs.step(now_s)
             self.upkeep.step()
         self._notify_leader_change()
         self._notify_membership_change()
@@ -295,7 +296,7 @@ class RaftNode(RaftCore):
             case VoteReply():
                 self.elections.on_vote_reply(peer, message, now_s)
             case RepairRequest() | RepairReply():
-                self.repairs.copies.on_message(peer, message)
+                self.repairs.on_message(peer, message)
             case TimeoutNow():
                 self.elections.on_timeout_now(peer, message, now_s)
             case BaseRequest() | BaseReply() | SnapshotChunk() | SnapshotReply() | SnapshotDemand():

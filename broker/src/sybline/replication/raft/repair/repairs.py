@@ -5,6 +5,7 @@ what it has achieved, so a later round only needs to do the rest.
 """
 
 import contextlib
+import math
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
@@ -17,6 +18,7 @@ from sybline.replication.body_check import find_missing, list_slices
 from sybline.replication.interface import LostData, ReplicatedState
 from sybline.replication.raft.checkpointing import Checkpointing
 from sybline.replication.raft.core import RaftCore
+from sybline.replication.raft.messages import RepairReply, RepairRequest
 from sybline.replication.raft.repair.holes import HoleFiller
 from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.replication.raft.repair.routine import Routine, Steps, in_thread, next_turn, wait
@@ -29,6 +31,7 @@ from sybline.util.ranges import join_ranges
 
 log = structlog.get_logger(__name__)
 
+POLL_S: Final = 0.02  # So that a busy member does not pay for idle routines in every tick.
 RETRY_S_MIN: Final = 0.25
 RETRY_S_MAX: Final = 60.0  # A round reads the damaged files. New findings and new connections end the pause early.
 CHECKPOINT_WAIT_S: Final = 60.0
@@ -55,15 +58,25 @@ class Repairs:
         self._checkpointing = checkpointing
         self.copies = PeerCopies(core, state, supports_repairs)
         self.scrubber = Scrubber(core, state, scrub_interval_s)
-        self._routines = Routine(core, self._run), Routine(core, self.scrubber.run)
+        self._routines = [Routine(core, each, self._wake) for each in (self._run, self.scrubber.run)]
+        self.due_s = -math.inf  # `step` has nothing to do before this time.
         self.completed = 0
         self.lost = LostData()
         self._unfilled = LostData()  # What the last round could not fetch, although a copy may exist.
 
-    def step(self) -> None:
+    def step(self, now_s: float) -> None:
         """Take the next step of the repair and of the scrub."""
+        self.due_s = now_s + POLL_S
         for routine in self._routines:
             routine.step()
+
+    def _wake(self) -> None:
+        self.due_s = -math.inf
+
+    def on_message(self, peer: int, message: RepairRequest | RepairReply) -> None:
+        """Handle a peer's message; a tick must follow."""
+        self.copies.on_message(peer, message)
+        self._wake()
 
     def _run(self) -> Steps[None]:
         damage, store, pause_s = self._journal.damage, self._journal.cold, RETRY_S_MIN

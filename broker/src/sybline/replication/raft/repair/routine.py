@@ -36,7 +36,9 @@ def next_turn() -> Steps[None]:
 class Routine:
     """Endless work on the generation in use. It starts over when that is replaced."""
 
-    def __init__(self, core: RaftCore, run: Callable[[], Steps[None]]) -> None:
+    def __init__(self, core: RaftCore, run: Callable[[], Steps[None]], wake: Callable[[], None]) -> None:
+        """`wake` is called when a job has ended, so that the next tick takes a step."""
+        self._wake = wake
         self._core = core
         self._run = run
         self._store, self._steps = core.journal.cold, run()
@@ -55,6 +57,7 @@ class Routine:
 
     def _end_job(self) -> None:
         self._is_working = False
+        self._wake()
 
 
 def wait(core: RaftCore, timeout_s: float, until: Callable[[], object] = lambda: False) -> Steps[bool]:
