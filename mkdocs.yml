@@ -108,6 +108,7 @@ nav:
       - operations/storage.md
       - operations/damaged-data.md
       - operations/replace-a-node.md
+      - operations/damaged-log.md
       - operations/quorum-loss.md
       - operations/backup.md
       - operations/disk-snapshots.md

@@ -33,6 +33,7 @@ def test_once_it_has_caught_up_a_member_stays_ready_while_it_applies_what_has_ju
             last_index=last,
             leader_commit=heard,
             unready_because=problem,
+            recovery_waits_for="",
         )
         machine = SimpleNamespace(is_bootstrapped=True)
         member = SimpleNamespace(status=lambda: status, machine=machine)

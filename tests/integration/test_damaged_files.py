@@ -77,7 +77,7 @@ async def test_a_flipped_bit_in_any_kind_of_file_is_refused_or_harms_nothing(sto
         middle = content_bytes(stored.origin / paths[0]) // 2
         damages[kind] = lambda directory, p=paths[0], at=middle: flip(directory / p, at)
     found = await outcomes(stored, damages)
-    assert {found[kind] for kind in ("IDENTITY", "CURRENT", "checkpoint-#", "log-#")} == {"refused"}
+    assert (found["IDENTITY"], found["CURRENT"], found["MEMBERS"]) == ("refused", "served", "served")
 
 
 async def test_a_missing_file_is_refused_or_made_again(stored: StoredMember) -> None:

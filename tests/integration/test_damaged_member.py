@@ -1,4 +1,4 @@
-"""A member whose disk is damaged or empty: on an empty disk it is a new member, and never the old one (C-7)."""
+"""A member with a damaged log recovers. On an empty disk it is a new member, and never the old one (C-7)."""
 
 import asyncio
 import shutil
@@ -23,13 +23,38 @@ async def publish(cluster: Cluster, at: int, bodies: list[bytes]) -> None:
         await client.publish_batch([(QUEUE, body) for body in bodies])
 
 
-def damage(member: Member) -> Path:
-    """Flip a bit in the middle of the member's log."""
-    log = max(member.data_dir.rglob("log-*"))
-    data = bytearray(log.read_bytes())
-    data[len(data.rstrip(b"\0")) // 2] ^= 1
-    log.write_bytes(data)
-    return log
+def damage(member: Member, body: bytes, *, truncates: bool = False) -> None:
+    """Flip a bit of a message in the member's log, or truncate the log there."""
+    with max(member.data_dir.glob("group-0/gen-*/log-*")).open("r+b") as file:
+        file.seek(file.read().index(body))
+        if truncates:
+            file.truncate()
+        else:
+            file.write(bytes([body[0] ^ 1]))
+
+
+async def test_members_that_are_all_damaged_in_different_records_recover_without_a_leader(tmp_path: Path) -> None:
+    bodies = [f"<message {number}>".encode() for number in range(8)]
+    with Cluster(tmp_path) as cluster:
+        await cluster.start_and_wait()
+        await publish(cluster, 1, bodies[:1])
+        await wait_for(
+            lambda: all("checkpoint_written" in cluster[n].log_text() for n in (1, 2, 3)), what="checkpoints"
+        )
+        for number, body in enumerate(bodies[1:]):  # A member that confirms a message has all earlier ones.
+            async with await logged_in(cluster[1 + number % 3].address) as client:
+                await client.publish_batch([(QUEUE, body)])
+        for number in (1, 2, 3):
+            await asyncio.to_thread(cluster[number].kill)
+            damage(cluster[number], bodies[number], truncates=number == 3)
+        cluster[1].start()
+        await wait_for(lambda: "has lost: [2, 3]" in cluster[1].log_text(), what="a line about whom it waits for")
+        cluster[2].start()
+        cluster[3].start()
+        for number in (1, 2, 3):
+            await cluster.wait_serving(number)
+        async with await logged_in(cluster[3].address) as client:
+            assert await client.drain(QUEUE) == bodies
 
 
 def become_new(member: Member) -> None:
@@ -39,19 +64,20 @@ def become_new(member: Member) -> None:
     del member.environment["RAFT_NODE_ID"]
 
 
-async def test_p2_a_damaged_member_is_refused_wiped_and_added_again_and_has_everything(tmp_path: Path) -> None:
+async def test_p2_a_member_without_its_vote_is_refused_wiped_and_added_again_and_has_everything(tmp_path: Path) -> None:
     bodies = [f"{number:03}".encode() for number in range(100)]
     with Cluster(tmp_path) as cluster:
         leader = await cluster.start_and_wait()
         broken, other = sorted({1, 2, 3} - {leader})
         await publish(cluster, leader, bodies)
         await asyncio.to_thread(cluster[broken].stop)
-        log = damage(cluster[broken])
+        vote = cluster[broken].data_dir / "group-0/VOTE"
+        vote.write_bytes(b"")
         cluster[broken].start()
         await wait_for(lambda: not cluster[broken].is_running, what="an end")
         refused = MemberEnded(cluster[broken].wait_stopped(), cluster[broken].log_text())
         assert refused.status == START_STATUS
-        require_clear(refused, str(log), "a damaged log")
+        require_clear(refused, str(vote), "a lost vote")
 
         server = cluster[leader].address
         before = await id_at(server, cluster[broken].peer_address)

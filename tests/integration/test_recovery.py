@@ -119,7 +119,7 @@ async def test_one_survivor_of_three_goes_on_and_the_others_can_never_come_back(
         cluster.kill_all()
         everybody = recover(*(str(member.data_dir) for member in cluster.members.values()))
         assert everybody.returncode == 0
-        assert "A majority is here, so nothing is lost" in everybody.stdout
+        assert "A majority is here, and has every committed entry" in everybody.stdout
 
         before = content(cluster[survivor].data_dir)
         seen = recover(data)

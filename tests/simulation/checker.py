@@ -12,7 +12,6 @@ from sybline import limits
 from sybline.replication.raft.messages import (
     Append,
     AppendReply,
-    HealthReport,
     PreVote,
     RaftMessage,
     RequestVote,
@@ -131,6 +130,14 @@ class Checker:
         self._leading.pop(member, None)
         self._knows.pop(member, None)
         self.still_committed()
+
+    def recovered(self, member: int) -> None:
+        """A damaged member votes freely again, so its disk must again have the committed entries that it had."""
+        self.totals["logs recovered"] += 1
+        disk = self.disks[member]
+        for index, term in disk.forget():
+            if self.committed.get(index) == term == self._committed_in[index] and not disk.holds(index, term):
+                raise Violation("recovered too soon", f"member {member} lacks entry {index} of term {term}")
 
     def gone(self, member: int) -> None:
         """A stopped member will never be back. What was on its disk still speaks for what it promised once."""
@@ -288,7 +295,7 @@ class Checker:
 
     def sends(self, member: int, peer: int, message: RaftMessage) -> None:
         """A power loss now must not break what a message says."""
-        if type(message) is HealthReport:
+        if not hasattr(message, "term"):
             return
         disk = self.disks[member]
         if type(message) is not PreVote:

@@ -68,6 +68,11 @@ class Configuration:
     last_power_loss_rate: float = 0.5  # The share of runs that end with a power loss of all members.
     ambush_rate: float = 0.0  # of the steps of each change of the membership
     install_crash_rate: float = 0.0  # of received snapshots: the member crashes in one of its next file operations
+    must_happen: tuple[str, ...] = ()  # Totals without which a run does not count. It goes on until it has them.
+
+    @property
+    def has_damage(self) -> bool:
+        return any(name.startswith("damage_") for name in self.faults)
 
 
 CONFIGURATIONS: dict[str, Configuration] = {
@@ -191,6 +196,37 @@ CONFIGURATIONS: dict[str, Configuration] = {
         gap_s=0.25,
         rate=20.0,
         bounds={"APPEND_ENTRIES_MAX": 8, "INSTALL_CHUNK_BYTES": 700},
+    ),
+    # Everything is in the log, as with large segments, so damaged members depend on each other's intact entries.
+    "damaged-logs": Configuration(
+        faults=("damage_at_rest", "damage_at_rest", "cut_off", "cut_off", "cut_off_leader", "power"),
+        gap_s=0.5,
+        rate=20.0,
+        checkpoint=FAR,
+        bounds={"APPEND_ENTRIES_MAX": 8},
+        must_happen=("logs recovered",),
+    ),
+    # Files are compacted before they are damaged, on stopped and on running members.
+    "damage": Configuration(
+        faults=("damage_at_rest", "damage_running", "damage_running", "cut_off", "cut_off_leader", "power"),
+        gap_s=0.5,
+        seconds=6.0,
+        rate=30.0,
+        options=TINY,
+        checkpoint=CheckpointDistance(entries=15),
+        bounds=SMALL_CHUNKS,
+        must_happen=("compactions", "installs", "repairs"),
+    ),
+    "damage-product-state": Configuration(
+        faults=("damage_at_rest", "damage_running", "damage_running", "cut_off", "power"),
+        gap_s=0.5,
+        seconds=4.0,
+        rate=12.0,
+        options=TINY,
+        checkpoint=CheckpointDistance(entries=20),
+        product_state=True,
+        bounds={**SMALL_CHUNKS, **SHORT_SUBSCRIPTIONS, "INSTALL_CHUNK_BYTES": 1_500},
+        must_happen=("compactions", "installs", "repairs"),
     ),
     "reads": Configuration(
         faults=("pause", "pause", "pause", "jump", "cut_off_leader", "deaf_leader"),

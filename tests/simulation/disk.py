@@ -365,6 +365,25 @@ class SimulatedDisk:
         node.live_length = node.durable_length = len(data)
         node.pending = []
 
+    def is_synced(self, path: Path) -> bool:
+        """Return whether a power loss would leave a file as it is."""
+        node = self._file(path)
+        return not node.pending and self._directory(path.parent).durable.get(path.name) is node
+
+    def damage(self, path: Path, data: bytes | None) -> Callable[[], None]:
+        """Replace the bytes of a synced file, or delete it. Return a function that undoes this."""
+        before, node, directory = self.peek(path), self._file(path), self._directory(path.parent)
+        if data is None:
+            del directory.live[path.name], directory.durable[path.name]
+        else:
+            self.poke(path, data)
+
+        def undo() -> None:
+            directory.live[path.name] = directory.durable[path.name] = node
+            self.poke(path, before)
+
+        return undo
+
     # ---- the Files protocol
 
     def create(self, path: Path) -> SimulatedFile:

@@ -59,6 +59,20 @@ class DurableView:
         self._replayed: list[tuple[Platter, int]] = []  # and how many records of it are in `_terms`
         self._terms: list[int] = []  # of the entries from `_first` on
         self._first = 1
+        self._known: dict[Platter, _Segment] = {}
+        self._remembered: set[tuple[int, int]] = set()
+        self._remembered_checkpoint = 0
+
+    def remember(self) -> None:
+        """Count what is durable now even after damage, because the member's vote floor must then stand in for it."""
+        self._refresh()
+        self._remembered.update(enumerate(self._terms, self._first))
+        self._remembered_checkpoint = max(self._remembered_checkpoint, self._checkpoint)
+
+    def forget(self) -> list[tuple[int, int]]:
+        """Count only the disk again, and return the entries that were remembered."""
+        remembered, self._remembered, self._remembered_checkpoint = sorted(self._remembered), set(), 0
+        return remembered
 
     # ------------------------------------------------------------------ questions
 
@@ -76,6 +90,8 @@ class DurableView:
     def holds(self, index: int, term: int) -> bool:
         """Return whether the entry is on the disk, in the log or within a checkpoint."""
         self._refresh()
+        if index <= self._remembered_checkpoint or (index, term) in self._remembered:
+            return True
         at = index - self._first
         if at < 0:
             return self._checkpoint >= self._first - 1
@@ -108,13 +124,13 @@ class DurableView:
             return
         generation = json.loads(current.read_at(0, current.size()))["generation"]
         path = self._group / generation_name(generation)
-        known = {segment.platter: segment for segment in self._segments}
         self._segments, self._checkpoint = [], 0
         for name, platter in self._disk.durable_files(path).items():
             if (index := parse_checkpoint_name(name)) is not None:
                 self._checkpoint = max(self._checkpoint, index)
             elif parse_segment_name(name) is not None:
-                segment = known.get(platter) or _Segment(platter, self._header(platter, path / name))
+                segment = self._known.get(platter) or _Segment(platter, self._header(platter, path / name))
+                self._known[platter] = segment
                 if self._segments and segment.header.sequence != self._segments[-1].header.sequence + 1:
                     self._segments = []  # those before are kept for their bodies, they are not the log
                 self._segments.append(segment)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, cast
 
 from tests.simulation.checker import Checker
+from tests.simulation.damage import Damage
 from tests.simulation.disk import UNLIMITED, SimulatedDisk
 from tests.simulation.events import Events
 from tests.simulation.host import Host
@@ -35,6 +36,7 @@ class Faults:
         self.is_over = False
         self._snapshots: dict[int, SimulatedDisk] = {}  # the latest one of each member's disk
         self._is_restored = False
+        self._damage = Damage(cluster.hosts, cluster.checker, rng)
 
     def happen(self, name: str) -> None:
         """Let a fault begin."""
@@ -189,6 +191,24 @@ class Faults:
             disk.capacity = UNLIMITED
 
         self._later(self._lasting_s(), heal)
+
+    def damage_at_rest(self) -> None:
+        """Stop some members, perhaps all, and damage files of each."""
+        hosts = list(self.cluster.hosts.values())
+        stopped = self._rng.sample(hosts, self._rng.randint(1, len(hosts)))
+        for host in stopped:
+            if self._rng.random() < 0.3:
+                host.stop()
+            host.crash(power=True)
+        for host in stopped * self._rng.choice((1, 1, 2)):
+            self._damage.strike(host)
+            if self._rng.random() < 0.15:  # during its recovery
+                host.disk.crash_at = host.disk.steps + self._rng.randint(1, 80)
+
+    def damage_running(self) -> None:
+        hosts = [host for host in self.cluster.hosts.values() if host.is_up]
+        for host in self._rng.sample(hosts, min(len(hosts), self._rng.randint(1, 3))):
+            self._damage.strike(host)
 
     def snapshot(self) -> None:
         """Copy one disk, as a volume snapshot does, once its member belongs to the cluster."""

@@ -28,8 +28,9 @@ from sybline.replication.raft.messages import BadFrame, RaftMessage, encode
 from sybline.replication.raft.node import CheckpointDistance
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
+from sybline.storage.checkpoints.checkpoint_store import LoadState
 from sybline.storage.identity import Identity
-from sybline.storage.journal import CorruptData, JournalOptions
+from sybline.storage.journal import CorruptData, JournalOptions, OnDamage
 from sybline.util.fail_stop import FailStopEdge
 from tests.simulation.application import Application, OpenEdge
 from tests.simulation.checker import Checker
@@ -43,6 +44,7 @@ from tests.simulation.watched import Hasty, WatchedJournal, WatchedNode
 ROOT = Path("/data")
 CLUSTER = "simulated"
 TURN_S = (0.00002, 0.0005)  # from what arrived to the turn that handles it
+SCRUB_INTERVAL_S = 1.0
 RESERVE_LOOK_S = 0.5
 START_S = (0.05, 0.4)  # from the end of a process to the next one
 
@@ -50,6 +52,14 @@ START_S = (0.05, 0.4)  # from the end of a process to the next one
 def address_of(member: int) -> str:
     """Return where a member's first machine is."""
     return f"machine-{member}:7000"
+
+
+def _is_damage_before_apply(error: Exception) -> bool:
+    """Return whether a member has stopped at a damaged entry that it has not applied. Its next start recovers."""
+    cause = error.__cause__
+    return isinstance(cause, CorruptData) and any(
+        each.name == "_apply" for each in traceback.extract_tb(cause.__traceback__)
+    )
 
 
 @dataclass(frozen=True)
@@ -67,6 +77,8 @@ class Manner:
     awaits_commits: bool  # callers at each member wait for what it applies
     sync_s: float  # that each sync takes on average; the loop waits for those of votes
     checks_health: bool
+    recovers: bool = False  # from damage. Otherwise a start must find none.
+    load_state: LoadState | None = None
 
 
 class Host:
@@ -122,7 +134,7 @@ class Host:
         self._may_stop = may_stop
         self.name = f"machine-{member}"
         self.address = address_of(member)
-        self._moves = 0
+        self._moves = self._rewrites = 0
 
     @property
     def is_up(self) -> bool:
@@ -178,9 +190,18 @@ class Host:
 
     def _open(self) -> None:
         manner = self._manner
+        if manner.recovers:
+            self._checker.disks[self.member].remember()
         try:
             journal = WatchedJournal.open(
-                ROOT, cluster_id=CLUSTER, member=self.member, first=self._first, files=self.disk, options=self._options
+                ROOT,
+                cluster_id=CLUSTER,
+                member=self.member,
+                first=self._first,
+                load_state=manner.load_state,
+                files=self.disk,
+                options=self._options,
+                on_damage=OnDamage.RECOVER if manner.recovers else OnDamage.REJECT,
             )
         except CorruptData as error:
             raise Violation("cannot start", f"member {self.member}: {error}") from error
@@ -202,6 +223,7 @@ class Host:
             file_thread=work,
             checkpoint=manner.checkpoint,
             supports_health=lambda _peer: manner.checks_health,
+            scrub_interval_s=SCRUB_INTERVAL_S if manner.recovers else limits.SCRUB_INTERVAL_S_DEFAULT,
             linger_s=manner.linger_s,
             awaits_commit=lambda: manner.awaits_commits,
             supports_incremental=lambda peer: (peer + self.life) % 4 != 0,  # the others stand for release 0.4.0
@@ -283,7 +305,8 @@ class Host:
             self._ended(power=False)
             self._start_later()
         except (FailStop, OSError) as error:
-            if self.disk.errors == self._errors_before and not self._may_stop:
+            may_stop = self._may_stop or (self._manner.recovers and _is_damage_before_apply(error))
+            if self.disk.errors == self._errors_before and not may_stop:
                 raise Violation("stopped itself", f"member {self.member}: {error}") from error
             self._checker.totals["stopped for the disk"] += 1
             self._ended(power=self._times.random() < 0.3)
@@ -346,9 +369,19 @@ class Host:
         node, application = self.running()
         now_s = self.clock.monotonic_s()
         application.begin_turn(now_s)
+        repairs = node.repairs.completed
         due_s = min(node.tick(), application.next_event_s - now_s)
+        self._count_upkeep(node, repairs)
         self._checker.memberships.check_view(self.member, node.configuration)
         self._set_timer(self.events.now_s + self._waited_s + max(0.0, due_s))
+
+    def _count_upkeep(self, node: WatchedNode, repairs_before: int) -> None:
+        totals, rewrites = self._checker.totals, self.journal.cold.rewrites
+        totals["repairs"] += node.repairs.completed - repairs_before
+        totals["compactions"] += max(0, rewrites - self._rewrites)
+        self._rewrites = rewrites
+        if self.journal.damage.count and not (totals["damaged files"] or self.disk.errors):
+            raise Violation("false alarm", f"member {self.member}: {self.journal.damage.files}")
 
     def _set_timer(self, at_s: float) -> None:
         if at_s >= self._timer_s - 0.0005:
@@ -444,13 +477,15 @@ class Host:
             self.journal.retry_reserve()
         self.later(RESERVE_LOOK_S, self._look_for_space)
 
-    def check_bodies(self, state: ReplicatedState) -> None:
-        """Require that every body the state needs can be read."""
+    def check_bodies(self, state: ReplicatedState, *, is_settled: bool = False) -> None:
+        """Require that every body the state needs can be read. After damage, that holds only once a run has settled."""
+        if self._manner.recovers and not is_settled:
+            return
         journal, per_entry = self.journal, limits.BATCH_MESSAGES_MAX
         live = state.live_bodies(0, (journal.last + 1) * per_entry, 1 << 30)
-        for position in live.positions:
-            index = position // per_entry
-            if (entry := journal.stored(index)) is None:
+        for position, count in zip(live.positions, live.counts, strict=True):
+            index, number = divmod(position, per_entry)
+            if (entry := journal.stored(index)) is None or state.lacking(entry.payload, [(number, count)]):
                 raise Violation("body lost", f"member {self.member}: entry {index}")
             if entry.term != self._checker.committed.get(index) and not self.has_abandoned_checkpoint:
                 raise Violation("wrong body", f"member {self.member}: entry {index} of term {entry.term}")

@@ -10,6 +10,8 @@ from sybline.replication.raft.elections import Elections
 from sybline.replication.raft.follower import Follower
 from sybline.replication.raft.health import DiskTimer, MemberHealth
 from sybline.replication.raft.leadership import Leadership
+from sybline.replication.raft.log_exchange import LogExchange
+from sybline.replication.raft.log_recovery import LogRecovery
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.node import RaftNode
 from sybline.replication.raft.replicator import Replicator
@@ -25,12 +27,17 @@ from sybline.storage.checkpoints import checkpoint
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
 from sybline.storage.checkpoints.page_files import PageFileWriter
 from sybline.storage.journal import Journal
+from sybline.storage.log import runs
 from sybline.storage.log.segment_writer import SegmentWriter
 from sybline.storage.log.segmented_log import SegmentedLog
+from sybline.storage.salvage import store
+from sybline.storage.salvage.startup import Startup
 from sybline.storage.vote import VoteFile
 from tests.simulation.mutation import Edit, Mutation, off
 
 BROKER = ("product-state",)
+DAMAGED_LOGS = ("damaged-logs",)
+LAST_WRITE = ("damaged last write",)
 CATCH_UP = ("catch-up",)
 MEMBERS = ("membership", "membership-power", "membership-partitions", "replacement", "grow-shrink")
 
@@ -96,6 +103,97 @@ MUTATIONS: tuple[Mutation, ...] = (
         "a failed sync ends the member",
         off(RaftCore, "_run_sync", 'raise FailStop(f"the log cannot be synced: {error}") from error'),
         ("disk-errors", "everything"),
+    ),
+    # --- damaged logs (ADR-0035)
+    Mutation(
+        "a damaged member votes only for logs that reach its floor",
+        off(Elections, "_is_complete", " and (asked.last_term, asked.last) >= self.floor", ""),
+        LAST_WRITE,
+    ),
+    Mutation(
+        "a damaged member does not campaign",
+        off(Elections, "may_campaign", "self.floor != NO_ENTRY", "False"),
+        LAST_WRITE,
+    ),
+    Mutation(
+        "a damaged member keeps its floor across a crash",
+        off(store.Salvage, "__init__", "self.floor = max(self.floor, EntryId(term, index))"),
+        LAST_WRITE,
+    ),
+    Mutation(
+        "a damaged end of the log may have had any entry of the term",
+        off(store, "floor_of", "remains.end is LogEnd.INTACT", "True"),
+        LAST_WRITE,
+    ),
+    Mutation(
+        "a damaged last write is not taken for a torn one",
+        off(Startup, "_check_last_write", "found is LastWrite.DAMAGED", "False"),
+        LAST_WRITE,
+    ),
+    Mutation(
+        "a damaged member hears all voters before it lowers its floor",
+        off(
+            LogRecovery,
+            "_lower_floor_if_all_reported",
+            "self._witnesses <= self.exchange.reports.keys()",
+            "self.exchange.reports",
+        ),
+        LAST_WRITE,
+    ),
+    Mutation(
+        "a damaged member lowers its floor when no voter has more",
+        off(LogRecovery, "step", "self._lower_floor_if_all_reported()"),
+        DAMAGED_LOGS,
+    ),
+    Mutation(
+        "a damaged member lowers its floor to the leader's log",
+        off(LogRecovery, "on_message", "message.leader_last != NO_ENTRY", "False"),
+        ("lost end under the same leader",),
+    ),
+    Mutation(
+        "a damaged member lifts its floor only with a durable log",
+        off(
+            LogRecovery,
+            "_approach_floor",
+            "(journal.term(journal.durable), journal.durable)",
+            "(journal.term(journal.last), journal.last)",
+        ),
+        DAMAGED_LOGS,
+    ),
+    Mutation(
+        "damaged members give up no committed entry",
+        off(LogRecovery, "_best_reported", "if lacks_committed or", "if"),
+        ("entry lost everywhere",),
+    ),
+    Mutation(
+        "damaged members wait if all have lost their ends",
+        off(LogRecovery, "_best_reported", "all(each.has_lost_end for each in reports)", "False"),
+        ("all logs truncated",),
+    ),
+    Mutation(
+        "damaged members serve their intact entries",
+        off(LogExchange, "_own_runs", ", *self._salvage.runs", ""),
+        DAMAGED_LOGS,
+    ),
+    Mutation(
+        "damaged logs join two terms only with proof",
+        off(
+            runs,
+            "best_log",
+            "for run in merged(runs):",
+            "for run in (each._replace(term_before=max(reached)) for each in merged(runs)):",
+        ),
+        ("replaced entry in the gap",),
+    ),
+    Mutation(
+        "a torn write that may be a damaged one delays the vote",
+        off(LogRecovery, "__init__", "salvage.has_torn_write", "False"),
+        ("torn last write",),
+    ),
+    Mutation(
+        "a torn write that may be a damaged one needs only a majority",
+        off(LogRecovery, "_approach_floor", "now_s >= self._floor_expires_s", "False"),
+        ("torn last write",),
     ),
     # --- demanded snapshots and state digests (ADR-0036)
     Mutation(

@@ -17,6 +17,7 @@ from tests.simulation.configurations import QUICK, SMALL
 from tests.simulation.disk import SimulatedDisk
 from tests.simulation.durable import DurableView
 from tests.simulation.host import CLUSTER, ROOT
+from tests.simulation.recovery_schedules import RECOVERY_SCHEDULES
 from tests.simulation.stage import Stage
 from tests.simulation.tags import TAG, Tags
 from tests.simulation.violation import Violation
@@ -371,6 +372,7 @@ def needed_voter_removed() -> None:
 
 
 SCHEDULES: dict[str, Callable[[], None]] = {
+    **RECOVERY_SCHEDULES,
     "pages durable": pages_durable,
     **hung_disks.SCHEDULES,
     "figure 8": figure_8,

@@ -12,6 +12,7 @@ from unittest import mock
 from sybline import limits
 from sybline.membership.configuration import NO_MEMBERS, MemberInfo, first_configuration
 from sybline.membership.configuration import Configuration as Members
+from sybline.replication.calls.machine_state import load_stored_state
 from sybline.replication.raft import node
 from sybline.replication.raft.member_changes import draw_cluster_uid
 from sybline.replication.raft.messages import Message, SnapshotChunk, decode
@@ -21,6 +22,7 @@ from tests.simulation.application import Application
 from tests.simulation.broker import BrokerClients, Workload
 from tests.simulation.checker import Checker
 from tests.simulation.configurations import CONFIGURATIONS, Configuration
+from tests.simulation.damage import is_repaired
 from tests.simulation.disk import UNLIMITED
 from tests.simulation.disk import Faults as DiskFaults
 from tests.simulation.events import Events
@@ -30,11 +32,12 @@ from tests.simulation.host import Host, Manner, address_of
 from tests.simulation.impostor import Unheard
 from tests.simulation.memberships import Memberships
 from tests.simulation.network import Frame, Habits, Network
-from tests.simulation.tags import TagClients
+from tests.simulation.tags import TagClients, Tags
 from tests.simulation.violation import Violation
 
 FIRST_FAULT_S = 0.8
 SETTLE_S = 20.0  # after the last fault: by then everybody agrees
+EXTENDED_S_MAX = 120.0
 LOOK_S = 0.2
 INSTALL_STEPS = 120  # about as many file operations as an installation takes
 CALM_S = 2.0  # several election time-outs
@@ -70,13 +73,19 @@ class Simulation:
             timing=configuration.timing,
             options=configuration.options,
             checkpoint=configuration.checkpoint,
-            threads=self._rng.random() < 0.7 or configuration.sync_s > 0 or configuration.checks_health,
+            # Without threads, the scrubber would take only one step with each heartbeat.
+            threads=self._rng.random() < 0.7
+            or configuration.has_damage
+            or configuration.sync_s > 0
+            or configuration.checks_health,
             checks_health=configuration.checks_health,
             hasty=self._is_hasty(),
             slow_sync_rate=configuration.slow_sync_rate,
             linger_s=self._rng.choice(GROUP_COMMIT_LINGER_S),
             sync_s=configuration.sync_s,
             quick_rate=0.0 if configuration.sync_s else self._rng.choice((0.0, 0.5, 1.0)),
+            recovers=configuration.has_damage,
+            load_state=load_stored_state if configuration.product_state else Tags(lambda *_: None).restore,
             awaits_commits=self._rng.random() < 0.5,
         )
         self._tags = 0
@@ -171,6 +180,7 @@ class Simulation:
         if self._configuration.faults:
             self.events.after(FIRST_FAULT_S, lambda: self._fault(end_s))
         self.events.run_until(end_s)
+        self._go_on_until_it_counts(end_s)
         self.heal()
         self._agree()
         self._leave_alone()
@@ -179,6 +189,15 @@ class Simulation:
                 host.crash(power=True)
             self._agree()
         self.administrator.check_answers()
+
+    def _go_on_until_it_counts(self, end_s: float) -> None:
+        while missing := [name for name in self._configuration.must_happen if not self.totals[name]]:
+            if end_s >= EXTENDED_S_MAX:
+                raise Violation("proves nothing", f"no {' and no '.join(missing)}: {self._describe()}")
+            end_s += 1.0
+            self.plan_client(end_s)
+            self._fault(end_s)
+            self.events.run_until(end_s)
 
     def plan_client(self, end_s: float) -> None:
         """Let clients ask for something again and again until a moment."""
@@ -198,6 +217,12 @@ class Simulation:
 
     def _fault(self, end_s: float) -> None:
         name = self._rng.choice(self._configuration.faults)
+        if (
+            name.startswith("damage_")
+            and "compactions" in self._configuration.must_happen
+            and not self.totals["compactions"]
+        ):
+            name = "cut_off"
         self.outcome.totals[f"fault {name}"] += 1
         self.faults.happen(name)
         at_s = self.events.now_s + self._rng.expovariate(1 / self._configuration.gap_s)
@@ -260,6 +285,8 @@ class Simulation:
             return False
         if len(nodes) > 1 and any(node.wants_snapshot for node in nodes):
             return False
+        if self._configuration.has_damage and not all(map(is_repaired, hosts)):
+            return False
         last = self.checker.last_committed
         if any((node.applied_index, node.commit_index) != (last, last) for node in nodes):
             return False
@@ -269,6 +296,7 @@ class Simulation:
             return False
         for host in hosts:
             host.running()[1].check_settled()
+            host.check_bodies(host.running()[0].state, is_settled=True)
         return True
 
     def _leave_alone(self) -> None:
@@ -296,6 +324,8 @@ class Simulation:
                     f"{node.role} of term {node.term}, leader {node.leader}, commit {node.commit_index}, "
                     f"applied {node.applied_index}, last {host.journal.last}, full {host.journal.is_full}, "
                     f"version {node.configuration.version} with voters {sorted(node.configuration.voters)}, "
+                    f"floor {tuple(node.elections.floor)}, "
+                    f"damaged {list(host.journal.damage.files)} {host.journal.damage.holes}, "
                     f"connected to {self.network.peers_of(host.member)}"
                     if node is not None
                     else "down"

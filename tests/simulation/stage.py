@@ -8,7 +8,7 @@ from sybline.membership.configuration import MemberChange, MemberInfo, first_con
 from sybline.replication.raft.messages import RaftMessage, decode, encode
 from sybline.replication.raft.node import CheckpointDistance
 from sybline.storage.identity import Identity
-from sybline.storage.journal import Journal
+from sybline.storage.journal import Journal, OnDamage
 from tests.simulation.checker import Checker
 from tests.simulation.configurations import FAR, QUICK, SMALL, TINY
 from tests.simulation.disk import SimulatedDisk
@@ -45,11 +45,14 @@ class _Silent:
 class Stage:
     """Five members without pre-vote, and the messages between them."""
 
-    def __init__(self, *, forgetful: tuple[int, ...] = (), voters: tuple[int, ...] = MEMBERS) -> None:
+    def __init__(
+        self, *, forgetful: tuple[int, ...] = (), voters: tuple[int, ...] = MEMBERS, recovers: bool = False
+    ) -> None:
         """`forgetful`: members that write checkpoints and drop their log; images are verified when told to.
 
         `voters`: of the first configuration; all others are learners in it.
         """
+        self._on_damage = OnDamage.RECOVER if recovers else OnDamage.REJECT
         self._forgetful = forgetful
         self._background: dict[int, list[tuple[Action, Action]]] = {member: [] for member in MEMBERS}
         self.clock = HostClock(Events())
@@ -76,6 +79,7 @@ class Stage:
             first=self.first,
             files=disk,
             options=TINY if member in self._forgetful else SMALL,
+            on_damage=self._on_damage,
         )
         assert isinstance(journal, WatchedJournal)
         journal.watch(self.checker, member)

@@ -14,6 +14,7 @@ from tests.simulation.simulation import simulate
 pytestmark = pytest.mark.simulation
 ROOT = Path(__file__).resolve().parents[2]
 SEEDS = (range(1), pytest.param(range(1, 14), marks=pytest.mark.slow))  # of each configuration
+DAMAGE_SEEDS_MAX = 4  # These runs go on until files were compacted and repaired, so they take longer.
 SHARE = 1 / 2  # of a configuration's time under faults: more runs find more than longer ones
 REGRESSIONS = Path(__file__).parent / "regressions/seeds.txt"
 FINGERPRINTS = """
@@ -39,7 +40,7 @@ def must_pass(name: str, seed: int, seconds: float | None = None) -> None:
 @pytest.mark.parametrize("name", CONFIGURATIONS)
 def test_no_invariant_breaks(name: str, seeds: range) -> None:
     seconds = round(CONFIGURATIONS[name].seconds * SHARE, 1)
-    for seed in seeds:
+    for seed in seeds[:DAMAGE_SEEDS_MAX] if CONFIGURATIONS[name].has_damage else seeds:
         must_pass(name, seed, seconds)
 
 

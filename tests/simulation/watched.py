@@ -30,6 +30,11 @@ class WatchedJournal(Journal):
             self.checker.appended(self.member, entries, term_before)
             self.checker.step("appended", self.member, last, self.last)
 
+    def lift_vote_floor(self) -> None:
+        super().lift_vote_floor()
+        if self.checker is not None:
+            self.checker.recovered(self.member)
+
     def end_sync(self, batch: SyncBatch) -> None:
         durable = self.durable
         super().end_sync(batch)

@@ -94,7 +94,7 @@ def test_a_majority_is_to_be_started(tmp_path: Path, capsys: pytest.CaptureFixtu
     directories = [store(tmp_path / str(n), n, entries=10 + n) for n in (1, 2, 3)]
     assert main(["recover", *directories]) == 0
     shown = capsys.readouterr().out
-    assert "A majority is here, so nothing is lost: start these members" in shown
+    assert "A majority is here, and has every committed entry: start these members" in shown
     assert not COMMAND_LINE.findall(shown)
 
 

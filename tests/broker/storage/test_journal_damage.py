@@ -322,11 +322,11 @@ def test_a_newer_format_of_any_file_is_refused_by_name() -> None:
     def fix_slot(data: bytearray) -> None:
         data[70:74] = crc32(data[:70]).to_bytes(4, "little")
 
-    def nothing(data: bytearray) -> None:
-        """The version of a checkpoint is checked before its checksum."""
+    def fix_root(data: bytearray) -> None:
+        data[8:12] = crc32(data[12:]).to_bytes(4, "little")
 
     checkpoint = GENERATION / "checkpoint-00000000000000000004"
-    for path, at, fix in [(FIRST, 8, fix_segment), (GROUP / "VOTE", 8, fix_slot), (checkpoint, 12, nothing)]:
+    for path, at, fix in [(FIRST, 8, fix_segment), (GROUP / "VOTE", 8, fix_slot), (checkpoint, 12, fix_root)]:
         changed = newer_version(disk.peek(path), at, fix)
         with pytest.raises(CorruptData, match="format version 99, this program knows 1"):
             journal_on(restored(disk, path, changed), options=ONE_SEGMENT)

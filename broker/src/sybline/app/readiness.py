@@ -10,6 +10,8 @@ def why_not_ready(member: Member) -> str:
     status = member.status()
     if status.removed:
         return f"{REMOVED}: stop it, its data is needed no more"
+    if status.recovery_waits_for:
+        return f"recovering from a damaged log or checkpoint; waiting for {status.recovery_waits_for}"
     if not status.configuration_version and not status.is_voter:
         return "not a member of a cluster yet: add it with `sybline members add`"
     if status.unready_because:

@@ -70,6 +70,7 @@ class ReplicationStatus:
     leader_commit: int = 0  # the highest index that it knows to be committed; its own log may end before it
     problems: tuple[str, ...] = ()  # why it is unhealthy; values of `HealthProblem`
     unready_because: str = ""  # those of them that should keep clients away, in words
+    recovery_waits_for: str = ""  # What it needs next, while it recovers from a damaged log or checkpoint.
 
 
 class MemberView(Struct, frozen=True):

@@ -16,7 +16,7 @@ from sybline.clock import Clock
 from sybline.errors import NoLeader, Unreachable
 from sybline.membership.configuration import NO_MEMBERS, Configuration, MemberChange, MemberInfo, first_configuration
 from sybline.replication.backup_source import open_backup_snapshot
-from sybline.replication.calls.machine_state import check_stored_state
+from sybline.replication.calls.machine_state import check_stored_state, load_stored_state
 from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.engine import Engine, MemberSettings
 from sybline.replication.interface import (
@@ -38,7 +38,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.versions import needed_by
 from sybline.storage.data_directory import is_initialised
-from sybline.storage.journal import COMMAND, Entry, Journal
+from sybline.storage.journal import COMMAND, Entry, Journal, OnDamage
 from sybline.util.fail_stop import Die, FailStopEdge, end_process
 
 __all__ = ["Member", "MemberSettings"]
@@ -109,7 +109,9 @@ class Member(ReplicatedLog):
             member=member,
             first=first,
             check_state=check_stored_state,
+            load_state=load_stored_state,
             options=settings.journal,
+            on_damage=OnDamage.RECOVER,
         )
         identity = journal.identity
         log.info(
@@ -329,6 +331,7 @@ class Member(ReplicatedLog):
             leader_commit=node.follower.leader_commit,
             problems=node.health.report_of(node.member).problems,
             unready_because=node.health.unready_because,
+            recovery_waits_for=node.recovery.waits_for if node.recovery.is_recovering else "",
         )
 
     def voters_awaited(self) -> int:

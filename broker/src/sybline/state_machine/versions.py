@@ -87,6 +87,7 @@ REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending ses
 LOST_MESSAGES: Final = 6  # Messages without any good copy can be discarded (ADR-0034).
 REPAIRS: Final = 6  # A member that announces this version sends its copies to a damaged peer (ADR-0034).
 MONOTONIC_PERMISSIONS: Final = 6  # Adding a deny or removing a grant never allows more.
+LOG_REPORTS: Final = 6  # Peers exchange entries without a leader, to recover damaged logs (ADR-0035).
 INTEGRITY_CHECKS: Final = 6  # Peers understand checksums of entries, state digests and `SnapshotDemand` (ADR-0036).
 HEALTH_REPORTS: Final = 6  # A member that announces this version understands a `HealthReport`.
 

@@ -4,12 +4,13 @@
     <dir>/LOCK                  locked while a process uses the directory
     <dir>/group-0/VOTE          term, vote and cluster
     <dir>/group-0/MEMBERS       the first configuration; written once
+    <dir>/group-0/PEERS         a copy of the newest committed configuration, for a start with a damaged log
     <dir>/group-0/CURRENT       names the generation in use and its newest segment; replaced by rename
     <dir>/group-0/NEXT          becomes CURRENT when the reserve becomes a segment
     <dir>/group-0/gen-0000000001/   log segments, cold files and the checkpoint
 
-A directory is initialised only if it has no IDENTITY, no group and no files of another program. A directory that is
-damaged or incomplete prevents the start: nothing here replaces what is missing.
+A directory is initialised only if it has no IDENTITY, no group and no files of another program. Nothing here replaces
+what is damaged or missing; `salvage/` does that.
 """
 
 import contextlib
@@ -18,11 +19,11 @@ from pathlib import Path
 
 import msgspec
 
-from sybline.membership.configuration import Configuration
+from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
-from sybline.storage.checkpoints.checkpoint_store import stale_files
+from sybline.storage.checkpoints.checkpoint_store import LoadState, stale_files
 from sybline.storage.errors import CorruptData
-from sybline.storage.files import File, Files, Lock, load_fields, remove_tree, save_fields
+from sybline.storage.files import NO_SPACE, File, Files, Lock, load_fields, number_in, remove_tree, save_fields
 from sybline.storage.generation import Recovered, list_generation, recover_generation
 from sybline.storage.identity import (
     ExpectedOwner,
@@ -114,6 +115,11 @@ class DataDirectory:
         """Return the directory of a generation."""
         return self.group / generation_name(number)
 
+    def generation_numbers(self) -> list[int]:
+        """Return the numbers of all generations, including leftovers."""
+        numbers = (number_in(name, GENERATION_PREFIX, generation_name) for name in self.files.names(self.group))
+        return [number for number in numbers if number is not None]
+
     def close(self) -> None:
         """Release the lock."""
         self._lock.close()
@@ -124,7 +130,29 @@ class DataDirectory:
         Raises:
             CorruptData: the file is damaged.
         """
-        path = self.group / "MEMBERS"
+        return self._load_configuration(self.group / "MEMBERS")
+
+    def save_first_configuration(self, configuration: Configuration) -> None:
+        """Replace a damaged `MEMBERS`."""
+        _save_configuration(self.files, self.group / "MEMBERS", configuration)
+
+    def load_peers(self) -> Configuration:
+        """Return what `save_peers` has stored, or no members if that copy is missing or damaged."""
+        try:
+            return self._load_configuration(self.group / "PEERS")
+        except CorruptData:
+            return NO_MEMBERS
+
+    def save_peers(self, configuration: Configuration) -> None:
+        """Store a copy of a committed configuration, unless a newer one is stored or the disk is full. Any thread."""
+        try:
+            if configuration.version > self.load_peers().version:
+                _save_configuration(self.files, self.group / "PEERS", configuration)
+        except OSError as error:
+            if error.errno not in NO_SPACE:
+                raise
+
+    def _load_configuration(self, path: Path) -> Configuration:
         text = load_fields(self.files, path).get("configuration")
         try:
             return msgspec.json.decode(str(text), type=Configuration)
@@ -137,13 +165,22 @@ class DataDirectory:
         Raises:
             CorruptData: the file is damaged, or the generation is missing.
         """
-        path = self.group / "CURRENT"
+        current = self.read_current()
+        if not self.files.exists(self.generation(current.generation)):
+            raise CorruptData(self.generation(current.generation), 0, "the generation in use is missing")
+        return current
+
+    def read_current(self, name: str = "CURRENT") -> Current:
+        """Return the content of `CURRENT` or `NEXT`.
+
+        Raises:
+            CorruptData: the file is missing or damaged.
+        """
+        path = self.group / name
         fields = load_fields(self.files, path)
         generation, last_segment = fields.get("generation"), fields.get("last_segment")
         if not isinstance(generation, int) or not isinstance(last_segment, int):
             raise CorruptData(path, 0, "it names no generation or no segment")
-        if not self.files.exists(self.generation(generation)):
-            raise CorruptData(self.generation(generation), 0, "the generation in use is missing")
         return Current(generation, last_segment)
 
     def save_current(self, current: Current) -> None:
@@ -186,9 +223,8 @@ class DataDirectory:
         self._check_complete()
 
     def _check_complete(self) -> None:
-        for name in ("VOTE", "MEMBERS", "CURRENT"):
-            if not self.files.exists(self.group / name):
-                raise CorruptData(self.group / name, 0, "the file is missing")
+        if not self.files.exists(self.vote_path):
+            raise CorruptData(self.vote_path, 0, "the file is missing")
 
     def _reject_foreign_files(self, unfinished: str) -> None:
         """Reject a directory with files of another program, such as those of the server that Sybline replaces."""
@@ -232,13 +268,8 @@ def create_group_files(
 ) -> None:
     """Write VOTE, MEMBERS and CURRENT of a member that has never voted."""
     VoteFile.create(files, group / "VOTE", identity, first.cluster_uid, term)
-    save_first_configuration(files, group, first)
+    _save_configuration(files, group / "MEMBERS", first)
     _save_current(files, group / "CURRENT", current)
-
-
-def save_first_configuration(files: Files, group: Path, first: Configuration) -> None:
-    """Write MEMBERS, as JSON so that people can read it."""
-    save_fields(files, group / "MEMBERS", {"configuration": msgspec.json.encode(first).decode()})
 
 
 def is_initialised(root: Path) -> bool:
@@ -263,6 +294,12 @@ def make_durably(files: Files, path: Path) -> None:
         files.sync_directory(path.parent)
 
 
+def _save_configuration(files: Files, path: Path, configuration: Configuration) -> None:
+    save_fields(
+        files, path, {"configuration": msgspec.json.encode(configuration).decode()}
+    )  # so that people can read it
+
+
 def _save_current(files: Files, path: Path, current: Current) -> None:
     fields = {"generation": current.generation, "last_segment": current.last_segment}
     save_fields(files, path, fields)
@@ -278,7 +315,7 @@ class Contents:
     first: Configuration  # effective until the log or a checkpoint has a configuration
 
 
-def verify_contents(place: DataDirectory) -> Contents:
+def verify_contents(place: DataDirectory, load_state: LoadState | None = None) -> Contents:
     """Verify everything that a start needs, and that the files fit together.
 
     Raises:
@@ -287,12 +324,18 @@ def verify_contents(place: DataDirectory) -> Contents:
     """
     current = place.load_current()
     path = place.generation(current.generation)
-    recovered = recover_generation(place.files, path, place.identity.file_owner, last_segment=current.last_segment)
+    recovered = recover_generation(
+        place.files, path, place.identity.file_owner, last_segment=current.last_segment, load_state=load_state
+    )
     vote = load_vote(place.files, place.vote_path, place.identity)
-    last_term = recovered.terms.term(recovered.terms.last)
+    check_vote(place, vote, recovered.terms.term(recovered.terms.last))
+    return Contents(vote, current, recovered, place.load_first_configuration())
+
+
+def check_vote(place: DataDirectory, vote: TermAndVote, last_term: int) -> None:
+    """Raise CorruptData if the log shows that the member has forgotten a term."""
     if last_term > vote.term:
         raise CorruptData(place.vote_path, 0, f"term {vote.term} is older than the log's last, {last_term}")
-    return Contents(vote, current, recovered, place.load_first_configuration())
 
 
 def load_state_root(place: DataDirectory, contents: Contents) -> bytes:

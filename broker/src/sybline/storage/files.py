@@ -310,8 +310,10 @@ def load_fields(files: ReadableFiles, path: Path) -> dict[str, int | str]:
     """Return the fields that `save_fields` wrote.
 
     Raises:
-        CorruptData: the file is damaged, or has a newer format.
+        CorruptData: the file is missing or damaged, or has a newer format.
     """
+    if not files.exists(path):
+        raise CorruptData(path, 0, "the file is missing")
     with contextlib.closing(files.open(path)) as file:
         data = file.read_at(0, SMALL_FILE_BYTES_MAX)
     try:

@@ -8,12 +8,17 @@ checkpoint does not need may exist or not, because removed names may come back a
 
 import contextlib
 from array import array
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
 from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, CheckpointInfo
-from sybline.storage.checkpoints.checkpoint_store import is_checkpoint_file, newest_checkpoint
+from sybline.storage.checkpoints.checkpoint_store import (
+    LoadState,
+    is_checkpoint_file,
+    usable_checkpoint,
+)
 from sybline.storage.cold.cold_file import (
     SIDECAR_SUFFIX,
     ColdFile,
@@ -25,7 +30,7 @@ from sybline.storage.cold.cold_file import (
     verify_records,
 )
 from sybline.storage.cold.opening import choose_cold, cut_replaced, open_cold, open_tier
-from sybline.storage.errors import CorruptData
+from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import LogIndex, TermRuns
@@ -39,6 +44,9 @@ from sybline.storage.log.segment import (
     parse_segment_name,
     segment_name,
 )
+
+# An empty file while the log is being recovered. Release 0.5.0, which would ignore the vote floor, rejects it.
+RECOVERING_NAME = "RECOVERING"
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,8 +91,20 @@ def list_generation(files: ReadableFiles, path: Path) -> GenerationNames:
     Raises:
         CorruptData: there is an unknown file, or no segment.
     """
+    names = sort_names(path, files.names(path))
+    if not names.segments:
+        raise CorruptData(path, 0, "there is no log segment in the directory")
+    return names
+
+
+def sort_names(path: Path, names: Iterable[str]) -> GenerationNames:
+    """Return the names in the directory `path` by kind.
+
+    Raises:
+        ForeignData: there is an unknown file.
+    """
     segments, checkpoints, leftovers, cold, sidecars = [], [], [], [], []
-    for name in files.names(path):
+    for name in names:
         if (sequence := parse_segment_name(name)) is not None:
             segments.append(sequence)
         elif is_checkpoint_file(name):
@@ -95,26 +115,30 @@ def list_generation(files: ReadableFiles, path: Path) -> GenerationNames:
             sidecars.append(owner)
         elif name == RESERVE_NAME or name.endswith(".tmp"):
             leftovers.append(name)
-        else:
-            raise CorruptData(path / name, 0, "a foreign file in the log's directory", "Move it away.")
-    if not segments:
-        raise CorruptData(path, 0, "there is no log segment in the directory")
+        elif name != RECOVERING_NAME:
+            raise ForeignData(path / name, 0, "a foreign file in the log's directory", "Move it away.")
     return GenerationNames(sorted(segments), checkpoints, cold, sidecars, leftovers)
 
 
 def recover_generation(
-    files: ReadableFiles, path: Path, owner: FileOwner, *, last_segment: int, complete: bool = False
+    files: ReadableFiles,
+    path: Path,
+    owner: FileOwner,
+    *,
+    last_segment: int,
+    complete: bool = False,
+    load_state: LoadState | None = None,
 ) -> Recovered:
     """Verify a generation and return where everything is.
 
     `last_segment` is the newest segment that is known to exist. `complete` is set for a received snapshot, in which a
-    torn write is corruption and the last segment has no reserved space.
+    torn write is corruption and the last segment has no reserved space. For `load_state`, see `usable_checkpoint`.
 
     Raises:
         CorruptData: a file is damaged, missing or unknown.
     """
     names = list_generation(files, path)
-    checkpoint = newest_checkpoint(files, path, owner, names.checkpoints)
+    checkpoint, pages = usable_checkpoint(files, path, owner, names.checkpoints, load_state)
     log, older = _divide(path, names, checkpoint)
     if log[-1] < last_segment:
         raise CorruptData(path, 0, f"segment {last_segment} is missing, the last one is {log[-1]}")
@@ -129,7 +153,7 @@ def recover_generation(
     cut_replaced(cold, recovered.index.first)
     stale = [str(name) for name in older if name not in chosen]
     stale += [f"{name}{SIDECAR_SUFFIX}" for name in names.sidecars if name not in chosen]
-    return replace(recovered, cold=tuple(cold), stale=tuple(stale), damage=(*missing, *damage))
+    return replace(recovered, cold=tuple(cold), stale=tuple(stale), damage=(*pages, *missing, *damage))
 
 
 def _divide(path: Path, names: GenerationNames, checkpoint: CheckpointInfo) -> tuple[list[int], list[ColdName]]:
@@ -202,7 +226,7 @@ def _check_together(path: Path, recovered: Recovered) -> None:
     """Check that checkpoint and log fit together and lead to the last entry without a gap."""
     checkpoint, first = recovered.checkpoint, recovered.index.first
     last = recovered.terms.last
-    if checkpoint.index < first and (checkpoint.index, first) != (0, 1):
+    if checkpoint.index < first - 1:
         raise CorruptData(
             path,
             0,

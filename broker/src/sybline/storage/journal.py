@@ -16,7 +16,7 @@ from pathlib import Path
 
 from sybline.membership.configuration import NO_MEMBERS, Configuration
 from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
-from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, CheckpointStore
+from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, CheckpointStore, LoadState
 from sybline.storage.cold.cold_file import ColdFile
 from sybline.storage.cold.cold_store import ColdStore, HasLive, Leftovers, TierPlan
 from sybline.storage.damage import Damage
@@ -26,8 +26,6 @@ from sybline.storage.data_directory import (
     DataDirectory,
     load_state_root,
     prepare_for_writing,
-    save_first_configuration,
-    verify_contents,
 )
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse, LogRangeError
 from sybline.storage.files import File, Files, RealFiles
@@ -38,6 +36,8 @@ from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
 from sybline.storage.log.segment_reader import Span, read_through, span_of
 from sybline.storage.log.segmented_log import JournalOptions, SegmentedLog, SyncBatch
+from sybline.storage.salvage.startup import OnDamage, Startup
+from sybline.storage.salvage.store import Salvage
 from sybline.storage.snapshot import Snapshot, Verified, describe_snapshot
 from sybline.storage.state_evidence import StateEvidence
 from sybline.storage.vote import TermAndVote, VoteFile
@@ -55,6 +55,7 @@ __all__ = [
     "Journal",
     "JournalOptions",
     "LogRangeError",
+    "OnDamage",
     "Snapshot",
     "SyncBatch",
 ]
@@ -68,12 +69,20 @@ class Journal(SegmentedLog):
     """The log of one member; open it with `Journal.open`. Indexes begin at 1."""
 
     def __init__(
-        self, directory: DataDirectory, vote: VoteFile, contents: Contents, tail: File, options: JournalOptions
+        self,
+        directory: DataDirectory,
+        vote: VoteFile,
+        contents: Contents,
+        tail: File,
+        options: JournalOptions,
+        *,
+        salvage: Salvage,
     ) -> None:
         """Take over the verified contents of a directory. Callers use `Journal.open`."""
         recovered = contents.recovered
         self._directory = directory
         self._vote = vote
+        self.salvage = salvage
         self._generation = contents.current.generation
         self._newest_generation = self._generation  # the newest one that was begun; its name is never used again
         self._leftovers = Leftovers(directory.files)
@@ -106,7 +115,7 @@ class Journal(SegmentedLog):
     # ------------------------------------------------------------------ opening and closing
 
     @classmethod
-    def open(
+    def open(  # noqa: PLR0913 - the owner, the state and the disk
         cls,
         directory: Path | str,
         *,
@@ -114,8 +123,10 @@ class Journal(SegmentedLog):
         member: int | None,
         first: Configuration = NO_MEMBERS,
         check_state: Callable[[bytes], None] = lambda _root: None,
+        load_state: LoadState | None = None,
         files: Files | None = None,
         options: JournalOptions | None = None,
+        on_damage: OnDamage = OnDamage.REJECT,
     ) -> "Journal":
         """Open a member's data directory and verify all of it. An empty directory is initialised.
 
@@ -124,6 +135,9 @@ class Journal(SegmentedLog):
 
         `check_state` gets the root of the state in the newest checkpoint before anything changes on disk. It raises an
         error if this version cannot read the state.
+
+        `on_damage` may allow to set a damaged log or checkpoint aside in `salvage`, from which a Raft node recovers.
+        A checkpoint with damaged pages stays in use if `load_state` does not need them.
 
         Raises:
             CorruptData: the directory is damaged, incomplete, or belongs to another member. It never starts empty
@@ -139,12 +153,22 @@ class Journal(SegmentedLog):
             # First: `verify_contents` must compare the log with a vote that is definitely durable.
             vote = VoteFile.open(place.files, place.vote_path, place.identity)
             undo.callback(vote.close)
-            contents = verify_contents(place)
+            salvage = Salvage(place)
+            startup = Startup(
+                place,
+                salvage,
+                vote.vote,
+                check_state=check_state,
+                load_state=load_state,
+                segment_bytes=options.segment_bytes,
+                on_damage=on_damage,
+            )
+            contents = startup.verify_or_rebuild()
             if contents.recovered.checkpoint.index:
                 check_state(load_state_root(place, contents))
             tail = prepare_for_writing(place, contents)
             undo.callback(tail.close)
-            journal = cls(place, vote, contents, tail, options)
+            journal = cls(place, vote, contents, tail, options, salvage=salvage)
             undo.pop_all()
         return journal
 
@@ -221,6 +245,17 @@ class Journal(SegmentedLog):
             saved = True
         finally:
             self._failed = self._failed or not saved
+
+    def lift_vote_floor(self) -> None:
+        """Store durably that the log is recovered."""
+        with self.limit_sync():
+            self.salvage.lift_floor(self._path)
+
+    def release_salvage(self) -> None:
+        """Have the damaged generations removed."""
+        with self.limit_sync():
+            for path in self.salvage.release():
+                self._leftovers.add(path)
 
     # ------------------------------------------------------------------ properties
 
@@ -355,7 +390,7 @@ class Journal(SegmentedLog):
         place, files = self._directory, self._files
         return {
             place.root / "IDENTITY": lambda: save_identity(files, place.root / "IDENTITY", place.identity),
-            place.group / "MEMBERS": lambda: save_first_configuration(files, place.group, self.first_configuration),
+            place.group / "MEMBERS": lambda: place.save_first_configuration(self.first_configuration),
             place.group / "CURRENT": self._rewrite_current,
             place.vote_path: lambda: self._vote.rewrite(files),
         }

@@ -27,6 +27,7 @@ from sybline.replication.recovery.inspection import Survivor, inspect, read_surv
 from sybline.storage.errors import CorruptData
 from sybline.storage.identity import Identity
 from sybline.storage.journal import COMMAND, CONFIGURATION, DirectoryInUse, Entry, Journal, JournalOptions
+from sybline.storage.log.runs import EntryRun
 from tests.simulation.disk import Crashed, SimulatedDisk
 
 CLUSTER = "shop"
@@ -96,6 +97,7 @@ def test_a_survey_reports_term_log_cluster_and_configuration(disk: Disk) -> None
         last_term=4,
         checkpoint_index=0,
         configuration=FORMED,
+        runs=(EntryRun(1, 1, 1, term_before=0), EntryRun(4, 2, 9, term_before=1)),
     )
 
 

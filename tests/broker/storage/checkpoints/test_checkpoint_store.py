@@ -213,7 +213,7 @@ def test_files_of_another_cluster_or_a_newer_format_are_refused() -> None:
     data = bytearray(member.disk.peek(ROOT / name))
     data[8] = 9
     member.disk.poke(ROOT / name, bytes(data))
-    with pytest.raises(CorruptData, match=r"format version 9, this program knows 1.*newer one"):
+    with pytest.raises(CorruptData, match="format version 9, this program knows 1"):
         newest_checkpoint(member.disk, ROOT, OWNER, member.disk.names(ROOT))
 
 

@@ -22,7 +22,8 @@ examples:
   sybline recover /data/member-1 --make-sole-voter /data/member-1 --i-accept-data-loss TOKEN
 
 The members must be stopped. Nothing is changed without --make-sole-voter. If a majority can still be started, start it
-instead: then nothing is lost. Read docs/operations/without-kubernetes.md first, and back up the directory.
+instead. The command also skips damaged log entries of which no member has a good copy.
+Read docs/operations/without-kubernetes.md first, and back up the directory.
 """
 
 
@@ -83,7 +84,8 @@ def run(arguments: argparse.Namespace) -> int:
             survivor = survivors[arguments.directories.index(chosen)]
             check_choice(outlook, survivor, arguments.i_accept_data_loss)
             _check_owner(chosen)
-            print(_describe_end(survivor, make_sole_voter(files, survivor)))
+            others = [each for each in survivors if each is not survivor]
+            print(_describe_end(survivor, make_sole_voter(files, survivor, others=others)))
     except BrokenPipeError:  # `main` handles it
         raise
     except (CorruptData, DirectoryInUse, RecoveryRefused, OSError) as error:
@@ -122,10 +124,46 @@ def _describe(outlook: "Outlook") -> str:
         f"voters in the latest configuration: {outlook.voters}, the quorum is {outlook.quorum}, "
         f"here: {outlook.voters_here}"
     )
-    if outlook.voters_here >= outlook.quorum:
-        lines.append("A majority is here, so nothing is lost: start these members, do not recover.")
+    if outlook.can_start:
+        lines.append("A majority is here, and has every committed entry: start these members, do not recover.")
+        lines.append("They repair damaged files by themselves. Message bodies in cold files were not checked.")
         return "\n".join(lines)
     lines += [
+        *(_describe_damage(outlook) if outlook.is_damaged else _describe_longest(best)),
+        "- the cluster gets a new UID: no other old member can ever join again.",
+        "",
+        "If no other copy can be brought back, and the directory is backed up:"
+        if outlook.is_damaged
+        else "If the missing members are permanently lost, and the directory is backed up:",
+        f"  sybline recover {' '.join(str(each.directory) for each in outlook.survivors)} "
+        f"--make-sole-voter {best.directory} --i-accept-data-loss {consent_token(best)}",
+    ]
+    return "\n".join(lines)
+
+
+def _describe_damage(outlook: "Outlook") -> list[str]:
+    joined = outlook.joined
+    lines = [
+        "",
+        f"If member {outlook.best.member} becomes the only member, with the intact entries of all directories:",
+    ]
+    if gaps := [gap for gap in joined.gaps if gap.first <= gap.last]:
+        spans = ", ".join(f"{gap.first:,}" + (f" to {gap.last:,}" if gap.last > gap.first else "") for gap in gaps)
+        lines += [
+            f"- these entries have no good copy, and are lost: {spans}. Each may have held publishes, acks or changes "
+            "of queues, users and permissions.",
+            "- later entries are applied without them: stream offsets may shift, acked messages may come back, and "
+            "whatever depended on a lost entry may have another result.",
+        ]
+    return [
+        *lines,
+        f"- whatever was acknowledged after entry {joined.runs[-1].last:,} is lost. The data here does not show "
+        "whether there is any. All entries up to there count as committed.",
+    ]
+
+
+def _describe_longest(best: "Survivor") -> list[str]:
+    return [
         f"The longest log is that of member {best.member}: it ends at entry {best.last_index:,} of term "
         f"{best.last_term}.",
         "",
@@ -136,13 +174,7 @@ def _describe(outlook: "Outlook") -> str:
         "were never acknowledged; the entries before them were certainly committed."
         if best.checkpoint_index < best.last_index
         else f"- all entries up to {best.last_index:,} were certainly committed, and stay.",
-        "- the cluster gets a new UID: no other old member can ever join again.",
-        "",
-        "If the missing members are permanently lost, and the directory is backed up:",
-        f"  sybline recover {' '.join(str(each.directory) for each in outlook.survivors)} "
-        f"--make-sole-voter {best.directory} --i-accept-data-loss {consent_token(best)}",
     ]
-    return "\n".join(lines)
 
 
 def _describe_survivor(each: "Survivor") -> list[str]:
@@ -158,4 +190,5 @@ def _describe_survivor(each: "Survivor") -> list[str]:
         f"  term {each.term}; last entry {each.last_index:,} of term {each.last_term}; "
         f"checkpoint at {each.checkpoint_index:,}",
         f"  configuration {configuration.version}: {members or 'no member'}",
+        *([f"  damaged: {each.damage}"] if each.damage else []),
     ]

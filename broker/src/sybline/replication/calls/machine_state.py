@@ -44,6 +44,18 @@ def check_stored_state(root: bytes) -> None:
         check_readable(root)
 
 
+def load_stored_state(saved: SavedState) -> None:
+    """Read the pages of a stored state that a start reads.
+
+    Raises:
+        CorruptData: one of them is damaged.
+        FailStop: a later version of Sybline has written the state.
+    """
+    MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=saved.page).restore(
+        saved
+    )
+
+
 class MachineState(ReplicatedState):
     """The state of this member, made of a state machine."""
 

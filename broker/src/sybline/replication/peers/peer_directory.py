@@ -10,7 +10,7 @@ import structlog
 
 from sybline.errors import FailStop
 from sybline.membership.admission import AdmissionContext, Introduction, Rejection, RejectionKind, judge
-from sybline.membership.configuration import MemberInfo
+from sybline.membership.configuration import Configuration, MemberInfo
 from sybline.replication.interface import Membership, MemberView
 from sybline.replication.peers.transport import Link
 from sybline.replication.raft.node import RaftNode
@@ -51,6 +51,15 @@ class PeerDirectory:
         self._edge = edge
         self._wake = wake
 
+    @property
+    def _configuration(self) -> Configuration:
+        """Return the effective configuration, or a newer one that a log that is being recovered does not have yet."""
+        return max(self._node.configuration, self._node.recovery.last_known, key=lambda each: each.version)
+
+    @property
+    def _known(self) -> dict[int, MemberInfo]:
+        return self._node.known_members | {info.id: info for info in self._configuration.members}
+
     # --- transport.Admission ---
     def introduction(self) -> Introduction:
         """Return the introduction of this member to a peer."""
@@ -58,7 +67,7 @@ class PeerDirectory:
             member=self._node.member,
             name=self._name,
             cluster_uid=self._journal.cluster_uid,
-            version=self._node.configuration.version,
+            version=self._configuration.version,
             is_blank=self._journal.is_blank,
             known_state_version=versions.KNOWN,
         )
@@ -68,9 +77,9 @@ class PeerDirectory:
         node = self._node
         context = AdmissionContext(
             own=self.introduction(),
-            configuration=node.configuration,
+            configuration=self._configuration,
             committed_version=node.committed_version,
-            known=node.known_members.keys() | node.leaving,
+            known=self._known.keys() | node.leaving,
             is_authenticated=self._is_authenticated,
             state_version=self._state_version(),
         )
@@ -78,7 +87,7 @@ class PeerDirectory:
 
     def rejected_by(self, member: int, rejection: Rejection) -> None:
         """Handle a rejection by a peer: stop if this member has lost its disk, or record its removal."""
-        if not (self._is_authenticated or member in self._node.known_members):
+        if not (self._is_authenticated or member in self._known):
             return  # without authentication, any program could stop this member
         with self._edge:
             if rejection.kind is RejectionKind.LOST_DISK and self._journal.is_blank:
@@ -97,9 +106,9 @@ class PeerDirectory:
 
         Of two members, the one that joined earlier dials.
         """
-        node, ids = self._node, self._node.configuration.ids
+        node, ids = self._node, self._configuration.ids
         own = ids.index(node.member) if node.member in ids else math.inf
-        known = node.known_members
+        known = self._known
         links = {peer: Link(self._addresses_of(peer, known), dials=True) for peer in node.leaving}
         for peer in known.keys() - {node.member}:
             position = ids.index(peer) if peer in ids else math.inf

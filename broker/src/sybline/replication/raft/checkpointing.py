@@ -89,6 +89,8 @@ class Checkpointing:
             self._retention_due_s = now_s + RETENTION_POLL_S
             if self._job is None and journal.exceeds_margin and self._first_retained(index) is None:
                 self.request(index)
+            if 0 < journal.checkpoint_index < journal.first:  # Release 0.5.0 cannot read such a log, or its snapshot.
+                self.request(journal.first)
         is_forced = self._forced > self._begun and journal.damage.count > 0
         if not is_forced and (
             index - journal.checkpoint_index < distance.entries
@@ -98,7 +100,7 @@ class Checkpointing:
             and not (self._upkeep.wants_checkpoint or self._state.wants_checkpoint)
         ):
             return
-        earliest = max(journal.first, journal.checkpoint_index) if is_forced else journal.checkpoint_index + 1
+        earliest = max(1, journal.checkpoint_index) if is_forced else journal.checkpoint_index + 1
         is_free = self._job is None and earliest <= index <= journal.durable
         if is_free and now_s >= self._not_before_s:
             self.begin(index)

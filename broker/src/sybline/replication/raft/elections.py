@@ -17,6 +17,7 @@ from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.leadership import Leadership
 from sybline.replication.raft.messages import PreVote, PreVoteReply, RequestVote, TimeoutNow, VoteReply
 from sybline.replication.raft.quirks import CANDIDATE, FOLLOWER, LEADER
+from sybline.storage.log.log_index import NO_ENTRY
 
 
 class Elections:
@@ -25,6 +26,8 @@ class Elections:
     def __init__(self, core: RaftCore, leadership: Leadership) -> None:
         self._core = core
         self._leadership = leadership
+        # While the log is being recovered, the highest entry that this member may have acknowledged (ADR-0035).
+        self.floor = core.journal.salvage.floor
         self._votes: set[int] = set()
         self._prevotes: set[int] | None = None  # None unless a pre-vote is running
         self._leader_heard_s = -math.inf
@@ -54,6 +57,8 @@ class Elections:
     @property
     def may_campaign(self) -> bool:
         """Return whether the configuration allows this member to become the leader."""
+        if self.floor != NO_ENTRY:
+            return False
         if not self.takes_part or self._is_reported_removed:
             return False
         return self._core.is_voter or self._is_needed_still or self._is_wanted
@@ -86,7 +91,7 @@ class Elections:
         if self._is_reported_removed:
             return True
         core = self._core
-        return core.was_member and not core.is_member and core.is_configuration_committed
+        return core.was_member and not core.is_member and core.is_configuration_committed and self.floor == NO_ENTRY
 
     def on_reported_removed(self) -> None:
         """Stop campaigning, because a peer reports that this member was removed.
@@ -298,4 +303,4 @@ class Elections:
         )
         if not is_complete:
             self._wanted_until_s = now_s + 2 * self._core.timing.election_max_s  # the candidate asks again by then
-        return is_complete
+        return is_complete and (asked.last_term, asked.last) >= self.floor

@@ -13,9 +13,12 @@ from msgspec import DecodeError, Struct, msgpack, structs
 from zlib_ng.zlib_ng import crc32
 
 from sybline import limits
+from sybline.membership.configuration import Configuration
 from sybline.membership.integrity import Integrity
 from sybline.state_machine.streams.segments import IndexPage
+from sybline.storage.log.log_index import EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, ChecksummedEntry, Entry, payload_checksum
+from sybline.storage.log.runs import EntryRun
 
 
 class BadFrame(Exception):
@@ -145,6 +148,31 @@ class HealthReport(Struct, frozen=True):
     integrity: Integrity | None = None
 
 
+class LogReport(Struct, frozen=True):
+    """Which intact entries the sender has (ADR-0035). Releases up to 0.5.0 cannot read it, or the next two."""
+
+    term: int
+    base: EntryId  # the last entry of its log that it knows to be committed
+    committed: int  # the highest commit index that it has seen, even in a damaged log
+    runs: tuple[EntryRun, ...]
+    configuration: Configuration
+    leader_last: EntryId  # its last entry if it is the leader, and otherwise zeros
+    has_lost_end: bool
+    wants_reply: bool
+
+
+class EntriesRequest(Struct, frozen=True):
+    term: int
+    wanted: EntryRun
+
+
+class EntriesReply(Struct, frozen=True):
+    """The first of the requested entries, or none if the sender cannot read them."""
+
+    term: int
+    entries: tuple[Entry, ...]
+
+
 class Propose(Struct, frozen=True):
     """A command that a follower forwards to the leader."""
 
@@ -236,8 +264,10 @@ class ClockReport(Struct, frozen=True):
     wall_ms: int
 
 
+RecoveryMessage: TypeAlias = LogReport | EntriesRequest | EntriesReply
 RaftMessage: TypeAlias = (
-    PreVote
+    RecoveryMessage
+    | PreVote
     | PreVoteReply
     | RequestVote
     | VoteReply
@@ -311,7 +341,14 @@ _READ_KIND: Final = 34
 _READ_REPLY_KIND: Final = 35
 _LEADER_KINDS: Final[dict[int, type[LeaderCall] | type[LeaderResponse]]] = {37: LeaderCall, 38: LeaderResponse}
 # Messages whose bodies are msgpack.
-_PACKED: Final[dict[int, type[Message]]] = {50: HealthReport, 90: RepairRequest, 91: RepairReply}
+_PACKED: Final[dict[int, type[Message]]] = {
+    50: HealthReport,
+    90: RepairRequest,
+    91: RepairReply,
+    110: LogReport,
+    111: EntriesRequest,
+    112: EntriesReply,
+}
 _KIND_OF_PACKED: Final = {cls: kind for kind, cls in _PACKED.items()}
 _KIND_OF_LEADER: Final = {cls: kind for kind, cls in _LEADER_KINDS.items()}
 _BY_TYPE: Final = {cls: (kind, layout) for kind, layout, cls in _FIXED}

@@ -25,13 +25,17 @@ from sybline.replication.raft.follower import Follower, ReceivedSnapshot
 from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.health import MemberHealth
 from sybline.replication.raft.leadership import ChangeDone, Leadership, ReadDone
+from sybline.replication.raft.log_recovery import LogRecovery
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.messages import (
     Append,
     AppendReply,
     BaseReply,
     BaseRequest,
+    EntriesReply,
+    EntriesRequest,
     HealthReport,
+    LogReport,
     Obstacle,
     PreVote,
     PreVoteReply,
@@ -102,6 +106,7 @@ class RaftNode(RaftCore):
         scrub_interval_s: float = limits.SCRUB_INTERVAL_S_DEFAULT,
         supports_repairs: Callable[[int], bool] = lambda _peer: True,
         supports_incremental: Callable[[int], bool] = lambda _peer: True,
+        supports_recovery: Callable[[int], bool] = lambda _peer: True,
         supports_demands: Callable[[int], bool] = lambda _peer: True,
     ) -> None:
         """Open at the journal's checkpoint. The rest of the log is applied once it is known to be committed.
@@ -115,6 +120,7 @@ class RaftNode(RaftCore):
         - `supports_health`: Returns whether a connected peer exchanges health reports.
         - `window_bytes`: The most bytes in flight to one follower.
         - `supports_incremental`: Returns whether a connected peer can receive incremental snapshots.
+        - `supports_recovery`: Returns whether a connected peer can read a `LogReport`.
         - `supports_demands`: Returns whether it understands a `SnapshotDemand`.
         """
         super().__init__(
@@ -152,6 +158,13 @@ class RaftNode(RaftCore):
         self.repairs = Repairs(
             self, state, self.checkpointing, supports_repairs=supports_repairs, scrub_interval_s=scrub_interval_s
         )
+        self.recovery = LogRecovery(
+            self,
+            self.elections,
+            supports_reports=supports_recovery,
+            is_ready=lambda: self.ready,
+        )
+        self.health.watch(HealthProblem.RECOVERING, lambda: self.recovery.is_recovering)
         self.group_commit = GroupCommit(linger_s, work_s or self.now_s, cpu_s)
         self._watched_index = 0
         self._on_watched_index: Callable[[], None] = lambda: None
@@ -176,7 +189,7 @@ class RaftNode(RaftCore):
             due_s = min(self.replicator.heartbeat_due_s, self.replicator.notice_due_s)
         else:
             due_s = self.elections.deadline_s
-        return max(0.0, min(due_s, self.group_commit.due_s) - self.now_s())
+        return max(0.0, min(due_s, self.recovery.due_s, self.group_commit.due_s) - self.now_s())
 
     def receive(self, peer: int, message: RaftMessage) -> bool:
         """Handle one message, and return whether a tick must follow. An extra tick is harmless."""
@@ -216,18 +229,22 @@ class RaftNode(RaftCore):
         self.elections.meet(peer)
         self.replicator.connected(peer)
         self.repairs.copies.connected.add(peer)
+        self.recovery.connected(peer)
 
     def peer_disconnected(self, peer: int) -> None:
         """A peer's connection closed; the messages in flight are lost."""
         self.health.disconnected(peer)
         self.replicator.disconnected(peer)
         self.repairs.copies.connected.discard(peer)
+        self.recovery.disconnected(peer)
         if self.role_number == FOLLOWER and peer == self.leader:
             self.elections.leader_disconnected()
 
     def run_tick(self) -> None:
         """Do everything that is due, in this order."""
         now_s = self.now_s()
+        if now_s >= self.recovery.due_s:
+            self.recovery.step(now_s)
         if self.role_number == LEADER:
             self._check_leadership(now_s)
         elif now_s >= self.elections.deadline_s:
@@ -273,9 +290,11 @@ class RaftNode(RaftCore):
 
     def on_message(self, peer: int, message: RaftMessage) -> None:
         """Dispatch a message to the part that handles it."""
-        if not self.elections.takes_part:
-            return
         now_s = self.now_s()
+        if not self.elections.takes_part or (
+            self.recovery.is_recovering and self.recovery.defers(peer, message, now_s)
+        ):
+            return
         match message:
             case Append():
                 self.follower.on_append(peer, message, now_s)
@@ -299,6 +318,8 @@ class RaftNode(RaftCore):
                 self.repairs.on_message(peer, message)
             case TimeoutNow():
                 self.elections.on_timeout_now(peer, message, now_s)
+            case LogReport() | EntriesRequest() | EntriesReply():
+                self.recovery.on_message(peer, message, now_s)
             case BaseRequest() | BaseReply() | SnapshotChunk() | SnapshotReply() | SnapshotDemand():
                 self._on_snapshot_message(peer, message, now_s)
 
@@ -435,10 +456,17 @@ class RaftNode(RaftCore):
         known = self._membership()
         if known != self._notified_membership:
             self._notified_membership = known
+            self.recovery.save_peers()
             self._listener.membership_changed()
 
     def _membership(self) -> tuple[object, ...]:
-        return self.configuration_index, self.is_configuration_committed, self.leaving, self.is_removed
+        return (
+            self.configuration_index,
+            self.is_configuration_committed,
+            self.leaving,
+            self.is_removed,
+            self.recovery.is_recovering,
+        )
 
     # --- for the members' callers: reads, changes, leadership ---
     def read_index(self, done: ReadDone) -> None:

@@ -14,9 +14,12 @@ from msgspec import structs
 
 from sybline.membership import quorums
 from sybline.membership.configuration import ClusterOrigin, Configuration, MemberInfo, encode_configuration
+from sybline.replication.calls.machine_state import load_stored_state
+from sybline.replication.recovery.damaged_logs import JoinedLog, join_logs, write_joined_log
 from sybline.replication.recovery.inspection import Survivor, read_survivor
 from sybline.storage.files import Files
-from sybline.storage.journal import CONFIGURATION, Entry, Journal, JournalOptions
+from sybline.storage.journal import CONFIGURATION, Entry, Journal, JournalOptions, OnDamage
+from sybline.storage.salvage.store import LOST_INDEX
 
 TOKEN_CHARACTERS = 16
 
@@ -39,12 +42,32 @@ class Outlook:
         """Return how many voters make a majority."""
         return quorums.needed(self.voters)
 
+    @property
+    def is_damaged(self) -> bool:
+        return any(each.damage for each in self.survivors)
+
+    @property
+    def joined(self) -> JoinedLog:
+        """Return the log that the best survivor gets if some are damaged."""
+        return join_logs(self.best, self.survivors)
+
+    @property
+    def can_start(self) -> bool:
+        """Return whether these members would elect a leader that has every committed entry."""
+        if not self.is_damaged:
+            return self.voters_here >= self.quorum
+        joined = self.joined
+        voters = [each for each in self.survivors if each.member in self.best.configuration.voters]
+        can_vote = sum(each.floor <= joined.runs[-1].end for each in voters) >= self.quorum
+        can_lower_floors = 1 < self.voters == len(voters) and any(each.floor.log_index != LOST_INDEX for each in voters)
+        return not joined.gaps and (can_vote or can_lower_floors)
+
 
 def compare(survivors: Sequence[Survivor]) -> Outlook:
     """Compare the directories and choose the best survivor.
 
     Raises:
-        RecoveryRefused: they belong to different clusters, or two belong to the same member.
+        RecoveryRefused: they belong to different clusters, two belong to the same member, or none has a state.
     """
     members = [each.member for each in survivors]
     if len(set(members)) < len(members):
@@ -54,6 +77,10 @@ def compare(survivors: Sequence[Survivor]) -> Outlook:
     if len({each.identity.cluster_hash for each in survivors}) > 1 or len(numbers - {0}) > 1:
         raise RecoveryRefused("the directories belong to different clusters")
     best = max(survivors, key=lambda each: each.position)
+    if any(each.damage for each in survivors):  # All get the same entries, so the newest state has the fewest gaps.
+        best = max(survivors, key=lambda each: (each.checkpoint_index, each.position))
+        if not best.checkpoint_index and not any(run.first == 1 for each in survivors for run in each.runs):
+            raise RecoveryRefused("no directory has an intact checkpoint or the beginning of the log: restore a backup")
     voters = best.configuration.voters
     return Outlook(tuple(survivors), best, len(voters), len(voters.intersection(members)))
 
@@ -61,7 +88,7 @@ def compare(survivors: Sequence[Survivor]) -> Outlook:
 def consent_token(survivor: Survivor) -> str:
     """Return the token for a survivor. It is valid only for the current content of its directory."""
     fields = (survivor.identity, survivor.cluster_uid, survivor.term, survivor.position, survivor.configuration)
-    return hashlib.sha256(repr(fields).encode()).hexdigest()[:TOKEN_CHARACTERS]
+    return hashlib.sha256(repr((fields, survivor.runs)).encode()).hexdigest()[:TOKEN_CHARACTERS]
 
 
 def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:
@@ -70,9 +97,13 @@ def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:
     Raises:
         RecoveryRefused: the recovery would be wrong, or the token does not match.
     """
-    if outlook.voters_here >= outlook.quorum:
+    if outlook.can_start:
         raise RecoveryRefused(
-            f"{outlook.voters_here} of {outlook.voters} voters are here, a majority: nothing is lost, start them"
+            f"{outlook.voters_here} of {outlook.voters} voters are here, a majority with all entries: start them"
+        )
+    if outlook.is_damaged and chosen != outlook.best:
+        raise RecoveryRefused(
+            f"member {outlook.best.member} has the newest checkpoint: go on with {outlook.best.directory}"
         )
     if chosen.position < outlook.best.position:
         raise RecoveryRefused(f"member {outlook.best.member} has a longer log: go on with {outlook.best.directory}")
@@ -83,8 +114,12 @@ def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:
         )
 
 
-def make_sole_voter(files: Files, chosen: Survivor, *, options: JournalOptions | None = None) -> Configuration:
+def make_sole_voter(
+    files: Files, chosen: Survivor, *, others: Sequence[Survivor] = (), options: JournalOptions | None = None
+) -> Configuration:
     """Make a member the only one of a new cluster, durably, and return the new configuration.
+
+    If it or one of the `others` is damaged, it first gets the intact entries of all.
 
     If this is interrupted, the directory may have the new cluster UID but still the old configuration. The member then
     cannot win an election, and the dry run prints a new token.
@@ -95,21 +130,31 @@ def make_sole_voter(files: Files, chosen: Survivor, *, options: JournalOptions |
     """
     if read_survivor(files, chosen.directory) != chosen:
         raise RecoveryRefused(f"{chosen.directory} has changed meanwhile")
-    identity = chosen.identity
+    identity, survivors = chosen.identity, [chosen, *others]
     journal = Journal.open(
-        chosen.directory, cluster_id=identity.cluster_id, member=identity.member, files=files, options=options
+        chosen.directory,
+        cluster_id=identity.cluster_id,
+        member=identity.member,
+        load_state=load_stored_state,
+        files=files,
+        options=options,
+        on_damage=OnDamage.FORCE if chosen.damage else OnDamage.REJECT,
     )
     with contextlib.closing(journal):
         uid = files.random32() << 31 | files.random32() | 1  # never 0
         journal.begin_another_cluster(uid)
-        version = chosen.configuration.version + 1
-        origin = ClusterOrigin(chosen.configuration.cluster_uid or chosen.cluster_uid, journal.last)
+        if any(each.damage for each in survivors):
+            journal.set_vote(max(each.term for each in survivors) + 1, None)
+            write_joined_log(files, journal, chosen, survivors)
+        version = max(each.configuration.version for each in survivors) + 1
+        origin = ClusterOrigin(chosen.configuration.cluster_uid or chosen.cluster_uid, chosen.last_index)
         alone = structs.replace(_entry_of(chosen), voter=True)
         configuration = Configuration(version, uid, (alone,), origin=origin)
         index = journal.last + 1
         payload = encode_configuration(configuration)
         journal.append([Entry(index, journal.current_term, CONFIGURATION, payload)])
         journal.sync()
+        journal.lift_vote_floor()
     return configuration
 
 

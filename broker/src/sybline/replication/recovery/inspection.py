@@ -14,15 +14,21 @@ from msgspec import Struct
 
 from sybline.errors import FailStop
 from sybline.membership.configuration import Configuration, MemberInfo, UnknownConfiguration, decode_configuration
+from sybline.replication.calls.machine_state import load_stored_state
 from sybline.replication.calls.stored_bodies import check_stored_bodies
 from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
-from sybline.storage.data_directory import Contents, DataDirectory, verify_contents
-from sybline.storage.errors import CorruptData
+from sybline.storage.data_directory import Contents, DataDirectory, check_vote, verify_contents
+from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import Files
 from sybline.storage.generation import list_generation, verify_alone
 from sybline.storage.identity import Identity
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
+from sybline.storage.log.runs import EntryRun, best_log, merged, runs_of
 from sybline.storage.log.segment import Segment
 from sybline.storage.log.segment_reader import SegmentReader
+from sybline.storage.salvage.last_write import LastWrite, classify_tail
+from sybline.storage.salvage.startup import read_remains
+from sybline.storage.salvage.store import Salvage, floor_of, newest_configuration
 from sybline.storage.vote import load_vote
 
 
@@ -38,6 +44,15 @@ class Survivor:
     last_term: int
     checkpoint_index: int  # all entries up to here are committed; 0 if there is no checkpoint
     configuration: Configuration  # the latest one in its log, committed or not
+    checkpoint_term: int = 0
+    runs: tuple[EntryRun, ...] = ()  # its intact entries
+    committed: int = 0  # the highest index that it shows to be committed
+    damage: str = ""  # what is wrong with its log or checkpoint
+    floor: EntryId = NO_ENTRY  # If it is damaged, it may have acknowledged entries up to here.
+
+    @property
+    def checkpoint(self) -> EntryId:
+        return EntryId(self.checkpoint_term, self.checkpoint_index)
 
     @property
     def member(self) -> int:
@@ -55,12 +70,22 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
 
     Raises:
         DirectoryInUse: the member is running.
-        CorruptData: it is not a member's directory, or it is damaged or incomplete.
+        CorruptData: it is not a member's directory, or its identity or vote is damaged.
         OSError: the disk failed.
     """
     with contextlib.closing(DataDirectory.open_to_read(files, directory)) as place:
-        found = verify_contents(place)
-        configuration = _find_configuration(place, found)
+        salvage = Salvage(place)
+        try:
+            found = verify_contents(place, load_stored_state)
+        except ForeignData:
+            raise
+        except CorruptData as error:
+            return _damaged_survivor(place, salvage, f"{error.path} at byte {error.offset}: {error.reason}")
+        configuration, tail = _find_configuration(place, found), found.recovered.index.tail
+        if salvage.floor != NO_ENTRY:
+            return _damaged_survivor(place, salvage, "it has not recovered from the damage that an earlier start found")
+        if len(configuration.members) > 1 and classify_tail(files, tail) is LastWrite.DAMAGED:
+            return _damaged_survivor(place, salvage, f"{tail.path} at byte {tail.length}: the last write is damaged")
     terms = found.recovered.terms
     return Survivor(
         directory=directory,
@@ -71,6 +96,32 @@ def read_survivor(files: Files, directory: Path) -> Survivor:
         last_term=terms.term(terms.last),
         checkpoint_index=found.recovered.checkpoint.index,
         configuration=configuration,
+        checkpoint_term=found.recovered.checkpoint.term,
+        runs=tuple(merged([*runs_of(terms, found.recovered.index.first), *salvage.runs])),
+        committed=max(found.recovered.committed, found.recovered.checkpoint.index),
+    )
+
+
+def _damaged_survivor(place: DataDirectory, salvage: Salvage, damage: str) -> Survivor:
+    """Return a survivor whose log ends where its first gap is."""
+    vote, (_, remains) = load_vote(place.files, place.vote_path, place.identity), read_remains(place, load_stored_state)
+    check_vote(place, vote, remains.highest.term)
+    checkpoint, runs = remains.checkpoint, merged([*remains.runs, *salvage.runs])
+    last = best_log(EntryId(checkpoint.term, checkpoint.index), runs)[-1]
+    return Survivor(
+        directory=place.root,
+        identity=place.identity,
+        cluster_uid=vote.cluster_uid,
+        term=vote.term,
+        last_index=last.last,
+        last_term=last.term,
+        checkpoint_index=checkpoint.index,
+        configuration=newest_configuration(place, [*salvage.generations.values(), remains]),
+        checkpoint_term=checkpoint.term,
+        runs=tuple(runs),
+        committed=max(remains.committed, salvage.committed),
+        damage=damage,
+        floor=max(salvage.floor, floor_of(remains, vote.term)),
     )
 
 
@@ -237,6 +288,7 @@ def _whole(files: Files, place: DataDirectory) -> Iterator[_Check]:
 
 def _verify_generation(place: DataDirectory) -> None:
     found = verify_contents(place)
+    _verify_log(place, found.recovered.index.tail)
     if found.recovered.damage:
         raise found.recovered.damage[0]
     path = place.generation(found.current.generation)
@@ -246,6 +298,14 @@ def _verify_generation(place: DataDirectory) -> None:
         raise CorruptData(path, 0, str(error), "Verify it with the version of Sybline that wrote it.") from error
     for cold in found.recovered.cold:
         verify_records(place.files, cold)  # Only the sidecar shows that a segment ends too early.
+
+
+def _verify_log(place: DataDirectory, tail: Segment) -> None:
+    if classify_tail(place.files, tail) is LastWrite.DAMAGED:
+        raise CorruptData(tail.path, tail.length, "the last write is damaged")
+    if Salvage(place).floor != NO_ENTRY:
+        advice = "Start the member and its peers."
+        raise CorruptData(place.group, 0, "the log has not recovered from the damage that a start found", advice)
 
 
 def _each_file(files: Files, place: DataDirectory) -> Iterator[_Check]:

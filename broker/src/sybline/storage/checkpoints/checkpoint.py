@@ -22,7 +22,7 @@ from zlib_ng.zlib_ng import crc32
 from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Page
 from sybline.storage.checkpoints.page_files import PageFileInfo, page_file_name
-from sybline.storage.errors import CorruptData, check_format_version
+from sybline.storage.errors import CorruptData, ForeignData, check_format_version
 from sybline.storage.files import Files, ReadableFiles, number_in
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import EntryId
@@ -190,9 +190,11 @@ def load_root(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[Check
     if len(data) < _HEADER.size or data[: len(MAGIC)] != MAGIC:
         raise CorruptData(path, 0, "not a checkpoint")
     _, crc, version, cluster, group, *numbers = _HEADER.unpack_from(data)
+    if crc32(memoryview(data)[_SUMMED_FROM:]) != crc:  # first, so that damage is not taken for a newer format
+        raise CorruptData(path, 0, "the checkpoint fails its checksum")
     check_format_version(path, _SUMMED_FROM, version, known=FORMAT_VERSION)
     if (cluster, group) != (owner.cluster, owner.group):
-        raise CorruptData(path, _SUMMED_FROM, "the checkpoint belongs to another cluster or group")
+        raise ForeignData(path, _SUMMED_FROM, "the checkpoint belongs to another cluster or group")
     index, term, next_page, configuration_bytes, needed_rows, file_rows, state_bytes = numbers
     needed_at = _HEADER.size + configuration_bytes
     files_at = needed_at + needed_rows * _NEEDED.size
@@ -200,8 +202,6 @@ def load_root(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[Check
     total = state_at + state_bytes
     if len(data) != total:
         raise CorruptData(path, min(total, len(data)), f"{len(data)} bytes, the header says {total}")
-    if crc32(memoryview(data)[_SUMMED_FROM:]) != crc:
-        raise CorruptData(path, 0, "the checkpoint fails its checksum")
     rows = list(_NEEDED.iter_unpack(data[needed_at:files_at]))
     info = CheckpointInfo(
         index,

@@ -44,6 +44,7 @@ from sybline.storage.log.log_index import EntryId
 
 log = structlog.get_logger(__name__)
 
+LoadState = Callable[[SavedState], None]  # reads the pages that a start reads
 LOOSE_SHARE: Final = 8  # unneeded pages may always take this part of a page file
 
 
@@ -58,19 +59,39 @@ def newest_checkpoint(files: ReadableFiles, path: Path, owner: FileOwner, names:
     Raises:
         CorruptData: the checkpoint is damaged or incomplete.
     """
-    names = list(names)
+    return usable_checkpoint(files, path, owner, names, None)[0]
+
+
+def usable_checkpoint(
+    files: ReadableFiles, path: Path, owner: FileOwner, names: Iterable[str], load_state: LoadState | None
+) -> tuple[CheckpointInfo, list[CorruptData]]:
+    """Like `newest_checkpoint`, but also return the damage to pages that `load_state` does not read.
+
+    A running member repairs those: they are dead, or old pages of stream indexes.
+    """
     found = [index for name in names if (index := parse_checkpoint_name(name)) is not None]
     if not found:
-        return NO_CHECKPOINT
+        return NO_CHECKPOINT, []
     root = path / checkpoint_name(max(found))
     info, _ = load_root(files, root, owner)
     if info.index != max(found):
         raise CorruptData(root, 0, f"the checkpoint is of index {info.index}")
+    damage = []
     for named in info.files:
-        file_path = path / page_file_name(named.number)
-        with contextlib.closing(PageFile(files, file_path, owner, named)) as file:
-            file.verify()
-    return info
+        try:
+            with contextlib.closing(PageFile(files, path / page_file_name(named.number), owner, named)) as file:
+                file.verify()
+        except CorruptData as error:
+            if load_state is None:
+                raise
+            damage.append(error)
+    if damage and load_state is not None:
+        try:
+            with contextlib.closing(load_saved(files, path, owner, info.index)) as saved:
+                load_state(saved)
+        except CorruptData as error:
+            raise damage[0] from error
+    return info, damage
 
 
 def stale_files(info: CheckpointInfo, names: Iterable[str]) -> list[str]:
@@ -103,11 +124,13 @@ def load_saved(files: ReadableFiles, path: Path, owner: FileOwner, index: int) -
 
 
 def _open_all(files: ReadableFiles, path: Path, owner: FileOwner, info: CheckpointInfo) -> list[PageFile]:
+    """Open the page files. The pages of one that cannot be opened are missing when they are asked for."""
     with contextlib.ExitStack() as undo:
         opened = []
         for file in info.files:
-            opened.append(PageFile(files, path / page_file_name(file.number), owner, file))
-            undo.callback(opened[-1].close)
+            with contextlib.suppress(CorruptData):
+                opened.append(PageFile(files, path / page_file_name(file.number), owner, file))
+                undo.callback(opened[-1].close)
         undo.pop_all()
     return opened
 

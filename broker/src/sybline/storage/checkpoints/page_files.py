@@ -16,7 +16,7 @@ from typing import Final
 from zlib_ng.zlib_ng import crc32
 
 from sybline.state_machine.pages import Page
-from sybline.storage.errors import CorruptData, check_format_version, reading
+from sybline.storage.errors import CorruptData, reading
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, number_in
 from sybline.storage.identity import FileOwner
 
@@ -135,7 +135,8 @@ class PageFile:
         if len(header) < _HEADER.size or header[: len(MAGIC)] != MAGIC:
             raise CorruptData(path, 0, "not a page file")
         _, version, cluster, group, number = _HEADER.unpack(header)
-        check_format_version(path, len(MAGIC), version, known=FORMAT_VERSION)
+        if version != FORMAT_VERSION:  # A newer release would have changed the version of the root file too.
+            raise CorruptData(path, len(MAGIC), f"format version {version}, this program knows {FORMAT_VERSION}")
         if (cluster, group) != (owner.cluster, owner.group):
             raise CorruptData(path, len(MAGIC), "the pages belong to another cluster or group")
         if number != self.info.number:

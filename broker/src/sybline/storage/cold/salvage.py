@@ -1,10 +1,9 @@
 """Finds the intact records of a damaged cold file. They may be the last good copies, so a repair keeps them all."""
 
 import contextlib
-import re
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -13,13 +12,11 @@ from sybline.storage.checkpoints.checkpoint import CheckpointInfo
 from sybline.storage.cold.cold_file import ColdFile
 from sybline.storage.errors import DAMAGE_ERRORS
 from sybline.storage.files import ReadableFile, ReadableFiles
-from sybline.storage.log.records import ENTRY, PACKED, RECORD, RECORD_BYTES, Entry, decode_entry, scan_records
+from sybline.storage.log.records import ENTRY, PACKED, Entry, find_record, scan_records
 from sybline.storage.log.segment_reader import READ_BYTES, SegmentReader
 from sybline.util.binary import KEYS, NUMBERS
 
 _BLOCK_BYTES: Final = 4096
-_KIND_AT: Final = 8
-_ENTRY_HEAD: Final = re.compile(rb"[\x01\x04](?=[\x00-\x02].{6}\0\0.{8})", re.DOTALL)  # From the record's kind on.
 
 
 def find_intact(files: ReadableFiles, cold: ColdFile, within: range, checkpoint: CheckpointInfo) -> ColdFile:
@@ -42,21 +39,9 @@ def find_intact(files: ReadableFiles, cold: ColdFile, within: range, checkpoint:
             at, end = cold.name.first_record, min(cold.length, file.size())
             while at < end:
                 bad = scan_records(file, seed=cold.seed, start=at, end=end, visit=visit)
-                at = _find_entry(file, cold.seed, bad + 1, end, belongs)
+                at = find_record(file, seed=cold.seed, start=bad + 1, end=end) or end
     base = indexes[0] if indexes else cold.base
     return replace(cold, base=base, offsets=offsets, indexes=array(NUMBERS, (index - base for index in indexes)))
-
-
-def _find_entry(file: ReadableFile, seed: int, start: int, end: int, belongs: Callable[[int, int], bool]) -> int:
-    """Return the offset of the next intact entry, or `end`."""
-    for offset in range(start, end, READ_BYTES):
-        window = file.read_at(offset, READ_BYTES + RECORD_BYTES)
-        for head in _ENTRY_HEAD.finditer(window, _KIND_AT):
-            _, size, _, _, index, term = RECORD.unpack_from(window, head.start() - _KIND_AT)
-            at, size = offset + head.start() - _KIND_AT, size + RECORD_BYTES
-            if belongs(index, term) and at + size <= end and decode_entry(file.read_at(at, size), 0, seed):
-                return at
-    return end
 
 
 def merge_entries(files: ReadableFiles, intact: ColdFile | None, fetched: Mapping[int, Entry]) -> Iterator[Entry]:

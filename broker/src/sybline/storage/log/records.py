@@ -13,6 +13,7 @@ Because of the seed, a record inside a client's message body is not valid, and n
 in the same disk blocks.
 """
 
+import re
 import struct
 from collections.abc import Callable
 from operator import attrgetter
@@ -64,6 +65,9 @@ SCAN_BYTES = 4 * 1024 * 1024
 _SUMMED = struct.Struct("<IBBQQ")
 _CRC = struct.Struct("<I")
 _BATCH_SIGN = bytes([0, 0, 0, 0, BATCH, 0])  # bytes 4 to 9 of every BATCH record
+# Bytes 7 to 25 of every record: sizes are below 2**27, and indexes and terms below 2**48.
+_RECORD_SIGN = re.compile(rb"[\x01-\x04](?<=[\x00-\x07].)(?=[\x00-\x02].{6}\0\0.{6}\0\0)", re.DOTALL)
+_KIND_AT = 8
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -194,6 +198,20 @@ def scan_records(file: ReadableFile, *, seed: int, start: int, end: int, visit: 
 
 def _load(file: ReadableFile, position: int, end: int, size: int) -> memoryview:
     return memoryview(file.read_at(position, min(size, end - position)))
+
+
+def find_record(file: ReadableFile, *, seed: int, start: int, end: int) -> int | None:
+    """Return the offset of the first valid record between two offsets, which need not be those of records."""
+    for position in range(start, end, SCAN_BYTES):
+        window = file.read_at(position, min(SCAN_BYTES + RECORD_BYTES, end - position))
+        if window.count(0) == len(window):
+            continue
+        for sign in _RECORD_SIGN.finditer(window, _KIND_AT):
+            at = position + sign.start() - _KIND_AT
+            crc, size, *_ = RECORD.unpack_from(window, at - position)
+            if at + RECORD_BYTES + size <= end and crc32(file.read_at(at + 4, _SUMMED.size + size), seed) == crc:
+                return at
+    return None
 
 
 def find_later_promise(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:

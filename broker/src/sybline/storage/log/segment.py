@@ -115,6 +115,11 @@ def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -
     return header
 
 
+def unverified_seed(file: ReadableFile) -> int:
+    """Return the seed in a damaged header. If it is wrong, no record passes its checksum."""
+    return int(_HEADER.unpack(file.read_at(0, _HEADER.size).ljust(_HEADER.size, b"\0"))[-1])
+
+
 def with_allocation(header: SegmentHeader, allocated: int) -> SegmentHeader:
     """Return the header with another reserved length."""
     return replace(header, allocated=allocated)

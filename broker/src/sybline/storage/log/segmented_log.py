@@ -18,6 +18,7 @@ from sybline.storage.files import File, Files
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import LogIndex, RecentEntries, TermRuns
 from sybline.storage.log.records import RECORD_BYTES, Entry, Record, Truncation, encode_records, record_bytes
+from sybline.storage.log.runs import EntryRun, runs_of
 from sybline.storage.log.segment import HEADER_BYTES, Segment, SegmentHeader, segment_name
 from sybline.storage.log.segment_reader import SegmentReader
 from sybline.storage.log.segment_writer import SegmentWriter
@@ -190,6 +191,10 @@ class SegmentedLog(ABC):
     def has_entry(self, index: int, term: int) -> bool:
         """Return whether this entry is in the log, or just before it."""
         return self.first - 1 <= index <= self.last and self._terms.term(index) == term
+
+    def runs(self) -> list[EntryRun]:
+        """Return the entries of the log as one run for each term."""
+        return runs_of(self._terms, self.first)
 
     def start_of_term(self, index: int) -> int:
         """Return the first known index of the consecutive entries with the same term, as a hint after a conflict.
@@ -455,6 +460,8 @@ class SegmentedLog(ABC):
 
     def _segments_up_to(self, index: int) -> list[tuple[Segment, int]]:
         """Return the segments up to a durable entry, and how many bytes of each belong to the log up to there."""
+        if index == self.first - 1:  # A recovered log begins right after its checkpoint.
+            return [(self._index.segments[0], HEADER_BYTES)]
         last = self._index.locate(index)
         end = self._reader.record_end(last, index)
         before = self._index.segments[: self._index.segments.index(last)]

@@ -1,6 +1,6 @@
 """Fetches entries and pages of stream indexes from the peers, and serves theirs. It needs no leader."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from sybline import limits
@@ -40,6 +40,8 @@ class PeerCopies:
     def fetch_entries(self, needed: Bodies) -> Steps[dict[int, Entry | None]]:
         """Return the first of these entries, at least one. An entry is None if no peer has all its needed bodies."""
         found: dict[int, Entry | None] = dict.fromkeys(list(needed)[:ENTRIES_PER_REQUEST])
+        for index in found:
+            found[index] = next((each for each in self._salvaged(index) if self._fits(each, needed)), None)
         for peer in self._peers():
             wanted = tuple(index for index, entry in found.items() if entry is None)
             if wanted and (reply := (yield from self._ask(peer, indexes=wanted))) is not None:
@@ -54,6 +56,21 @@ class PeerCopies:
                 for index in wanted[max(1, len(reply.entries)) :]:  # They did not fit into the response.
                     del found[index]
         return found
+
+    def _fits(self, entry: Entry, needed: Bodies) -> bool:
+        is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
+        return bool(is_known) and not self._state.lacking(entry.payload, needed[entry.index])
+
+    def _salvaged(self, index: int) -> Iterator[Entry]:
+        """Yield the copies in generations that a start has set aside, except those that are known to be replaced."""
+        journal = self._core.journal
+        for entry in journal.salvage.copies(index):
+            is_replaced = journal.checkpoints.newest.has_in_history(index, entry.term) is False
+            if index > journal.checkpoint_index or not is_replaced:
+                yield entry
+
+    def _own_copy(self, index: int) -> Entry | None:
+        return self._core.journal.stored(index) or next(self._salvaged(index), None)
 
     def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
         """A peer may still have an entry that a later leader has replaced."""
@@ -104,7 +121,7 @@ class PeerCopies:
         entries: list[tuple[int, bytes] | None] = []
         size = 0
         for index in request.indexes[:ENTRIES_PER_REQUEST]:
-            entry = journal.stored(index)
+            entry = self._own_copy(index)
             size += len(entry.payload) if entry else 0
             if entries and size > limits.APPEND_BYTES_MAX:
                 break

@@ -208,7 +208,7 @@ class Repairs:
                     yield from self._write_checkpoint()
 
     def _write_checkpoint(self) -> Steps[None]:
-        if self._core.applied_index >= self._journal.first:
+        if self._core.applied_index:
             is_written = self._checkpointing.force()
             yield from next_turn()
             yield from wait(self._core, CHECKPOINT_WAIT_S, lambda: is_written() is not None)

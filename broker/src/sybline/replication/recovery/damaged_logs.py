@@ -1,0 +1,70 @@
+"""Forced recovery from damaged logs: joins the survivors' intact entries, and replaces the lost ones by no-ops.
+
+A no-op is not the entry that its index and term stand for, so such a log may exist only in a new cluster.
+"""
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from heapq import merge
+from itertools import groupby
+
+from sybline import limits
+from sybline.replication.recovery.inspection import Survivor
+from sybline.storage.data_directory import DataDirectory
+from sybline.storage.files import Files
+from sybline.storage.journal import NO_OP, Entry, Journal
+from sybline.storage.log.runs import EntryRun, best_log, merged
+from sybline.storage.salvage.remains import Remains
+from sybline.storage.salvage.startup import read_remains
+from sybline.storage.salvage.store import Salvage
+
+
+@dataclass(frozen=True, slots=True)
+class JoinedLog:
+    """The log after one survivor's checkpoint."""
+
+    runs: tuple[EntryRun, ...]
+    gaps: tuple[EntryRun, ...]  # No survivor has these entries. An empty gap joins two terms without proof.
+
+
+def join_logs(chosen: Survivor, survivors: Sequence[Survivor]) -> JoinedLog:
+    """Return the longest log that the survivors' entries add up to, across all gaps."""
+    runs, gaps = merged(run for each in survivors for run in each.runs), []
+    while True:
+        log = best_log(chosen.checkpoint, runs)
+        end = log[-1].end
+        following = next((run for run in runs if run.end > end and run.first > chosen.checkpoint_index), None)
+        if following is None:
+            break
+        before = next((run for run in log if run.last >= following.first - 1), log[-1])
+        gaps.append(EntryRun(before.term, min(before.last + 1, following.first), following.first - 1))
+        runs = merged(
+            [*(run for run in runs if run != following), gaps[-1], following._replace(term_before=before.term)]
+        )
+    if end.log_index < (committed := max(each.committed for each in survivors)):
+        gaps.append(EntryRun(end.term, end.log_index + 1, committed))
+    return JoinedLog(tuple(log), tuple(gaps))
+
+
+def write_joined_log(files: Files, journal: Journal, chosen: Survivor, survivors: Sequence[Survivor]) -> None:
+    """Give the chosen survivor's journal the joined log."""
+    with contextlib.ExitStack() as locks:
+        sources = list(journal.salvage.generations.values())
+        for other in (each for each in survivors if each != chosen):
+            place = locks.enter_context(contextlib.closing(DataDirectory.open_to_read(files, other.directory)))
+            sources += (read_remains(place)[1], *Salvage(place).generations.values())
+        for run in join_logs(chosen, survivors).runs:
+            for entry in _entries(run, sources):
+                if not journal.has_entry(entry.index, entry.term):
+                    journal.truncate_from(entry.index)
+                    journal.append([entry])
+                if journal.pending_bytes >= limits.APPEND_BYTES_MAX:
+                    journal.sync()
+
+
+def _entries(run: EntryRun, sources: Sequence[Remains]) -> Iterator[Entry]:
+    """Yield each entry of a run from the first source that has it, or else as a no-op."""
+    no_ops = (Entry(index, run.term, NO_OP, b"") for index in range(run.first, run.last + 1))
+    copies = merge(*(source.entries(run) for source in sources), no_ops, key=lambda entry: entry.index)
+    return (next(same) for _, same in groupby(copies, key=lambda entry: entry.index))

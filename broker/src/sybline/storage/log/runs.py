@@ -1,0 +1,73 @@
+"""Runs of intact entries, and how runs from several damaged logs join into one valid log (ADR-0035). No I/O."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from sybline.storage.log.log_index import EntryId, TermRuns
+
+
+class EntryRun(NamedTuple):
+    """Consecutive entries of one term."""
+
+    term: int
+    first: int
+    last: int
+    term_before: int | None = None  # of the entry before `first`, if that is known
+
+    def has(self, entry: EntryId) -> bool:
+        return self.term == entry.term and self.first <= entry.log_index <= self.last
+
+    @property
+    def end(self) -> EntryId:
+        return EntryId(self.term, self.last)
+
+
+def runs_of(terms: TermRuns, first: int) -> list[EntryRun]:
+    """Return a valid log that begins with the index `first`, as one run for each term."""
+    found = []
+    for term, last in terms.ends(terms.last):
+        if last >= first:
+            found.append(EntryRun(term, first, last, terms.term(first - 1)))
+            first = last + 1
+    return found
+
+
+def merged(runs: Iterable[EntryRun]) -> list[EntryRun]:
+    """Return the same entries in as few runs as possible, ordered by term and index."""
+    found: list[EntryRun] = []
+    for run in sorted(runs, key=lambda run: (run.term, run.first, run.term_before is None)):
+        if found and found[-1].term == run.term and run.first <= found[-1].last + 1:
+            found[-1] = found[-1]._replace(last=max(run.last, found[-1].last))
+        else:
+            found.append(run)
+    return found
+
+
+def without(runs: Iterable[EntryRun], gap: EntryRun) -> list[EntryRun]:
+    """Return the runs without the entries of `gap`."""
+    found: list[EntryRun] = []
+    for run in runs:
+        if run.term == gap.term and run.first <= gap.last and gap.first <= run.last:
+            found += (run._replace(last=gap.first - 1), EntryRun(run.term, gap.last + 1, run.last))
+        else:
+            found.append(run)
+    return [run for run in found if run.first <= run.last]
+
+
+def best_log(base: EntryId, runs: Iterable[EntryRun]) -> list[EntryRun]:
+    """Return the most up-to-date log after `base` that consists of these entries, as one run for each term.
+
+    The first run has the term of `base`, and may be empty. Consecutive indexes alone do not join two terms, because the
+    earlier entry may be one that the later leader has replaced.
+    """
+    reached = {base.term: EntryRun(base.term, base.log_index + 1, base.log_index)}
+    for run in merged(runs):
+        if (known := reached.get(run.term)) is not None:
+            if run.first <= known.last + 1:
+                reached[run.term] = known._replace(last=max(known.last, run.last))
+        elif run.term_before in reached and base.log_index < run.first <= reached[run.term_before].last + 1:
+            reached[run.term] = run
+    log = [reached[max(reached)]]
+    while (term := log[-1].term_before) is not None:
+        log.append(reached[term]._replace(last=log[-1].first - 1))
+    return log[::-1]

@@ -1,0 +1,231 @@
+"""Finds what is intact in a damaged generation. Nothing is changed.
+
+A gap may hide a truncation, so the intact entries are not a log: some may have been replaced later. Each one is still
+the only entry with its index and term.
+"""
+
+import contextlib
+from array import array
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+
+from sybline.storage.checkpoints.checkpoint import (
+    NO_CHECKPOINT,
+    CheckpointInfo,
+    checkpoint_name,
+    load_root,
+    parse_checkpoint_name,
+)
+from sybline.storage.checkpoints.checkpoint_store import LoadState, usable_checkpoint
+from sybline.storage.cold.cold_file import ColdFile
+from sybline.storage.cold.opening import open_tier
+from sybline.storage.errors import CorruptData, ForeignData
+from sybline.storage.files import Files, ReadableFile
+from sybline.storage.generation import sort_names
+from sybline.storage.identity import FileOwner
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
+from sybline.storage.log.records import (
+    BATCH,
+    CONFIGURATION,
+    ENTRY,
+    RECORD_BYTES,
+    TRUNC,
+    Entry,
+    find_record,
+    scan_records,
+)
+from sybline.storage.log.runs import EntryRun
+from sybline.storage.log.segment import HEADER_BYTES, SegmentHeader, load_header, segment_name, unverified_seed
+from sybline.storage.log.segment_reader import SegmentReader
+from sybline.storage.salvage.last_write import LastWrite, classify_last_write
+
+_ANY_HISTORY = CheckpointInfo(index=1 << 62, term=1 << 62, root_bytes=0)  # Rewritten files have only committed entries.
+
+
+def _no_rebuild(_sequence: int) -> ColdFile:
+    raise AssertionError("only segments are rebuilt")
+
+
+class LogEnd(Enum):
+    """What has become of the end of a log."""
+
+    INTACT = "intact"
+    UNCERTAIN = "uncertain"  # Its last write is bad, and may never have been acknowledged.
+    DAMAGED = "damaged"  # No entry follows its last bad record.
+    LOST = "lost"  # Its newest segment is truncated, missing or unreadable.
+
+
+@dataclass(slots=True)
+class StoredRun:
+    """A run of entries in one segment, and where its records are. It is a `RecordFile`."""
+
+    path: Path
+    seed: int
+    length: int
+    term: int
+    first: int
+    term_before: int | None
+    offsets: "array[int]"
+
+    @property
+    def run(self) -> EntryRun:
+        return EntryRun(self.term, self.first, self.first + len(self.offsets) - 1, self.term_before)
+
+    def at(self, index: int) -> int | None:
+        return index - self.first if 0 <= index - self.first < len(self.offsets) else None
+
+
+class Remains:
+    """The intact parts of one generation."""
+
+    def __init__(
+        self, files: Files, path: Path, owner: FileOwner, *, last_segment: int = 0, load_state: LoadState | None = None
+    ) -> None:
+        """Read the checkpoint and the log. `last_segment` is the newest one that must exist.
+
+        Raises:
+            ForeignData: a file does not belong here, or has a newer format.
+            OSError: the disk failed.
+        """
+        self._files, self._owner = files, owner
+        self.path = path
+        self.names = sort_names(path, files.names(path) if files.exists(path) else [])
+        self.root = NO_CHECKPOINT  # if its root file is intact
+        self.checkpoint = NO_CHECKPOINT  # if its state can be loaded too
+        self.committed = 0  # the highest index that is known to be committed
+        self._read_checkpoint(load_state)
+        self.stored: list[StoredRun] = []
+        self.configurations: list[EntryId] = []
+        self.highest = EntryId(self.root.term, self.root.index)  # of all entries that have left a trace
+        self.end = LogEnd.LOST
+        self._previous: EntryId | None = None  # the last entry of the log so far, unless a gap follows it
+        # Without a checkpoint, older segments may allow to replay the log from its beginning.
+        self.first_segment = self.checkpoint.needed[-1][0] if self.checkpoint.index else 1
+        for sequence in self.names.segments:
+            if sequence >= self.first_segment:
+                with contextlib.closing(files.open(path / segment_name(sequence))) as file:
+                    self._read_segment(file, sequence)
+        self._cold = self._open_cold()
+        is_short = max(self.names.segments, default=0) < last_segment
+        if is_short or (self.end is LogEnd.INTACT and (self._previous or NO_ENTRY).log_index < self.committed):
+            self.end = LogEnd.LOST
+
+    @property
+    def runs(self) -> list[EntryRun]:
+        return [each.run for each in self.stored]
+
+    def entries(self, wanted: EntryRun) -> Iterator[Entry]:
+        """Yield those entries of a run that are here, in order.
+
+        Raises:
+            CorruptData, OSError: a record was damaged after it was found.
+        """
+        following = wanted.first
+        with contextlib.closing(SegmentReader(self._files)) as reader:
+            for stored in sorted(
+                (each for each in self.stored if each.term == wanted.term), key=lambda each: each.first
+            ):
+                for index in range(max(following, stored.first), min(wanted.last, stored.run.last) + 1):
+                    yield reader.entry(stored, index)
+                    following = index + 1
+
+    def copies(self, index: int) -> Iterator[Entry]:
+        """Yield the intact entries with this index, the last one written first. They may lack dead bodies."""
+        with contextlib.closing(SegmentReader(self._files)) as reader:
+            files: list[StoredRun | ColdFile] = [*self._cold, *reversed(self.stored)]
+            for file in files:
+                with contextlib.suppress(CorruptData):  # That is no copy, and nothing here is ever repaired.
+                    if file.at(index) is not None:
+                        yield reader.entry(file, index)
+
+    def _open_cold(self) -> list[ColdFile]:
+        """Return the rewritten cold files, unless the next generation takes them over with the checkpoint."""
+        names = (
+            []
+            if self.checkpoint.index
+            else [each for each in self.names.cold if self._files.exists(self.path / str(each))]
+        )
+        return open_tier(self._files, self.path, self._owner, names, _no_rebuild, _ANY_HISTORY)[0]
+
+    def rename(self, path: Path) -> None:
+        """Rename the directory, durably."""
+        self._files.rename(self.path, path)
+        self._files.sync_directory(path.parent)
+        self.path = path
+        for stored in self.stored:
+            stored.path = path / stored.path.name
+        self._cold = self._open_cold()
+
+    def _read_checkpoint(self, load_state: LoadState | None) -> None:
+        self.committed = max((parse_checkpoint_name(name) or 0 for name in self.names.checkpoints), default=0)
+        if not self.committed:
+            return
+        try:
+            self.root, _ = load_root(self._files, self.path / checkpoint_name(self.committed), self._owner)
+        except ForeignData:
+            raise
+        except CorruptData:
+            return
+        with contextlib.suppress(CorruptData):
+            self.checkpoint, _ = usable_checkpoint(
+                self._files, self.path, self._owner, self.names.checkpoints, load_state
+            )
+
+    def _read_header(self, file: ReadableFile, sequence: int) -> SegmentHeader | None:
+        path = self.path / segment_name(sequence)
+        try:
+            header = load_header(file, path, cluster=self._owner.cluster, group=self._owner.group)
+        except ForeignData:
+            raise
+        except CorruptData:
+            return None
+        if header.sequence != sequence:
+            raise ForeignData(path, 0, f"the file is segment {header.sequence}")
+        return header
+
+    def _read_segment(self, file: ReadableFile, sequence: int) -> None:
+        path, size, header = self.path / segment_name(sequence), file.size(), self._read_header(file, sequence)
+        seed = unverified_seed(file) if header is None else header.seed
+        self._previous, self.end = None, LogEnd.LOST
+        if header is not None:
+            self._ends_with(EntryId(header.term_before, header.first - 1))
+
+        def visit(kind: int, entry_kind: int, index: int, term: int, offset: int) -> None:
+            if kind == ENTRY:
+                self._run_for(EntryId(term, index), path, seed, size).offsets.append(offset)
+                self._ends_with(EntryId(term, index))
+                if entry_kind == CONFIGURATION:
+                    self.configurations.append(EntryId(term, index))
+            elif kind == TRUNC:
+                self._ends_with(EntryId(term, index - 1))
+            elif kind == BATCH:
+                self.committed = max(self.committed, term)
+
+        end = scan_records(file, seed=seed, start=HEADER_BYTES, end=size, visit=visit)
+        while (start := find_record(file, seed=seed, start=end + 1, end=size)) is not None:
+            if start - end > RECORD_BYTES:  # A smaller gap cannot hide both a truncation and an entry.
+                self._previous = None
+            self.end = LogEnd.DAMAGED
+            end = scan_records(file, seed=seed, start=start, end=size, visit=visit)
+        last_write = classify_last_write(file, seed=seed, end=end)
+        is_padded = last_write is LastWrite.COMPLETE and size >= end + RECORD_BYTES
+        if (header is None or size < header.allocated) and not is_padded:
+            self.end = LogEnd.LOST
+        elif last_write is not LastWrite.COMPLETE and self.end is LogEnd.INTACT:
+            self.end = LogEnd.UNCERTAIN
+
+    def _ends_with(self, entry: EntryId) -> None:
+        self._previous, self.end = entry, LogEnd.INTACT
+        self.highest = max(self.highest, entry)
+
+    def _run_for(self, entry: EntryId, path: Path, seed: int, size: int) -> StoredRun:
+        """Return the run that an entry continues, or begin one."""
+        term, index = entry
+        last = self.stored[-1] if self.stored else None
+        if last is None or last.path is not path or (last.term, last.first + len(last.offsets)) != entry:
+            previous = NO_ENTRY if index == 1 else self._previous
+            term_before = previous.term if previous is not None and previous.log_index == index - 1 else None
+            self.stored.append(StoredRun(path, seed, size, term, index, term_before, array("I")))
+        return self.stored[-1]

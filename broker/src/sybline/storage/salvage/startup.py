@@ -1,0 +1,210 @@
+"""Decides at a start whether a damaged directory can recover, and prepares it for that.
+
+The order of the steps makes a crash harmless:
+
+1. The new generation is built beside the damaged one. After a crash it is a leftover.
+2. The damaged one is renamed, which stores the vote floor. After a crash, the next start does the last step.
+3. `CURRENT` names the new generation.
+"""
+
+import contextlib
+from collections.abc import Callable
+from enum import Enum
+from typing import Final
+
+import structlog
+
+from sybline.membership.configuration import decode_configuration
+from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
+from sybline.storage.checkpoints.checkpoint_store import LoadState
+from sybline.storage.data_directory import Contents, Current, DataDirectory, check_vote, verify_contents
+from sybline.storage.errors import CorruptData, ForeignData
+from sybline.storage.files import remove_tree
+from sybline.storage.generation import list_generation, recover_generation
+from sybline.storage.log.log_index import EntryId
+from sybline.storage.log.runs import best_log
+from sybline.storage.salvage.last_write import LastWrite, classify_tail
+from sybline.storage.salvage.rebuild import rebuild_generation
+from sybline.storage.salvage.remains import LogEnd, Remains
+from sybline.storage.salvage.store import Salvage, floor_of, newest_configuration
+from sybline.storage.vote import TermAndVote
+
+log = structlog.get_logger(__name__)
+
+UNKNOWN_SEGMENT: Final = 10**10  # above all numbers, so the newest segment counts as missing
+ALONE_ADVICE: Final = (
+    "No other member has a copy, and nothing was changed. Restore the disk or a backup, or run `sybline recover` on "
+    "the data directory to go on without the damaged entries."
+)
+
+
+class OnDamage(Enum):
+    """What opening a journal does with a damaged log or checkpoint."""
+
+    REJECT = "reject"
+    RECOVER = "recover"  # Set it aside, unless the member has no peers and would lose entries.
+    FORCE = "force"  # Set it aside even then.
+
+
+def read_remains(place: DataDirectory, load_state: LoadState | None = None) -> tuple[Current, Remains]:
+    """Return the generation in use, and what is intact in it. See `Remains`."""
+    current = _find_generation(place)
+    path = place.generation(current.generation)
+    return current, Remains(
+        place.files, path, place.identity.file_owner, last_segment=current.last_segment, load_state=load_state
+    )
+
+
+def _find_generation(place: DataDirectory) -> Current:
+    """Return the generation in use, even if `CURRENT` is damaged.
+
+    Raises:
+        CorruptData: several generations may be the one in use, or `CURRENT` is from another moment than they are.
+    """
+    numbers = place.generation_numbers()
+    try:
+        current = place.read_current()
+    except ForeignData:
+        raise
+    except CorruptData:
+        if len(numbers) != 1:
+            raise
+        with contextlib.suppress(CorruptData):
+            if (announced := place.read_current("NEXT")).generation == numbers[0]:
+                return Current(numbers[0], announced.last_segment - 1)
+        return Current(numbers[0], UNKNOWN_SEGMENT)
+    if numbers and current.generation not in numbers:
+        raise CorruptData(place.generation(current.generation), 0, "the generation in use is missing")
+    return current
+
+
+class Startup:
+    """One opening of a data directory."""
+
+    def __init__(
+        self,
+        place: DataDirectory,
+        salvage: Salvage,
+        vote: TermAndVote,
+        *,
+        check_state: Callable[[bytes], None],
+        load_state: LoadState | None,
+        segment_bytes: int,
+        on_damage: OnDamage,
+    ) -> None:
+        self._place, self._files, self._owner = place, place.files, place.identity.file_owner
+        self._salvage = salvage
+        self._vote = vote
+        self._on_damage = on_damage
+        self._check_state = check_state
+        self._load_state = load_state
+        self._segment_bytes = segment_bytes
+
+    def verify_or_rebuild(self) -> Contents:
+        """Return the verified contents of the directory. A damaged generation is set aside and replaced first.
+
+        Raises:
+            CorruptData: the member cannot recover from this.
+            OSError: the disk failed.
+        """
+        if self._on_damage is OnDamage.REJECT:
+            return verify_contents(self._place, self._load_state)
+        self._salvage.is_enabled = True
+        self._finish_switch()
+        try:
+            contents = verify_contents(self._place, self._load_state)
+        except ForeignData:
+            raise
+        except CorruptData as error:
+            if not self._vote.cluster_uid:  # Until the cluster has formed, even committed entries can be replaced.
+                raise
+            self._rebuild(error, *read_remains(self._place, self._load_state))
+            return verify_contents(self._place, self._load_state)
+        return self._check_last_write(contents)
+
+    def _finish_switch(self) -> None:
+        """Do the last step of an earlier start that has crashed before it."""
+        with contextlib.suppress(CorruptData):  # `verify_contents` reports it
+            if (
+                self._salvage.generations
+                and (number := self._place.read_current().generation) in self._salvage.generations
+            ):
+                segments = list_generation(self._files, self._place.generation(number + 1)).segments
+                self._place.save_current(Current(number + 1, segments[-1]))
+
+    def _check_last_write(self, contents: Contents) -> Contents:
+        tail = contents.recovered.index.tail
+        found = classify_tail(self._files, tail)
+        if found is LastWrite.DAMAGED and self._vote.cluster_uid:
+            current, remains = read_remains(self._place, self._load_state)
+            if self._may_lack_entries(remains):
+                self._rebuild(CorruptData(tail.path, tail.length, "the last write is damaged"), current, remains)
+                return verify_contents(self._place, self._load_state)
+        if found is not LastWrite.COMPLETE:
+            self._salvage.has_torn_write = True
+            log.warning(
+                "last_write_dropped",
+                path=str(tail.path),
+                offset=tail.length,
+                looks=found.value,
+                last_index=contents.recovered.terms.last,
+                reason="after a crash or a power loss it was never acknowledged; otherwise the disk has damaged it",
+            )
+        return contents
+
+    def _may_lack_entries(self, remains: Remains) -> bool:
+        """Return whether peers or a forced recovery can make up for lost entries."""
+        configuration = newest_configuration(self._place, [*self._salvage.generations.values(), remains])
+        return self._on_damage is OnDamage.FORCE or configuration.ids != (self._place.identity.member,)
+
+    def _rebuild(self, error: CorruptData, current: Current, remains: Remains) -> None:
+        place, number, checkpoint = self._place, current.generation, remains.checkpoint
+        check_vote(place, self._vote, remains.highest.term)
+        if checkpoint.index:
+            self._check_state(load_root(self._files, remains.path / checkpoint_name(checkpoint.index), self._owner)[1])
+        floor = (
+            floor_of(remains, self._vote.term) if self._may_lack_entries(remains) else self._floor_alone(error, remains)
+        )
+        self._restore_first_configuration(remains)
+        place.save_current(current)  # If it is damaged, it could not tell the two generations apart after a crash.
+        place.remove_leftovers(number)
+        sequence = self._build(number + 1, remains)
+        self._files.make_directory(remains.path)  # Even a generation that is gone needs a floor.
+        self._salvage.set_aside(number, remains, floor)
+        place.save_current(Current(number + 1, sequence))
+        log.error(
+            "damage_found_at_start",
+            path=str(error.path),
+            offset=error.offset,
+            reason=error.reason,
+            checkpoint_index=checkpoint.index,
+            end_of_log=remains.end.value,
+            kept_in=str(remains.path),
+        )
+
+    def _floor_alone(self, error: CorruptData, remains: Remains) -> EntryId:
+        """Return the floor of a member without peers, which must have every entry after its checkpoint itself."""
+        base = EntryId(remains.checkpoint.term, remains.checkpoint.index)
+        reached = best_log(base, [*remains.runs, *self._salvage.runs])[-1].end
+        if remains.end in (LogEnd.DAMAGED, LogEnd.LOST) or reached < remains.highest:
+            raise CorruptData(error.path, error.offset, error.reason, ALONE_ADVICE) from error
+        return reached
+
+    def _restore_first_configuration(self, remains: Remains) -> None:
+        """Replace a damaged `MEMBERS` if a checkpoint has superseded it."""
+        try:
+            self._place.load_first_configuration()
+        except CorruptData as error:
+            if isinstance(error, ForeignData) or not remains.checkpoint.configuration:
+                raise
+            self._place.save_first_configuration(decode_configuration(remains.checkpoint.configuration))
+
+    def _build(self, number: int, remains: Remains) -> int:
+        path = self._place.generation(number)
+        sequence = rebuild_generation(self._files, path, self._owner, remains, segment_bytes=self._segment_bytes)
+        try:
+            recover_generation(self._files, path, self._owner, last_segment=sequence, load_state=self._load_state)
+        except CorruptData as error:  # a foreign cold file
+            remove_tree(self._files, path)
+            raise CorruptData(remains.path / error.path.relative_to(path), error.offset, error.reason) from error
+        return sequence

@@ -1,0 +1,62 @@
+"""A forced recovery of damaged directories loses only the entries of which none has a good copy."""
+
+import random
+from pathlib import Path
+
+import pytest
+
+from sybline.replication.recovery.forced_configuration import Outlook, RecoveryRefused, compare, make_sole_voter
+from sybline.replication.recovery.inspection import read_survivor, verify
+from sybline.storage.journal import NO_OP
+from tests.simulation.disk import SimulatedDisk
+from tests.support.damaged_journal import ENTRIES, OPTIONS, ROOT, files_of, flip_entry, start, stored_log
+
+
+def damaged(*lost: tuple[int, ...], voters: int = 3) -> tuple[SimulatedDisk, Outlook]:
+    """Return a directory for each member, in which these entries are damaged."""
+    disk, survivors = SimulatedDisk(random.Random(1)), []
+    for member, indexes in enumerate(lost, 1):
+        root = Path(f"/member-{member}")
+        stored_log(voters=voters, checkpoint=2, member=member, disk=disk, root=root)
+        for index in indexes:
+            flip_entry(disk, index, root)
+        survivors.append(read_survivor(disk, root))
+    return disk, compare(survivors)
+
+
+def test_members_that_can_repair_each_other_need_no_recovery() -> None:
+    assert damaged((3,), (4,), (10,))[1].can_start
+    assert damaged((3,), (4,))[1].can_start
+
+
+def test_a_majority_that_would_wait_for_a_missing_member_can_be_recovered() -> None:
+    assert not damaged((3,), (10,))[1].can_start
+
+
+@pytest.mark.parametrize(("lost", "everywhere"), [([(3, 7), (4, 7, 8), (7, 9)], [7]), ([(3, 5, 6, 9)], [3, 5, 6, 9])])
+def test_only_entries_without_any_good_copy_become_no_ops(lost: list[tuple[int, ...]], everywhere: list[int]) -> None:
+    disk, outlook = damaged(*lost, voters=len(lost))
+    assert not outlook.can_start
+    assert [index for gap in outlook.joined.gaps for index in range(gap.first, gap.last + 1)] == everywhere
+    others = [each for each in outlook.survivors if each is not outlook.best]
+    make_sole_voter(disk, outlook.best, others=others, options=OPTIONS)
+    assert not read_survivor(disk, outlook.best.directory).damage
+    journal = start(disk, outlook.best.directory)
+    assert [entry.index for entry in ENTRIES if journal.stored(entry.index) != entry] == everywhere
+    assert {journal.entry(index).kind for index in everywhere} == {NO_OP}
+    assert journal.cluster_uid != outlook.best.cluster_uid
+
+
+def test_a_directory_without_any_state_is_not_recovered() -> None:
+    disk = stored_log(voters=1)
+    disk.remove(min(files_of(disk)))
+    with pytest.raises(RecoveryRefused, match="restore a backup"):
+        compare([read_survivor(disk, ROOT)])
+
+
+def test_verify_reports_a_damaged_last_write_and_an_unfinished_recovery() -> None:
+    disk = stored_log(is_closed=False)
+    flip_entry(disk, 10)
+    assert [each.reason for each in verify(disk, ROOT)] == ["the last write is damaged"]
+    start(disk).close()
+    assert "has not recovered" in verify(disk, ROOT)[0].reason

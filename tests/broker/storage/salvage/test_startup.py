@@ -1,0 +1,138 @@
+"""A start keeps what is intact in a damaged log, and remembers what the member may have acknowledged (ADR-0035)."""
+
+import itertools
+import random
+
+import pytest
+from structlog.testing import capture_logs
+
+from sybline.membership.configuration import static_configuration, with_learner
+from sybline.storage.journal import COMMAND, CorruptData, Entry, Journal
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
+from sybline.storage.log.runs import EntryRun, best_log
+from tests.simulation.disk import Crashed, SimulatedDisk
+from tests.support.damaged_journal import ENTRIES, ROOT, files_of, flip_entry, flipped, start, stored_log
+
+GROUP = ROOT / "group-0"
+LAST = EntryId(term=2, log_index=10)
+
+
+def kept(journal: Journal) -> list[int]:
+    """Return the indexes of the entries in log and salvage, after comparing them with what was written."""
+    entries = [
+        entry
+        for run in journal.salvage.runs
+        for each in journal.salvage.generations.values()
+        for entry in each.entries(run)
+    ]
+    entries += map(journal.entry, range(journal.first, journal.last + 1))
+    assert all(entry == ENTRIES[entry.index - 1] for entry in entries)
+    return sorted({entry.index for entry in entries})
+
+
+def position(journal: Journal) -> EntryId:
+    return max(journal.salvage.floor, EntryId(journal.term(journal.last), journal.last))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("checkpoint", "is_closed"), [(0, False), (7, True)])
+def test_no_flip_truncation_or_deletion_lowers_what_a_candidate_must_have(checkpoint: int, is_closed: bool) -> None:
+    original = stored_log(checkpoint=checkpoint, is_closed=is_closed)
+    for path, data in files_of(original).items():
+        places = range(len(data.rstrip(b"\0")))
+        for damaged in (None, *(flipped(data, at) for at in places), *(data[:at] for at in places[::3])):
+            disk = original.durable_copy()
+            disk.damage(path, damaged)
+            journal = start(disk)
+            assert position(journal) >= LAST, (path, damaged)
+            is_flip_beside_the_seed = damaged and len(damaged) == len(data) and damaged[70:74] == data[70:74]
+            assert len(kept(journal)) >= (9 if is_flip_beside_the_seed else 6), (path, damaged)
+
+
+def test_a_power_loss_at_any_step_keeps_the_floor_and_the_intact_entries() -> None:
+    original = stored_log(checkpoint=5)
+    flip_entry(original, 3)
+    for step in itertools.count(1):
+        disk = original.durable_copy()
+        disk.rng, disk.crash_at = random.Random(step), step
+        try:
+            start(disk)
+            break
+        except Crashed:
+            disk.crash(power=True)
+        journal = start(disk)
+        assert (journal.salvage.floor, kept(journal)) == (LAST, [1, 2, *range(4, 11)]), step
+        assert [journal.stored(index) for index in (1, 2, 4, 5)] == [ENTRIES[at] for at in (0, 1, 3, 4)]
+    assert step > 20
+
+
+def test_more_damage_during_a_recovery_keeps_the_floor() -> None:
+    disk = stored_log()
+    flip_entry(disk, 3)
+    start(disk).close()
+    [directory] = [GROUP / name for name in disk.names(GROUP) if name.startswith("damaged-")]
+    for name in disk.names(directory):
+        disk.remove(directory / name)
+    assert start(disk).salvage.floor == LAST
+
+
+@pytest.mark.parametrize("name", ["CURRENT", "MEMBERS"])
+@pytest.mark.parametrize("content", [None, b"{}"], ids=["missing", "damaged"])
+def test_a_small_file_that_other_files_imply_is_restored(name: str, content: bytes | None) -> None:
+    disk = stored_log(voters=1, checkpoint=5)
+    disk.damage(GROUP / name, content)
+    journal = start(disk)
+    assert (journal.salvage.floor, kept(journal)) == (LAST, list(range(1, 11)))
+
+
+def test_a_single_member_that_has_lost_an_entry_changes_nothing_and_names_the_way_on() -> None:
+    disk = stored_log(voters=1, checkpoint=5)
+    flip_entry(disk, 8)
+    before = files_of(disk), disk.names(GROUP)
+    with pytest.raises(CorruptData, match=r"log-0000000002 at byte .* `sybline recover`"):
+        start(disk)
+    assert (files_of(disk), disk.names(GROUP)) == before
+
+
+def test_a_member_that_began_alone_knows_its_peers_without_its_log() -> None:
+    disk, grown = stored_log(voters=1), with_learner(static_configuration([1], 9), 2, "second", "localhost:1")
+    start(disk).salvage.save_peers(grown)
+    for path in files_of(disk):
+        disk.remove(path)
+    assert start(disk).salvage.configuration() == grown
+
+
+@pytest.mark.parametrize(
+    ("name", "cluster", "reason"),
+    [("VOTE", "test", "older than the log"), ("gen-0000000001/log-0000000001", "other", "another cluster")],
+)
+def test_lost_votes_and_foreign_files_prevent_the_start_of_a_damaged_member(
+    name: str, cluster: str, reason: str
+) -> None:
+    disk, other = stored_log(), SimulatedDisk(random.Random(1))
+    Journal.open(ROOT, cluster_id=cluster, member=1, first=static_configuration([1], 9), files=other).close()
+    flip_entry(disk, 8)
+    disk.poke(GROUP / name, other.peek(GROUP / name)[:10_000])
+    with pytest.raises(CorruptData, match=reason):
+        start(disk)
+
+
+@pytest.mark.parametrize("sector", range(1, 4))
+def test_a_last_write_that_lacks_a_sector_is_dropped_with_a_warning(sector: int) -> None:
+    disk = stored_log()
+    journal = start(disk)
+    journal.append([Entry(11, 2, COMMAND, b"x" * 1_500)])
+    journal.sync()
+    path, data = max(files_of(disk).items())
+    disk.poke(path, data[: sector * 512] + bytes(512) + data[(sector + 1) * 512 :])
+    with capture_logs() as lines:
+        journal = start(disk)
+    assert (journal.last, journal.salvage.floor) == (10, NO_ENTRY)
+    assert [line["event"] for line in lines] == ["last_write_dropped"]
+
+
+def test_runs_of_two_terms_join_only_where_a_member_has_seen_them_side_by_side() -> None:
+    earlier = [EntryRun(1, 1, 3, term_before=0), EntryRun(1, 4, 9)]
+    assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8)]) == [EntryRun(0, 1, 0), EntryRun(1, 1, 9, 0)]
+    assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 2)])[-1].end == (1, 9)
+    assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 1)])[1:] == [EntryRun(1, 1, 6, 0), EntryRun(3, 7, 8, 1)]
