@@ -2628,7 +2628,7 @@ spec:
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
               retentionBytes:
-                description: Streams only. Keeps this many bytes of the newest bodies, such as 5Gi, and deletes older messages.
+                description: Streams only. Keeps this many bytes of the newest messages, such as 5Gi, and deletes older ones.
                 x-kubernetes-int-or-string: true
                 anyOf:
                 - type: integer

@@ -48,6 +48,7 @@ from sybline.state_machine.commands import (
     DeleteVhost,
     Discard,
     DiscardLost,
+    EndGracePeriods,
     EndSessions,
     Enqueue,
     EnqueueBatch,
@@ -98,6 +99,7 @@ from sybline.state_machine.commands import (
     Tick,
     TokenPermissions,
     TopicExpressions,
+    TrimStream,
     UnassignRole,
     Unbind,
     Unsubscribe,
@@ -207,6 +209,10 @@ class CommandLog:
         named, holder = (caller, "s", stream.number), rng.choice((b"1", b"2"))
         offset = rng.randint(stream.first_offset, stream.next_offset)
         found = (ReplayedMessage(each.position + each.shift, 1, 0, 1, "g") for each in stream.read(offset, 1, 1))
+        if self._machine.version >= versions.RETENTION_GRACE and len(self.log) % 30 == 3:
+            options = QueuePolicy(retention_ms=rng.choice((1_000, 60_000)))
+            ending = EndGracePeriods((stream.number,), self._now_ms)
+            return rng.choice((ConfigureQueue(caller, "s", 1_000, -1, 0, options), TrimStream(*named), ending))
         return rng.choice(
             (
                 OpenReader(*named, "r", holder, offset),

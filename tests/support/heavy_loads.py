@@ -323,6 +323,8 @@ def small_commands_in_a_large_cluster(log, size):
             c.Replay(*stream, "q", 0, ()),
             c.HoldStreams(True),
             c.DiscardLost(root, stream[2], ((0, 1),), (), 0),
+            c.TrimStream(*stream),
+            c.EndGracePeriods((stream[2],), 0),
             c.Bind(root, "q", "key"),
             c.Unbind(root, "q", "key"),
             c.SetQueueAccess(root, "q", ("root",), ()),

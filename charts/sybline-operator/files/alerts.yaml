@@ -120,6 +120,24 @@ groups:
         annotations:
           summary: "The stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} may not grow, because disk space is low"
           runbook_url: docs/streams.md#limits
+      - alert: SyblineStreamDeletionPending
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_stream_pending_deletion_messages) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A lowered retention is about to delete messages of the stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}"
+          runbook_url: docs/streams.md#lowering-a-retention
+      - alert: SyblineStreamReaderLags
+        expr: max by (namespace, sybline_io_cluster, vhost, queue, reader) (sybline_stream_reader_retention_ratio) >= 0.75
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention is about to overtake the reader {{ $labels.reader }} of the stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}"
+          runbook_url: docs/streams.md#readers-that-fall-behind
+      - alert: SyblineStreamReaderOvertaken
+        expr: max by (namespace, sybline_io_cluster, vhost, queue, reader) (sybline_stream_reader_missed_messages) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention has overtaken the reader {{ $labels.reader }} of the stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}"
+          runbook_url: docs/streams.md#readers-that-fall-behind
       - alert: SyblineStreamReaderMissedMessages
         expr: sum by (namespace, sybline_io_cluster, vhost, queue) (increase(sybline_stream_missed_messages_total[5m])) > 0
         labels: {severity: warning}

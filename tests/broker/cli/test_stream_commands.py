@@ -65,14 +65,56 @@ async def test_a_running_reader_follows_a_reset_and_ends_with_its_permission(
             await anext(reader)
 
 
+def scrape(api: Api) -> dict[str, float]:
+    turns, machine = api.server.services.streams.turns, api.log.machine
+    counts = ReadCounts(turns.delivered, turns.missed, turns.skipped)
+    return parse_metrics(write_streams(machine, machine.queue_stats(), counts, api.log.now_ms()))
+
+
+@pytest.mark.parametrize("ending", ["time", "administrator", "disk"])
+@pytest.mark.usefixtures("broker")
+async def test_a_pending_deletion_is_shown_until_the_grace_period_ends(api: Api, typed: Typed, ending: str) -> None:
+    await typed("queues update s --retention 1d")
+    assert "deletes 2 messages within 10 min" in (await typed("queues update s --retention 15s"))[1]
+    api.log.advance(599)
+    await api.server.services.streams.end_grace_periods(is_disk_low=False)
+    assert scrape(api)['sybline_stream_pending_deletion_messages{queue="s"}'] == 3
+    if ending == "administrator":
+        assert await typed("queues trim s --yes") == (0, "3 messages deleted")
+    api.log.advance(ending == "time")
+    await api.server.services.streams.end_grace_periods(is_disk_low=ending == "disk")
+    api.log.advance(0)
+    assert scrape(api)['sybline_stream_messages{queue="s"}'] == 0
+
+
+async def test_a_stopped_reader_is_flagged_before_and_after_a_loss(
+    api: Api, broker: sybline.Broker, typed: Typed
+) -> None:
+    async with broker.consume("s", start="first", reader="r", prefetch=1) as reader:
+        await (await anext(reader)).reject()
+    assert scrape(api)['sybline_stream_skipped_messages_total{queue="s"}'] == 1
+    assert "trouble" not in (await typed("queues show s"))[1]
+    api.log.advance(25)
+    assert "Reader r lags by 2 messages, or 75% of the retention" in (await typed("queues show s"))[1]
+    assert scrape(api)['sybline_stream_reader_retention_ratio{queue="s",reader="r"}'] == 0.75
+    api.log.advance(15)
+    assert "reader overtaken" in (await typed("queues show s"))[1]
+    assert scrape(api)['sybline_stream_reader_missed_messages{queue="s",reader="r"}'] == 1
+
+
+async def test_an_unnamed_reader_that_closes_skips_nothing(api: Api, broker: sybline.Broker) -> None:
+    async with broker.consume("s", start="first") as reader:
+        await (await anext(reader)).ack()
+    assert scrape(api)['sybline_stream_skipped_messages_total{queue="s"}'] == 0
+
+
 async def test_an_overtaken_reader_is_told_and_counted(api: Api, broker: sybline.Broker) -> None:
     async with broker.consume("s", start="first", reader="r", prefetch=1) as reader:
         first = await anext(reader)
         api.log.advance(45)
         await first.ack()
         assert ((await anext(reader)).offset, reader.missed) == (2, 1)
-    turns, machine = api.server.services.streams.turns, api.log.machine
-    page = parse_metrics(write_streams(machine, machine.queue_stats(), ReadCounts(turns.delivered, turns.missed)))
+    page = scrape(api)
     assert page['sybline_stream_trimmed_messages_total{queue="s"}'] == 2
     assert page['sybline_stream_missed_messages_total{queue="s"}'] == 1
     assert page['sybline_stream_reader_lag_messages{queue="s",reader="r"}'] == 1

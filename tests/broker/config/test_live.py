@@ -179,6 +179,7 @@ def test_what_is_bound_when_a_listener_or_the_log_is_opened_is_not_live() -> Non
         "queues.bytes",
         "queues.deliveries",
         "queues.lease_s",
+        "queues.retention_grace_s",
         "queues.messages",
         "sessions.token_duration_s",
         "limits.disk_low_mark_bytes",

@@ -128,6 +128,7 @@ VALUES = {  # as written: as shown again
     "redis.cert_file": ("/redis/tls.crt", "/redis/tls.crt"),
     "redis.key_file": ("/redis/tls.key", "/redis/tls.key"),
     "queues.lease_s": ("0.5", "0.5"),
+    "queues.retention_grace_s": ("1h", "3600"),
     "queues.messages": ("500", "500"),
     "queues.bytes": ("1GiB", "1073741824"),
     "queues.deliveries": ("5", "5"),

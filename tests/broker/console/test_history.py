@@ -46,3 +46,12 @@ def test_each_virtual_host_has_its_own_samples_until_no_page_shows_it() -> None:
     assert histories.of("eu", 500.0) is first
     histories.of("us", 1_101.0)
     assert histories.of("eu", 1_101.0) is not first
+
+
+def test_a_busy_stream_does_not_look_like_a_backlog() -> None:
+    history = History()
+    for second in (0, 2):
+        queues = [pb.Queue(name="orders"), pb.Queue(name="events", stream={}, totals={"published": 17 * second})]
+        history.take(queues, second)
+    assert (history.show(queues[1])["in"], history.show(queues[1])["out"]) == (17, None)
+    assert history.sums(queues)[1:] == ([0], [0])

@@ -6,9 +6,11 @@ import random
 import pytest
 
 from sybline import limits
+from sybline.replication.calls.leader_commands import CLOCK_DRIFT_MS_MAX, CLOCK_LAG_MS
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
 from sybline.state_machine.declared.stream_starts import Start
+from sybline.state_machine.headers import join_headers
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected
@@ -18,7 +20,7 @@ from sybline.storage.journal import JournalOptions
 from tests.simulation.disk import SimulatedDisk
 from tests.support.lone_broker import CALLER, QUEUE, LoneBroker
 from tests.support.queue_definitions import stream_declaration
-from tests.support.replicas import Replicas, batch, check_live_bodies, reason_of
+from tests.support.replicas import Replicas, batch, check_live_bodies, frame, header_set, reason_of
 
 
 def with_stream(**options: int) -> Replicas:
@@ -73,9 +75,75 @@ def test_a_retention_by_bytes_makes_room_in_a_stream_that_is_already_full(
     assert isinstance(log.apply(batch(log.root, ("s", b"four"))), Rejected)
     policy = c.Policy("p", "^s$", json.dumps({"max-length-bytes": 8}), "streams")
     assert log.apply(c.PutPolicy(log.root, policy)) == Done()
+    assert log.apply(c.TrimStream(log.root, "s", view(log.machine).number)) == Moved(8)
     log.tick(1_000)
     assert positions(log.machine) == published[-2:]
     log.publish("s", body=b"four")
+
+
+def set_retention(log: Replicas, **options: int) -> None:
+    assert log.apply(c.ConfigureQueue(log.root, "s", 1_000, -1, 0, QueuePolicy(**options))) == Done()
+
+
+@pytest.mark.parametrize("lowered", [{"retention_ms": 1_000}, {"retention_ms": 60_000, "retention_bytes": 1}], ids=str)
+def test_during_a_grace_period_the_earlier_retention_applies_and_an_undo_ends_it(lowered: dict[str, int]) -> None:
+    log = with_stream(retention_ms=60_000)
+    for _ in range(3):
+        log.publish("s")
+        log.tick(10_000)
+    set_retention(log, **lowered)
+    log.tick(30_000)
+    assert view(log.machine).first_offset == 1
+    set_retention(log, retention_ms=60_000)
+    assert view(log.machine).pending_deletion(log.now_ms) is None
+
+
+def test_lowering_a_retention_again_restarts_the_grace_period() -> None:
+    log = with_stream()
+    published, first_ms = log.publish("s"), log.now_ms
+    for retention_ms in (2_000, 1_000):
+        set_retention(log, retention_ms=retention_ms)
+        log.tick(5_000)
+    for began_by_ms, kept in ((first_ms, published), (log.now_ms, [])):
+        log.apply(c.EndGracePeriods((view(log.machine).number,), began_by_ms))
+        log.tick()
+        assert positions(log.machine) == kept
+
+
+def test_retention_counts_headers_but_the_upgrade_trims_only_in_a_full_virtual_host() -> None:
+    log, headers = Replicas(version=5), header_set({"h": "x" * 100})
+    log.apply(c.PutVhost(log.root, "", c.VhostSettings(max_bytes=10 * len(headers)), max_share=50))
+    log.apply(stream_declaration(log.root, "s", retention_bytes=2 * len(headers)))
+    event = frame(log.root, ("s", b""), headers=join_headers([(1, headers)]))
+    for _ in range(10):
+        log.apply(event)
+    log.apply(c.RaiseVersion(6))
+    log.tick(3_600_000)
+    assert view(log.machine).pending_deletion(log.now_ms) == (8, None)
+    assert not list(log.machine.find_grace_periods(log.now_ms))
+    log.apply(event)
+    log.apply(c.EndGracePeriods(tuple(log.machine.find_grace_periods(log.now_ms)), log.now_ms))
+    for _ in range(12):
+        log.tick(1_000)
+        assert len(positions(log.machine)) == 2
+        log.apply(event)
+    assert view(log.machine).next_offset == 22
+
+
+def test_a_start_time_includes_a_message_that_the_lagging_clock_has_stamped_earlier() -> None:
+    log = with_stream()
+    log.apply(c.SetClock(-CLOCK_LAG_MS - CLOCK_DRIFT_MS_MAX))
+    log.publish("s")
+    assert [view(log.machine).seek(Start("time", log.now_ms + ms), log.now_ms) for ms in (0, 21)] == [0, 1]
+
+
+def test_the_lag_of_a_reader_is_measured_against_the_retention_by_bytes() -> None:
+    log = with_stream(retention_bytes=16)
+    for _ in range(4):
+        log.publish("s", body=b"four")
+    for offset in (0, 2, 4):
+        log.apply(c.OpenReader(log.root, "s", view(log.machine).number, str(offset), b"holder", offset))
+    assert view(log.machine).measure_lags([*view(log.machine).readers()], log.now_ms) == [0.75, 0.25, 0]
 
 
 def test_a_hold_stops_only_the_streams_that_grow() -> None:
@@ -151,5 +219,6 @@ def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free
         assert len(pages) > 50, "the closed segments are on disk"
         broker.restart(power=True)
     broker.apply(c.ConfigureQueue(CALLER, "s", 10_000, -1, 0, QueuePolicy(retention_ms=1_000)))
+    broker.apply(c.TrimStream(CALLER, "s", view(broker.state.machine).number))
     compact()
     assert not broker.journal.cold.tier.files

@@ -386,6 +386,30 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: SyblineStreamDeletionPending
+      annotations:
+        runbook_url: https://git.example/sybline/docs/streams.md#lowering-a-retention
+        summary: A lowered retention is about to delete messages of the stream {{ $labels.queue }}{{ with $labels.vhost }}
+          of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_stream_pending_deletion_messages) > 0
+      labels:
+        severity: warning
+    - alert: SyblineStreamReaderLags
+      annotations:
+        runbook_url: https://git.example/sybline/docs/streams.md#readers-that-fall-behind
+        summary: Retention is about to overtake the reader {{ $labels.reader }} of the stream {{ $labels.queue }}{{ with $labels.vhost
+          }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}
+      expr: max by (namespace, sybline_io_cluster, vhost, queue, reader) (sybline_stream_reader_retention_ratio) >= 0.75
+      labels:
+        severity: warning
+    - alert: SyblineStreamReaderOvertaken
+      annotations:
+        runbook_url: https://git.example/sybline/docs/streams.md#readers-that-fall-behind
+        summary: Retention has overtaken the reader {{ $labels.reader }} of the stream {{ $labels.queue }}{{ with $labels.vhost
+          }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }}
+      expr: max by (namespace, sybline_io_cluster, vhost, queue, reader) (sybline_stream_reader_missed_messages) > 0
+      labels:
+        severity: warning
     - alert: SyblineStreamReaderMissedMessages
       annotations:
         runbook_url: https://git.example/sybline/docs/streams.md#retention

@@ -52,6 +52,10 @@ class EffectiveSettings:
         """Return how long a fetched message is leased."""
         return int(self._settings().queues.lease_s * 1000)
 
+    def retention_grace_ms(self) -> int:
+        """Return how long a lowered retention waits while this member leads."""
+        return int(self._own().queues.retention_grace_s * 1000)
+
     def queue_defaults(self) -> QueueOptions:
         """Return the options of a queue that is created without any."""
         settings = self._settings()

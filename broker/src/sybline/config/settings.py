@@ -208,6 +208,11 @@ class QueuesSection(Section):
         description="Lease (visibility timeout) of a fetched message. A lease also ends with its session, 5 minutes "
         "after the token expires, unless the session is resumed (docs/clients/calls.md).",
     )
+    retention_grace_s: values.Live[values.RetentionGrace] = Field(
+        default=limits.RETENTION_GRACE_MS_DEFAULT / 1000,
+        description="How long a stream keeps its existing messages after its retention was lowered. The leader's value "
+        "applies.",
+    )
     messages: values.Common[values.QueueMessages] = Field(
         default=limits.QUEUE_MESSAGES_DEFAULT,
         description="the most messages in a queue that is created without limits",

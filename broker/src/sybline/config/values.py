@@ -322,6 +322,7 @@ Lease: TypeAlias = Annotated[
     Field(ge=limits.LEASE_S_MIN, le=limits.LEASE_S_MAX),
     Allowed(f"seconds from {limits.LEASE_S_MIN:g} to {limits.LEASE_S_MAX:g}"),
 ]
+RetentionGrace: TypeAlias = Annotated[Seconds, Field(ge=0, le=604_800), Allowed("seconds from 0 to 604800")]
 QueueMessages: TypeAlias = Annotated[
     int, Field(ge=1, le=limits.QUEUE_NUMBER_MAX), Allowed(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}")
 ]

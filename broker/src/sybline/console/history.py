@@ -81,6 +81,7 @@ class History:
 
         `origin` is the source queue of a dead-letter queue, "" if the source was deleted, and None for other queues.
         `in` and `out` are None until there are two samples. `trouble` is the first of `troubles`, or "".
+        A stream has no `out`.
         """
         known, counts = self._queues[queue.name], queue.counts
         troubles = self.troubles(queue)
@@ -99,7 +100,7 @@ class History:
             "blocked": counts.blocked,
             "dead_letters": counts.dead_letters,
             "in": known.rates_in[-1] if known.rates_in else None,
-            "out": known.rates_out[-1] if known.rates_out else None,
+            "out": known.rates_out[-1] if known.rates_out and not queue.HasField("stream") else None,
             "oldest_s": counts.oldest_ms // 1000,
             "trend": trend,
             "trouble": troubles[0].kind if troubles else "",
@@ -125,8 +126,11 @@ class History:
         return list(known.ready), list(known.rates_in), list(known.rates_out)
 
     def sums(self, queues: Iterable[pb.Queue]) -> Series:
-        """Return the series of these queues, summed. A queue counts as empty before its first sample."""
-        return add_series([self.rings(queue.name) for queue in queues])
+        """Return the series of these queues, summed. A queue counts as empty before its first sample.
+
+        Streams are left out. Their reads are not in the log, so they would look like a growing backlog.
+        """
+        return add_series([self.rings(queue.name) for queue in queues if not queue.HasField("stream")])
 
 
 def add_series(series: Sequence[Series]) -> Series:

@@ -13,6 +13,7 @@ from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import vhosts_pb2
 
 ALMOST_FULL: Final = 0.9  # of either limit
+READER_LAG_PERCENT: Final = 75  # of the retention
 REJECTED_WITHIN_S: Final = 300  # Older rejections are no longer reported.
 UNACKED_S: Final = 60  # A consumer that holds a message for longer may hang.
 SKIPPED: Final = "skipped"  # in QueueTotals.refused; the publish succeeded for all other queues
@@ -25,6 +26,9 @@ class TroubleKind(StrEnum):
 
     FULL = "full"
     REJECTING = "rejecting"
+    PENDING_DELETION = "pending deletion"
+    READER_OVERTAKEN = "reader overtaken"
+    READER_LAGS = "reader lags"
     ALMOST_FULL = "almost full"
     OLD_UNACKED = "old unacked"
     NO_CONSUMER = "no consumer"
@@ -58,7 +62,8 @@ def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
         queue: The queue as GetQueue or ListQueues returned it.
         trend: Its recent history. Without one, growth is not detected.
     """
-    return [*_capacity_troubles(queue, trend), *_consumer_troubles(queue, trend)]
+    found = (*_capacity_troubles(queue, trend), *_retention_troubles(queue.stream), *_consumer_troubles(queue, trend))
+    return sorted(found, key=lambda each: _RANKS[each.kind])
 
 
 def describe_vhost_limits(vhost: vhosts_pb2.Vhost) -> list[str]:
@@ -107,6 +112,25 @@ def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
         yield Trouble(TroubleKind.REJECTING, text)
     if ALMOST_FULL <= fill < 1:
         yield Trouble(TroubleKind.ALMOST_FULL, holds)
+
+
+def _retention_troubles(stream: pb.StreamCounts) -> Iterator[Trouble]:
+    pending, reader = stream.pending_deletion, stream.slowest_reader
+    if pending.messages:
+        messages = format_count(pending.messages, "message")
+        if pending.HasField("left_ms"):
+            text = f"Its lowered retention deletes {messages} within {max(1, -(-pending.left_ms // 60_000))} min."
+        else:
+            text = f"Headers now count toward its retention, which deletes {messages} if space runs low."
+        yield Trouble(TroubleKind.PENDING_DELETION, f"{text} Raise the retention to prevent that.")
+    if reader.missed:
+        text = (
+            f"Retention has deleted {format_count(reader.missed, 'message')} that reader {reader.name} had not acked."
+        )
+        yield Trouble(TroubleKind.READER_OVERTAKEN, text)
+    elif reader.retention_percent >= READER_LAG_PERCENT:
+        text = f"Reader {reader.name} lags by {format_count(reader.lag, 'message')}, or {reader.retention_percent}%"
+        yield Trouble(TroubleKind.READER_LAGS, f"{text} of the retention.")
 
 
 def _consumer_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble]:

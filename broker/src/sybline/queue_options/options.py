@@ -199,7 +199,7 @@ class QueueOptions:
             maximum=limits.QUEUE_BYTES_MAX,
             zero="no limit by size",
             label="Retention bytes",
-            description="streams only: keep this many bytes of the newest bodies, and delete older messages",
+            description="streams only: keep this many bytes of the newest messages, and delete older ones",
         )
     )
 

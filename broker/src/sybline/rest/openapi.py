@@ -87,6 +87,7 @@ _REQUIRED: Final = {
     "sybline.v1.SetTopicPermissionsRequest": "username permissions",
     "sybline.v1.ClearTopicPermissionsRequest": "username",
     "sybline.v1.TakeMessagesRequest": "expected_version",
+    "sybline.v1.TrimStreamRequest": "name",
     "sybline.v1.UnassignRoleRequest": "username role",
     "sybline.v1.UnbindQueueRequest": "name routing_key",
     "sybline.v1.UnbindRequest": "exchange",

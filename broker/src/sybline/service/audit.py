@@ -27,6 +27,7 @@ _AUDITED: Final = frozenset(
         commands.Replay,
         commands.ResetReader,
         commands.DeleteReader,
+        commands.TrimStream,
         commands.Bind,
         commands.Unbind,
         commands.DeclareExchange,

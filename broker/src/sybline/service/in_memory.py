@@ -44,6 +44,9 @@ class FixedSettings:
     def lease_ms(self) -> int:
         return limits.LEASE_RENEWAL_MS_MAX
 
+    def retention_grace_ms(self) -> int:
+        return 0
+
     def queue_defaults(self) -> QueueOptions:
         return DEFAULTS
 

@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
+from typing import Final
 
 import structlog
 
@@ -19,12 +21,13 @@ from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import no_leader
 from sybline.service.gate import Gate
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, HoldStreams, OpenReader
+from sybline.state_machine.commands import Caller, EndGracePeriods, HoldStreams, OpenReader
 from sybline.state_machine.declared.stream_starts import ReadOptions
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
 
 log = structlog.get_logger(__name__)
+_ENDED_PER_COMMAND_MAX: Final = 500  # Grace periods. The next check ends the others.
 
 
 class StreamOperations:
@@ -33,6 +36,7 @@ class StreamOperations:
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._log, self._machine = api_context.log, api_context.machine
         self._disk_headroom = api_context.disk_headroom
+        self._settings = api_context.settings
         self._consumers = gate.consumers
         self.bodies = StreamBodies(
             self._log.payload,
@@ -93,15 +97,31 @@ class StreamOperations:
         return reader
 
     async def guard_disk(self) -> None:
-        """While this member leads and a disk alarm is near, keep streams from growing. Runs until cancelled."""
+        """While this member leads, end grace periods, and hold streams if a disk alarm is near. Never returns."""
         while True:
             await asyncio.sleep(limits.RESOURCES_INTERVAL_S)
             share = self._disk_headroom() / limits.STREAMS_HELD_FACTOR
             is_held = share < 1
+            await self.end_grace_periods(is_disk_low=is_held)
             if 1 <= share < limits.DISK_RECOVERED_FACTOR or not self._machine().has_streams_to_hold(is_held=is_held):
                 continue
             if self._log.status().role == "leader":
                 await self._hold(is_held=is_held)
+
+    async def end_grace_periods(self, *, is_disk_low: bool) -> None:
+        """If this member leads, end the grace periods that are over, or all if disk space is low."""
+        began_by_ms = self._log.now_ms() - (0 if is_disk_low else self._settings.retention_grace_ms())
+        found = self._machine().find_grace_periods(None if is_disk_low else began_by_ms)
+        if not (numbers := tuple(islice(found, _ENDED_PER_COMMAND_MAX))) or self._log.status().role != "leader":
+            return
+        try:
+            await self._log.propose(
+                EndGracePeriods(numbers, max(0, began_by_ms)), deadline_s=limits.CALL_DEADLINE_S_DEFAULT
+            )
+        except SyblineError as error:  # This member or the next leader tries again.
+            log.info("grace_periods_not_ended", why=str(error))
+        else:
+            log.info("grace_periods_ended", streams=len(numbers), is_disk_low=is_disk_low)
 
     async def _hold(self, *, is_held: bool) -> None:
         try:

@@ -9,6 +9,7 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues.dead_lettering import unparking, wait_lists
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import retention
 from sybline.state_machine.vhosts import policy_admin
 
 
@@ -62,6 +63,8 @@ def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> De
             policy_admin.mark_all_stale(state)
         if state.version < versions.DEAD_LETTER_LANES <= command.version:
             state.waits.wake(wait_lists.ROUTES)
+        if state.version < versions.RETAINED_HEADERS <= command.version:
+            retention.begin_counting_headers(state)
         state.set_version(command.version)
         return Done()
 

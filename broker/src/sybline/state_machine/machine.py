@@ -114,6 +114,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeleteReader: streams.decide_delete_reader,
     commands.Replay: streams.decide_replay,
     commands.HoldStreams: streams.decide_hold_streams,
+    commands.TrimStream: streams.decide_trim_stream,
+    commands.EndGracePeriods: streams.decide_end_grace_periods,
     commands.PutVhost: vhosts.decide_put_vhost,
     commands.DeleteVhost: vhosts.decide_delete_vhost,
     commands.SetClaim: vhosts.decide_set_claim,

@@ -220,6 +220,7 @@ class State:
         vhost.queues[queue.name] = self.queues[queue.key] = self.numbers[queue.number] = queue
         if queue.history is not None:
             self.streams[queue.number] = queue
+            queue.history.counts_headers = self.version >= versions.RETAINED_HEADERS
         queue.shared = vhost.stored
         vhost.stored.bytes += queue.bytes + queue.count_header_bytes()
 

@@ -90,6 +90,8 @@ MONOTONIC_PERMISSIONS: Final = 6  # Adding a deny or removing a grant never allo
 LOG_REPORTS: Final = 6  # Peers exchange entries without a leader, to recover damaged logs (ADR-0035).
 INTEGRITY_CHECKS: Final = 6  # Peers understand checksums of entries, state digests and `SnapshotDemand` (ADR-0036).
 HEALTH_REPORTS: Final = 6  # A member that announces this version understands a `HealthReport`.
+RETENTION_GRACE: Final = 6  # A lowered retention spares the existing messages for a grace period (ADR-0038).
+RETAINED_HEADERS: Final = 6  # The headers that count toward `max_bytes` of a virtual host count toward retention too.
 
 
 def too_old(version: int) -> str:

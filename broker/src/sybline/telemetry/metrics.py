@@ -84,7 +84,7 @@ class Metrics:
         self._settings: SettingsSource | None = None
         self._session_store_is_up: Callable[[], bool] | None = None
         self._count_amqp: Callable[[], AmqpCounts] | None = None
-        self._read_counts = ReadCounts({}, {})
+        self._read_counts = ReadCounts({}, {}, {})
         self._queues = QueueTable()
         self._process = _build_process_registry()
 
@@ -211,7 +211,7 @@ class Metrics:
             write_member(member),
             write_clients(machine, queues),
             self._queues.write(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
-            write_streams(machine, queues, self._read_counts),
+            write_streams(machine, queues, self._read_counts, member.now_ms()),
             write_vhosts(map(machine.vhost, vhosts)),
         ]
 

@@ -1,6 +1,6 @@
 """Metrics about streams and their named readers. Only the oldest QUEUE_METRIC_SERIES_MAX streams have series."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, islice, repeat, zip_longest
 from typing import Final, NamedTuple
 
@@ -21,9 +21,31 @@ _FAMILIES: Final = (
         "counter",
         "Messages that readers on this member did not get, because retention had deleted them.",
     ),
+    Family(
+        "sybline_stream_skipped_messages_total",
+        "counter",
+        "Messages that readers on this member rejected, or nacked without having a name, and so do not get again.",
+    ),
+    Family(
+        "sybline_stream_pending_deletion_messages",
+        "gauge",
+        "Messages that a lowered retention deletes when its grace period ends.",
+    ),
 )
-_LAG: Final = Family(
-    "sybline_stream_reader_lag_messages", "gauge", "Retained messages from the stored offset of a named reader on."
+_READER_FAMILIES: Final = (
+    Family(
+        "sybline_stream_reader_lag_messages", "gauge", "Retained messages from the stored offset of a named reader on."
+    ),
+    Family(
+        "sybline_stream_reader_missed_messages",
+        "gauge",
+        "Messages from the stored offset of a named reader on that retention has deleted.",
+    ),
+    Family(
+        "sybline_stream_reader_retention_ratio",
+        "gauge",
+        "The share of the retention that the oldest unread message of a named reader has used. At 1, it is deleted.",
+    ),
 )
 
 
@@ -32,10 +54,11 @@ class ReadCounts(NamedTuple):
 
     delivered: Mapping[int, int]
     missed: Mapping[int, int]
+    skipped: Mapping[int, int]
 
 
-def write_streams(machine: MachineReads, queues: Iterable[QueueStats], counts: ReadCounts) -> str:
-    """Return the metrics in the text format."""
+def write_streams(machine: MachineReads, queues: Iterable[QueueStats], counts: ReadCounts, now_ms: int) -> str:
+    """Return the metrics in the text format. `now_ms` is the log time."""
     vhosts, rows, lags = machine.vhost_names(), [], []
     streams = (each for each in queues if each.stream is not None and each.vhost in vhosts)
     for queue in islice(streams, limits.QUEUE_METRIC_SERIES_MAX):
@@ -43,11 +66,19 @@ def write_streams(machine: MachineReads, queues: Iterable[QueueStats], counts: R
         assert stream is not None
         assert queue.stream is not None
         read = (each.get(queue.number, 0) for each in counts)
-        rows.append((labels, (queue.retained, stream.first_offset, int(queue.stream.is_held), *read)))
-        lags.append(zip(repeat(labels), stream.readers()))
-    parts = [
-        write_family(family, [(labels, values[at]) for labels, values in rows]) for at, family in enumerate(_FAMILIES)
-    ]
+        pending, readers = stream.pending_deletion(now_ms), list(stream.readers())
+        doomed = 0 if pending is None else pending.messages
+        rows.append((labels, (queue.retained, stream.first_offset, int(queue.stream.is_held), *read, doomed)))
+        lags.append(zip(repeat(labels), readers, stream.measure_lags(readers, now_ms)))
     shown = islice(filter(None, chain.from_iterable(zip_longest(*lags))), _READER_SERIES_MAX)
-    samples = [(f"{labels},{label_text(reader=each.name)}", each.lag) for labels, each in shown]
-    return "".join([*parts, write_family(_LAG, samples)])
+    samples = [
+        (f"{labels},{label_text(reader=each.name)}", (each.lag, each.missed, round(share, 3)))
+        for labels, each, share in shown
+    ]
+    return _write(_FAMILIES, rows) + _write(_READER_FAMILIES, samples)
+
+
+def _write(families: Iterable[Family], rows: Sequence[tuple[str, Sequence[float]]]) -> str:
+    return "".join(
+        write_family(family, [(labels, values[at]) for labels, values in rows]) for at, family in enumerate(families)
+    )

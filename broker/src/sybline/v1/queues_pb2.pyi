@@ -83,32 +83,46 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ...) -> None: ...
 
 class StreamCounts(_message.Message):
-    __slots__ = ("first_offset", "next_offset", "first_ms", "readers", "held")
+    __slots__ = ("first_offset", "next_offset", "first_ms", "readers", "held", "pending_deletion", "slowest_reader")
     FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     FIRST_MS_FIELD_NUMBER: _ClassVar[int]
     READERS_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
+    PENDING_DELETION_FIELD_NUMBER: _ClassVar[int]
+    SLOWEST_READER_FIELD_NUMBER: _ClassVar[int]
     first_offset: int
     next_offset: int
     first_ms: int
     readers: int
     held: bool
-    def __init__(self, first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_ms: _Optional[int] = ..., readers: _Optional[int] = ..., held: _Optional[bool] = ...) -> None: ...
+    pending_deletion: PendingDeletion
+    slowest_reader: NamedReader
+    def __init__(self, first_offset: _Optional[int] = ..., next_offset: _Optional[int] = ..., first_ms: _Optional[int] = ..., readers: _Optional[int] = ..., held: _Optional[bool] = ..., pending_deletion: _Optional[_Union[PendingDeletion, _Mapping]] = ..., slowest_reader: _Optional[_Union[NamedReader, _Mapping]] = ...) -> None: ...
+
+class PendingDeletion(_message.Message):
+    __slots__ = ("messages", "left_ms")
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    LEFT_MS_FIELD_NUMBER: _ClassVar[int]
+    messages: int
+    left_ms: int
+    def __init__(self, messages: _Optional[int] = ..., left_ms: _Optional[int] = ...) -> None: ...
 
 class NamedReader(_message.Message):
-    __slots__ = ("name", "offset", "lag", "missed", "idle_ms")
+    __slots__ = ("name", "offset", "lag", "missed", "idle_ms", "retention_percent")
     NAME_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     MISSED_FIELD_NUMBER: _ClassVar[int]
     IDLE_MS_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_PERCENT_FIELD_NUMBER: _ClassVar[int]
     name: str
     offset: int
     lag: int
     missed: int
     idle_ms: int
-    def __init__(self, name: _Optional[str] = ..., offset: _Optional[int] = ..., lag: _Optional[int] = ..., missed: _Optional[int] = ..., idle_ms: _Optional[int] = ...) -> None: ...
+    retention_percent: int
+    def __init__(self, name: _Optional[str] = ..., offset: _Optional[int] = ..., lag: _Optional[int] = ..., missed: _Optional[int] = ..., idle_ms: _Optional[int] = ..., retention_percent: _Optional[int] = ...) -> None: ...
 
 class QueueDefinition(_message.Message):
     __slots__ = ("type", "durable", "arguments", "options", "defaults")
@@ -658,6 +672,18 @@ class ResetReaderResponse(_message.Message):
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     offset: int
     def __init__(self, offset: _Optional[int] = ...) -> None: ...
+
+class TrimStreamRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class TrimStreamResponse(_message.Message):
+    __slots__ = ("trimmed",)
+    TRIMMED_FIELD_NUMBER: _ClassVar[int]
+    trimmed: int
+    def __init__(self, trimmed: _Optional[int] = ...) -> None: ...
 
 class DeleteReaderRequest(_message.Message):
     __slots__ = ("name", "reader")

@@ -124,6 +124,11 @@ class QueuesStub:
                 request_serializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderResponse.FromString,
                 _registered_method=True)
+        self.TrimStream = channel.unary_unary(
+                '/sybline.v1.Queues/TrimStream',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.TrimStreamRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.TrimStreamResponse.FromString,
+                _registered_method=True)
         self.SetQueueOwner = channel.unary_unary(
                 '/sybline.v1.Queues/SetQueueOwner',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.SetQueueOwnerRequest.SerializeToString,
@@ -276,6 +281,14 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TrimStream(self, request, context):
+        """End the grace period of a lowered retention now. Also OK if there is none. Needs PurgeQueue on the stream, and
+        release 0.6.0 on all members.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def SetQueueOwner(self, request, context):
         """For controllers: set or remove the owner of a queue, if it has the expected one or the new one. Needs CreateQueue.
         """
@@ -383,6 +396,11 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.DeleteReader,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.DeleteReaderResponse.SerializeToString,
+            ),
+            'TrimStream': grpc.unary_unary_rpc_method_handler(
+                    servicer.TrimStream,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.TrimStreamRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.TrimStreamResponse.SerializeToString,
             ),
             'SetQueueOwner': grpc.unary_unary_rpc_method_handler(
                     servicer.SetQueueOwner,
@@ -881,6 +899,33 @@ class Queues:
             '/sybline.v1.Queues/DeleteReader',
             sybline_dot_v1_dot_queues__pb2.DeleteReaderRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.DeleteReaderResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TrimStream(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/TrimStream',
+            sybline_dot_v1_dot_queues__pb2.TrimStreamRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.TrimStreamResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -185,7 +185,7 @@ class QueueSpec(SharedOptions, InVhost):
         "Streams only. Deletes the messages that are older than this, such as 7d; at least 1s.", None
     )
     retention_bytes: Bytes | None = field(
-        "Streams only. Keeps this many bytes of the newest bodies, such as 5Gi, and deletes older messages.", None
+        "Streams only. Keeps this many bytes of the newest messages, such as 5Gi, and deletes older ones.", None
     )
     dead_letters: bool = field("Also creates the dead-letter queue NAME-dlq. It cannot be changed.", False)
     dead_letter_queue: Json = field("Options of the dead-letter queue.", {}, shape=DeadLetterOptions)

@@ -15,6 +15,7 @@ from sybline.api.admin.option_requests import (
 )
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_removal
+from sybline.api.admin.streams import show_risks
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings
 from sybline.role_names import ROLE_PREFIX
@@ -98,6 +99,8 @@ class QueueAdministration:
             )
             shown.stream.first_offset, shown.stream.next_offset = stream.first_offset, stream.next_offset
             shown.stream.first_ms = 0 if stream.first_ms is None else machine.calendar.timer_to_wall(stream.first_ms)
+        if (view := machine.stream(stats.number)) is not None:
+            shown.stream.MergeFrom(show_risks(view, self._log.now_ms(), self._settings.retention_grace_ms()))
         if (owner := machine.queue_owner(key)) is not None:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown

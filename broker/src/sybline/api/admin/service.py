@@ -91,6 +91,7 @@ def _queue_methods(
     yield Method("ListReaders", pb.ListReadersRequest.FromString, streams.list_readers)
     yield Method("ResetReader", pb.ResetReaderRequest.FromString, streams.reset_reader)
     yield Method("DeleteReader", pb.DeleteReaderRequest.FromString, streams.delete_reader)
+    yield Method("TrimStream", pb.TrimStreamRequest.FromString, streams.trim_stream)
     yield Method("SetQueueOwner", pb.SetQueueOwnerRequest.FromString, owned.set_queue_owner)
     yield Method("DeleteOwnedQueue", pb.DeleteOwnedQueueRequest.FromString, owned.delete_owned_queue)
 

@@ -15,11 +15,11 @@ from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name, invalid
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import DeleteReader, Replay, ReplayedMessage, ResetReader
+from sybline.state_machine.commands import DeleteReader, Replay, ReplayedMessage, ResetReader, TrimStream
 from sybline.state_machine.declared.stream_starts import Start
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.replies import Moved, Reason, Rejected
-from sybline.state_machine.streams.reads import StreamView
+from sybline.state_machine.streams.reads import ReaderStats, StreamView
 from sybline.state_machine.streams.segments import Retained
 from sybline.v1 import queues_pb2 as pb
 
@@ -89,7 +89,7 @@ class StreamAdministration:
         check_queue_name(request.target, field="target")
         places = read_start(request.start, "start"), read_start(request.end or "next", "end")
         stream = await self._find(call, request.name, Action.REDRIVE_QUEUE)
-        first, end = (stream.seek(each, self._now_ms()) for each in places)
+        first, end = stream.seek(places[0], self._now_ms()), stream.seek(places[1], self._now_ms(), is_end=True)
         if end < first:
             raise invalid("end", "end is at offset {}, before start at offset {}", end, first)
         found = stream.read(first, min(end - first, limits.MOVES_PER_COMMAND_MAX), _READ_BYTES_MAX)
@@ -107,6 +107,13 @@ class StreamAdministration:
         response = pb.ReplayStreamResponse(replayed=reply.count, next_offset=next_offset, end_offset=end)
         return response.SerializeToString()
 
+    async def trim_stream(self, call: Call, request: pb.TrimStreamRequest) -> bytes:
+        """End the grace period of a lowered retention."""
+        stream = await self._find(call, request.name, Action.PURGE_QUEUE)
+        reply = await self._gate.execute(call, TrimStream(call.caller, request.name, stream.number))
+        assert isinstance(reply, Moved)
+        return pb.TrimStreamResponse(trimmed=reply.count).SerializeToString()
+
     # --- named readers ---
     async def list_readers(self, call: Call, request: pb.ListReadersRequest) -> bytes:
         """Return the named readers of a stream."""
@@ -118,10 +125,9 @@ class StreamAdministration:
             raise queue_not_found(request.name)
         if (stream := self._machine().stream(number)) is None:
             raise rejection_error(Rejected(Reason.NOT_A_STREAM, request.name))
-        response, now_ms = pb.ListReadersResponse(), self._now_ms()
-        for name, offset, lag, missed, updated_ms in sorted(stream.readers()):
-            response.readers.add(name=name, offset=offset, lag=lag, missed=missed, idle_ms=max(0, now_ms - updated_ms))
-        return response.SerializeToString()
+        return pb.ListReadersResponse(
+            readers=_show_readers(stream, sorted(stream.readers()), self._now_ms())
+        ).SerializeToString()
 
     async def reset_reader(self, call: Call, request: pb.ResetReaderRequest) -> bytes:
         """Move the stored offset of a name."""
@@ -138,6 +144,34 @@ class StreamAdministration:
         stream = await self._find(call, request.name, Action.PURGE_QUEUE)
         reply = await self._gate.execute(call, DeleteReader(call.caller, request.name, stream.number, request.reader))
         return encode_removal(pb.DeleteReaderResponse, reply)
+
+
+def show_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
+    """Return the fields that say what retention is about to delete."""
+    shown = pb.StreamCounts()
+    if (pending := stream.pending_deletion(now_ms)) is not None:
+        shown.pending_deletion.messages = pending.messages
+        if pending.since_ms is not None:
+            shown.pending_deletion.left_ms = max(0, pending.since_ms + grace_ms - now_ms)
+    if (slowest := min(stream.readers(), key=lambda each: each.offset, default=None)) is not None:
+        shown.slowest_reader.CopyFrom(_show_readers(stream, [slowest], now_ms)[0])
+    return shown
+
+
+def _show_readers(stream: StreamView, readers: list[ReaderStats], now_ms: int) -> list[pb.NamedReader]:
+    return [
+        pb.NamedReader(
+            name=name,
+            offset=offset,
+            lag=lag,
+            missed=missed,
+            idle_ms=max(0, now_ms - updated_ms),
+            retention_percent=int(min(share, 1) * 100),
+        )
+        for (name, offset, lag, missed, updated_ms), share in zip(
+            readers, stream.measure_lags(readers, now_ms), strict=True
+        )
+    ]
 
 
 def _check_reader(name: str) -> None:

@@ -243,6 +243,23 @@ async def _purge(client: MemberClient, arguments: Namespace) -> CommandResult:
     return CommandResult(response, f"{format_count(response.purged, 'message')} deleted")
 
 
+async def _preview_trim(client: MemberClient, arguments: Namespace) -> str:
+    queue = await _get_queue(client, arguments.name)
+    return f"Messages to delete: {queue.stream.pending_deletion.messages:,} of {count_messages(queue.counts):,}. "
+
+
+@QUEUES.command(
+    "trim",
+    "apply the lowered retention of a stream now, before its grace period is over",
+    _NAME,
+    confirm="Delete the messages of stream {name} that are outside its retention?",
+    preview=_preview_trim,
+)
+async def _trim(client: MemberClient, arguments: Namespace) -> CommandResult:
+    response = await client.call_newer("Queues.TrimStream", pb.TrimStreamRequest(name=arguments.name))
+    return CommandResult(response, f"{format_count(response.trimmed, 'message')} deleted")
+
+
 @QUEUES.command(
     "redrive",
     "move dead letters back to their source queue",

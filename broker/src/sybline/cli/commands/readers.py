@@ -25,10 +25,17 @@ _READER: Final = argument("reader", metavar="READER")
 async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
     listed = await client.call_newer("Queues.ListReaders", pb.ListReadersRequest(name=arguments.name))
     rows = [
-        (each.name, str(each.offset), f"{each.lag:,}", f"{each.missed:,}", format_duration(each.idle_ms))
+        (
+            each.name,
+            str(each.offset),
+            f"{each.lag:,}",
+            f"{each.missed:,}",
+            format_duration(each.idle_ms),
+            f"{each.retention_percent}%",
+        )
         for each in listed.readers
     ]
-    table = format_table([("READER", "OFFSET", "LAG", "MISSED", "IDLE"), *rows])
+    table = format_table([("READER", "OFFSET", "LAG", "MISSED", "IDLE", "RETENTION USED"), *rows])
     return CommandResult(listed, "\n".join(table) if rows else "no named readers")
 
 

@@ -113,7 +113,7 @@ class Watcher:
             f"{counts.ready:,}",
             f"{counts.leased:,}",
             f"{rates_in[-1]:,.1f}" if rates_in else "-",
-            f"{rates_out[-1]:,.1f}" if rates_out else "-",
+            f"{rates_out[-1]:,.1f}" if rates_out and not queue.HasField("stream") else "-",
             format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
             "-" if dead is None else f"{dead:,}",
         )

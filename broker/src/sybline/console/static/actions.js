@@ -146,6 +146,16 @@ export function actionsOf(name, state, done) {
         },
       });
     },
+    trim: () =>
+      ask({
+        title: `Trim ${name} now`,
+        text: `This ends the grace period of its retention. ${lost(Number(state().stream.pending_deletion.messages))}`,
+        action: "Trim",
+        danger: true,
+        shown: () => command("queues trim", name),
+        run: async () => `${messages(Number((await call("Queues/TrimStream", { name })).trimmed))} deleted.`,
+        done,
+      }),
     access: () =>
       ask({
         title: `Access to ${name}`,

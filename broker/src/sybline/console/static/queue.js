@@ -109,6 +109,8 @@ export function queuePage(main, name) {
     "primary",
   );
 
+  const trim = button("Trim now", act.trim, "danger");
+
   function drawActions() {
     const isOrdinary = origin === null;
     put(
@@ -120,6 +122,7 @@ export function queuePage(main, name) {
       isOrdinary && can("AddRoutingKey", name) && can("DeleteRoutingKey", name) && button("Routing keys", act.keys),
       can("ManageQueueAccess") && button("Access", act.access),
       !queue.stream && can("PurgeQueue", name) && button("Purge", act.purge, "danger"),
+      queue.stream && can("PurgeQueue", name) && trim,
       !origin && can("DeleteQueue", name) && button("Delete", act.remove, "danger"),
     );
   }
@@ -157,6 +160,7 @@ export function queuePage(main, name) {
       ({ origin } = data.shown);
       redrivable = countRedrivable(data.shown);
       redrive.hidden = origin === null && !redrivable;
+      trim.hidden = !queue.stream?.pending_deletion;
       if (isFirst) drawActions();
       if (named && !readers) showAsStream();
       readers?.draw(named ?? []);

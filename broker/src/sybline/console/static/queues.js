@@ -162,7 +162,9 @@ export function queuesPage(main) {
   }
 
   function drawTotals(all) {
-    const sum = (key) => all.reduce((total, q) => total + q[key], 0);
+    // Reading removes nothing from a stream, so its publishes are no backlog.
+    const drained = all.filter((q) => !("retained" in q));
+    const sum = (key) => drained.reduce((total, q) => total + q[key], 0);
     const grown = all.reduce((total, q) => total + q.ready - q.trend[0], 0),
       net = sum("in") - sum("out"),
       hasRates = all.some((q) => q.in !== null);
@@ -172,7 +174,7 @@ export function queuesPage(main) {
     );
     [
       [count(sum("ready")), `${signed(grown)} in the last minute`],
-      hasRates ? [short(sum("in")), `to ${count(all.filter((q) => q.in).length)} queues`] : ["–", ""],
+      hasRates ? [short(sum("in")), `to ${count(drained.filter((q) => q.in).length)} queues`] : ["–", ""],
       hasRates ? [short(sum("out")), net > sum("in") / 20 ? "consumers fall behind" : "consumers keep up"] : ["–", ""],
       [
         count([...why.values()].flat().length),

@@ -4,7 +4,7 @@ import { ask, command } from "./dialog.js";
 import { button, count, h, setText, table } from "./dom.js";
 
 export const PLACES = "first, last, next, an offset, an age such as 1h, or a time such as 2030-01-31T08:00:00Z";
-const COLUMNS = { Reader: "", Offset: "n wide", Lag: "n", Missed: "n wide", Actions: "" };
+const COLUMNS = { Reader: "", Offset: "n wide", Lag: "n", Missed: "n wide", "Retention used": "n wide", Actions: "" };
 
 const reset = (name, reader) =>
   ask({
@@ -44,6 +44,7 @@ export function readerTable(name) {
       h("td.n.wide"),
       h("td.n"),
       h("td.n.wide"),
+      h("td.n.wide"),
       h(
         "td",
         can("PurgeQueue", name) &&
@@ -63,8 +64,8 @@ export function readerTable(name) {
       const names = JSON.stringify(readers.map((each) => each.name));
       if (names !== before) rows.replaceChildren(...readers.map(drawRow)); // New rows would drop the focus.
       before = names;
-      readers.forEach(({ offset, lag, missed }, at) =>
-        [offset, count(Number(lag)), count(Number(missed))].forEach((text, column) =>
+      readers.forEach(({ offset, lag, missed, retention_percent: used }, at) =>
+        [offset, count(Number(lag)), count(Number(missed)), `${used}%`].forEach((text, column) =>
           setText(rows.rows[at].cells[column + 1], text),
         ),
       );

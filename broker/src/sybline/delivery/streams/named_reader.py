@@ -96,6 +96,8 @@ class StoringReader(StreamReader):
         for command in others:
             if type(command) is Nack:
                 self._nack(command)
+            else:
+                self._count_skipped((command,))
         self._tag = tag
         self.unsettled_ranges += 1
         self._store_soon()

@@ -168,8 +168,13 @@ class StreamReader(Consumer):
     # --- acks ---
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Discard] = ()) -> None:
         self._free_credit(acked, others)
+        self._count_skipped(others)
         self.settled_tag = tag
         self._on_change()
+
+    def _count_skipped(self, commands: Sequence[Nack | Discard]) -> None:
+        for command in commands:
+            self._turns.skipped[self.number] += sum([each.count for each in command.ranges])
 
     def _free_credit(self, acked: Sequence[PositionRange], others: Sequence[Nack | Discard]) -> None:
         ranges = [*acked, *(each for command in others for each in command.ranges)]

@@ -33,6 +33,7 @@ class ReaderTurns:
         self.bodies = bodies
         self.now_ms = log.now_ms
         self.delivered, self.missed = Counter[int](), Counter[int]()  # Messages, by the number of their stream.
+        self.skipped = Counter[int]()  # Likewise, those that readers have passed without an ack.
         self.own_entries = 0  # About how many log entries have stored offsets.
         self._log = log
         self._machine = machine
@@ -78,7 +79,7 @@ class ReaderTurns:
         self._resting.pop(reader, None)
         if len(self.delivered) > 2 * self._machine().queue_count():
             for number in self.delivered.keys() - self._machine().stream_numbers():
-                del self.delivered[number], self.missed[number]
+                del self.delivered[number], self.missed[number], self.skipped[number]
 
     def _stop_waiting(self, reader: TurnTaker) -> None:
         if (key := self._awaited.pop(reader, None)) is not None:

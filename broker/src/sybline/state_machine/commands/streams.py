@@ -76,4 +76,21 @@ class HoldStreams(Command, frozen=True, tag=165):
     since = versions.STREAMS
 
 
-StreamCommand: TypeAlias = OpenReader | StoreOffset | ResetReader | DeleteReader | Replay | HoldStreams
+class TrimStream(StreamCall, frozen=True, tag=166):
+    """End the grace period of a lowered retention early."""
+
+    since = versions.RETENTION_GRACE
+
+
+class EndGracePeriods(Command, frozen=True, tag=167):
+    """End the grace periods of streams. The leader proposes it when they are over, or when space is low."""
+
+    numbers: tuple[int, ...]
+    began_by_ms: int  # In log time. A period that has restarted since then goes on.
+
+    since = versions.RETENTION_GRACE
+
+
+StreamCommand: TypeAlias = (
+    OpenReader | StoreOffset | ResetReader | DeleteReader | Replay | HoldStreams | TrimStream | EndGracePeriods
+)

@@ -15,6 +15,7 @@ from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
+from sybline.state_machine.streams import retention
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 
 _NOBODY: Final = Caller("", b"")
@@ -99,6 +100,7 @@ def _set(
             and not queue.options.keeps_routing_keys
         ):
             queue.keys_kept_from = state.first_free_key
+        retention.spare_messages(state, queue, policy)
         queue.set_options(policy)
         subscriptions.track(state, queue, caller, grace_ms=grace_ms)
         dead_letters.reroute(state, queue)

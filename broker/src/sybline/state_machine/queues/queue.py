@@ -25,7 +25,7 @@ from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
 from sybline.state_machine.rows import Expand, in_full
-from sybline.state_machine.streams.history import HistoryPages, StreamHistory
+from sybline.state_machine.streams.history import GracePeriod, HistoryPages, StreamHistory
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.util.binary import column_from
@@ -115,6 +115,7 @@ class QueuePage(Stored, frozen=True):
     lanes: LanesPages | None = None
     history: HistoryPages | None = None
     discarded: tuple[tuple[int, int], ...] = ()  # See `StreamHistory`.
+    grace: GracePeriod | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
@@ -123,6 +124,7 @@ class QueuePage(Stored, frozen=True):
         "lanes": versions.DEAD_LETTER_LANES,
         "history": versions.STREAMS,
         "discarded": versions.LOST_MESSAGES,
+        "grace": versions.RETENTION_GRACE,
     }
 
 
@@ -305,6 +307,7 @@ class Queue(QueueMessages):
             lanes=None if self.parked.lanes is None else self.parked.lanes.capture(capture),
             history=None if self.history is None else self.history.capture(capture),
             discarded=() if self.history is None else self.history.discarded,
+            grace=None if self.history is None else self.history.grace,
             moves=self.moves.capture(capture),
             holdings=sorted((consumer, holding.due_ms) for consumer, holding in self.holdings.items()),
             body_bytes=self.bytes,
@@ -402,7 +405,7 @@ class Queue(QueueMessages):
         if saved.history is not None:
             queue._load_history(saved.history, reader)
         if queue.history is not None:
-            queue.history.discarded = saved.discarded
+            queue.history.discarded, queue.history.grace = saved.discarded, saved.grace
         queue.bytes = saved.body_bytes
         queue.last_key = saved.last_key
         queue._counters = saved.counters

@@ -3,7 +3,7 @@
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from itertools import islice, pairwise
+from itertools import accumulate, islice, pairwise
 from operator import attrgetter
 from typing import Final
 
@@ -23,8 +23,8 @@ SEGMENT_RUNS: Final = 2_048
 _SEGMENT_BYTES: Final = 16 * limits.MIB
 _SEGMENT_MS: Final = 86_400_000
 _SEGMENTS_PER_RETENTION: Final = 16
-_GRACE_MS: Final = 1_000  # Readers at the tail get this long, however small the retention by bytes is.
-_GRACE_BYTES: Final = 256 * limits.MIB  # A clock that was set back must not suspend the retention by bytes.
+_TAIL_MS: Final = 1_000  # Readers at the tail get this long, however small the retention by bytes is.
+_TAIL_BYTES: Final = 256 * limits.MIB  # A clock that was set back must not suspend the retention by bytes.
 _READERS_PER_PAGE: Final = 64
 _offset, _last_ms, _ceiling = (attrgetter(f"summary.{name}") for name in ("offset", "last_ms", "ceiling"))
 
@@ -38,6 +38,31 @@ class NamedReader(Stored, frozen=True):
     updated_ms: int  # In log time.
     holder: bytes = b""  # The fencing token of the consumer that may store the offset.
     instance: str = ""  # The subscription under which that consumer's client reconnects.
+
+
+class Retention(Stored, frozen=True):
+    """What a stream keeps. 0 means no limit."""
+
+    age_ms: int
+    size_bytes: int
+    counts_headers: bool
+
+    def widen(self, other: "Retention") -> "Retention":
+        """Return a retention that keeps all that either keeps."""
+        pairs = (self.age_ms, other.age_ms), (self.size_bytes, other.size_bytes)
+        age_ms, size_bytes = (min(pair) and max(pair) for pair in pairs)
+        return Retention(age_ms, size_bytes, self.counts_headers and other.counts_headers)
+
+    def size_of(self, summary: Summary) -> int:
+        return summary.body_bytes + summary.header_bytes * self.counts_headers
+
+
+class GracePeriod(Stored, frozen=True):
+    """The earlier retention of a stream, which still applies to the messages from before it was lowered."""
+
+    retention: Retention
+    end_offset: int
+    since_ms: int | None  # In log time. It is None if only the upgrade has lowered it, which sets no deadline.
 
 
 class HistoryPages(Stored, frozen=True):
@@ -70,7 +95,17 @@ class _SegmentRows:
 class StreamHistory:
     """The segments of a stream, oldest first. Call `changes` of the stream before any change."""
 
-    __slots__ = ("discarded", "held_at", "last_batch", "next_offset", "readers", "segments")
+    __slots__ = (
+        "counts_headers",
+        "discarded",
+        "grace",
+        "header_bytes",
+        "held_at",
+        "last_batch",
+        "next_offset",
+        "readers",
+        "segments",
+    )
 
     def __init__(self) -> None:
         self.segments: list[IndexSegment] = []
@@ -79,6 +114,9 @@ class StreamHistory:
         self.last_batch = (0, 0)  # The index of the last log entry that added messages, and the first offset of those.
         self.readers: Table[str, NamedReader] = Table(_READERS_PER_PAGE, msgpack.encode)
         self.held_at: tuple[int, int] | None = None  # Its limits of messages and bytes while disk space is low.
+        self.grace: GracePeriod | None = None
+        self.header_bytes = 0  # Of all segments.
+        self.counts_headers = False  # It follows from the state version.
 
     @property
     def first_offset(self) -> int:
@@ -87,6 +125,9 @@ class StreamHistory:
 
     def count_header_bytes(self) -> int:
         return sum([each.summary.header_bytes for each in self.segments])
+
+    def retention_of(self, options: QueuePolicy) -> Retention:
+        return Retention(options.retention_ms, options.retention_bytes, self.counts_headers)
 
     def restrict(self, config: QueueConfig) -> QueueConfig:
         """Return the effective limits of the stream."""
@@ -103,7 +144,9 @@ class StreamHistory:
         else:
             last = self.segments[-1].summary
             now_ms = max(now_ms, last.last_ms)  # The clock may have been set back.
-            if last.runs >= SEGMENT_RUNS or (is_new_batch and _is_full(last, now_ms, options, capacity)):
+            if last.runs >= SEGMENT_RUNS or (
+                is_new_batch and _is_full(last, now_ms, self.retention_of(options), capacity)
+            ):
                 self.segments[-1].close()
                 self._open_segment(run, now_ms, last.ceiling)
         self.segments[-1].append(run, now_ms)
@@ -117,9 +160,35 @@ class StreamHistory:
         if not self.segments:
             return None
         first = self.segments[0].summary
-        if 0 < options.retention_bytes <= body_bytes - first.body_bytes:
-            return first.last_ms + _GRACE_MS if body_bytes < options.retention_bytes + _GRACE_BYTES else 0
-        return first.last_ms + options.retention_ms if options.retention_ms else None
+        retention = self.retention_of(options) if self.grace is None else self.grace.retention
+        size = body_bytes + self.header_bytes * retention.counts_headers
+        if 0 < retention.size_bytes <= size - retention.size_of(first):
+            return first.last_ms + _TAIL_MS if size < retention.size_bytes + _TAIL_BYTES else 0
+        return first.last_ms + retention.age_ms if retention.age_ms else None
+
+    def measure(self, retention: Retention, now_ms: int, offsets: list[int]) -> list[float]:
+        """Return the share of a retention that the message at each offset has used. At 1, it is due for deletion."""
+        places = [max(0, bisect_right(self.segments, each, key=_offset) - 1) for each in offsets]
+        later = self.segments[min(places) + 1 :] if places and retention.size_bytes else []
+        behind = [0, *accumulate(retention.size_of(each.summary) for each in reversed(later))]
+        return [
+            max(
+                retention.age_ms and (now_ms - self.segments[at].summary.last_ms) / retention.age_ms,
+                retention.size_bytes and behind[len(self.segments) - 1 - at] / retention.size_bytes,
+            )
+            if self.segments and offset < self.next_offset
+            else 0
+            for at, offset in zip(places, offsets, strict=True)
+        ]
+
+    def count_outside(self, retention: Retention, now_ms: int) -> int:
+        """Return how many messages a retention would delete at this timer time."""
+        size = 0
+        for summary in (each.summary for each in reversed(self.segments)):
+            if 0 < retention.size_bytes <= size or 0 < retention.age_ms <= now_ms - summary.last_ms:
+                return summary.offset + summary.messages - self.first_offset
+            size += retention.size_of(summary)
+        return 0
 
     # --- queries, which may read the disk ---
     def read(self, offset: int) -> Iterator[Retained]:
@@ -161,11 +230,13 @@ class StreamHistory:
             segment.is_closed = is_closed
             reader.adopt(segment, number)
             self.segments.append(segment)
+        self.header_bytes = self.count_header_bytes()
 
     def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
         """Return everything as values to compare."""
         segments = expand(_SegmentRows(self.segments))
-        return segments, expand(self.readers), self.next_offset, self.last_batch, self.held_at
+        grace = filter(None, (self.grace,))
+        return segments, expand(self.readers), self.next_offset, self.last_batch, self.held_at, *grace
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the segments contradict each other."""
@@ -174,20 +245,22 @@ class StreamHistory:
             assert each.position == offset, "offsets have no gaps"
             offset += each.count
         assert offset == self.next_offset
+        assert self.header_bytes == self.count_header_bytes()
+        assert self.grace is None or self.first_offset < self.grace.end_offset, "a grace period ends with its messages"
         for earlier, later in pairwise(each.summary for each in self.segments):
             assert earlier.last_ms <= later.first_ms
             assert earlier.ceiling <= later.ceiling
         assert all(each.offset <= offset for each in self.readers.values())
 
 
-def _is_full(summary: Summary, now_ms: int, options: QueuePolicy, capacity: Capacity) -> bool:
+def _is_full(summary: Summary, now_ms: int, retention: Retention, capacity: Capacity) -> bool:
     span_ms = now_ms - summary.first_ms
     max_messages, max_bytes, vhost_max_bytes = capacity
     return (
         summary.body_bytes >= _SEGMENT_BYTES
         or span_ms >= _SEGMENT_MS
-        or 0 < options.retention_bytes <= summary.body_bytes * _SEGMENTS_PER_RETENTION
-        or 0 < options.retention_ms <= span_ms * _SEGMENTS_PER_RETENTION
+        or 0 < retention.size_bytes <= retention.size_of(summary) * _SEGMENTS_PER_RETENTION
+        or 0 < retention.age_ms <= span_ms * _SEGMENTS_PER_RETENTION
         # A full stream opens no new segment. If it had only one, no later retention by bytes could make room.
         or 0 < max_messages <= summary.messages * _SEGMENTS_PER_RETENTION
         or 0 < max_bytes <= summary.body_bytes * _SEGMENTS_PER_RETENTION

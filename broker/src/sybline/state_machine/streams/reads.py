@@ -1,10 +1,12 @@
 """Read-only queries of streams, for other packages."""
 
 from collections.abc import Container, Iterator
-from typing import NamedTuple
+from functools import cache
+from typing import Final, NamedTuple
 
 from msgspec import structs
 
+from sybline import limits
 from sybline.errors import DataDamaged
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
@@ -13,8 +15,10 @@ from sybline.state_machine.replies import Rejected
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules
-from sybline.state_machine.streams.history import NamedReader, StreamHistory
+from sybline.state_machine.streams.history import NamedReader, Retention, StreamHistory
 from sybline.state_machine.streams.segments import IndexPage, IndexSegment, Retained
+
+_FULL_WITHIN_MS: Final = 10_000  # An older rejection says nothing about the present.
 
 
 class ReaderStats(NamedTuple):
@@ -25,6 +29,13 @@ class ReaderStats(NamedTuple):
     lag: int  # The retained messages from its offset on.
     missed: int  # The messages from its offset on that retention has deleted.
     updated_ms: int  # In log time.
+
+
+class PendingDeletion(NamedTuple):
+    """The messages that only a grace period keeps."""
+
+    messages: int
+    since_ms: int | None  # See `GracePeriod`.
 
 
 class StreamView:
@@ -38,11 +49,14 @@ class StreamView:
         self.number = number
         self.first_offset, self.next_offset = history.first_offset, history.next_offset
 
-    def seek(self, start: Start, now_ms: int) -> int:
-        """Return the offset of a start, within what the stream has. `now_ms` is the log time."""
+    def seek(self, start: Start, now_ms: int, *, is_end: bool = False) -> int:
+        """Return the offset of a place, within what the stream has. `now_ms` is the log time.
+
+        Messages are stamped slightly early, so a time errs toward a longer range.
+        """
         history, calendar = self._history, self._state.calendar
         if start.kind == "time":
-            return history.offset_at(calendar.wall_to_timer(start.value))
+            return history.offset_at(calendar.wall_to_timer(start.value) - (0 if is_end else limits.SEEK_MARGIN_MS))
         if start.kind == "age":
             return history.offset_at(now_ms + calendar.timer_offset_ms - start.value)
         offsets = {"first": 0, "last": history.last_batch[1], "next": self.next_offset, "offset": start.value}
@@ -80,6 +94,22 @@ class StreamView:
                 name, each.offset, self.next_offset - resumes_at, resumes_at - each.offset, each.updated_ms
             )
 
+    @property
+    def _retention(self) -> Retention:
+        return self._history.retention_of(self._state.streams[self.number].options)
+
+    def measure_lags(self, readers: list[ReaderStats], now_ms: int) -> list[float]:
+        """Return the share of the retention that the oldest unread message of each reader has used."""
+        timer_ms = now_ms + self._state.calendar.timer_offset_ms
+        return self._history.measure(self._retention, timer_ms, [each.offset for each in readers])
+
+    def pending_deletion(self, now_ms: int) -> PendingDeletion | None:
+        """Return what a lowered retention is about to delete, or None if there is no grace period."""
+        if (grace := self._history.grace) is None:
+            return None
+        timer_ms = now_ms + self._state.calendar.timer_offset_ms
+        return PendingDeletion(self._history.count_outside(self._retention, timer_ms), grace.since_ms)
+
 
 class StreamReads:
     """The queries of `StateMachine`, which provides the state."""
@@ -102,6 +132,25 @@ class StreamReads:
             return found
         assert found.history is not None
         return StreamView(self._state, found.number, found.history)
+
+    def find_grace_periods(self, began_by_ms: int | None) -> Iterator[int]:
+        """Yield the streams whose grace period had begun by a log time, or with None, all that have one.
+
+        The period of an upgrade is over once the stream's virtual host has rejected a publish for lack of room.
+        """
+
+        @cache
+        def is_full(vhost: int) -> bool:
+            rejections = filter(None, (each.last_vhost_full_ms for each in self._state.vhosts[vhost].queues.values()))
+            return any(at_ms > self._state.now_ms - _FULL_WITHIN_MS for at_ms in rejections)
+
+        for stream in self._state.streams.values():
+            if stream.history is None or (grace := stream.history.grace) is None:
+                continue
+            if began_by_ms is None or (
+                is_full(stream.vhost) if grace.since_ms is None else grace.since_ms <= began_by_ms
+            ):
+                yield stream.number
 
     def has_streams_to_hold(self, *, is_held: bool) -> bool:
         """Return whether `HoldStreams` would change anything."""

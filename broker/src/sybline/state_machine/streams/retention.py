@@ -3,10 +3,13 @@
 from array import array
 from typing import Final
 
+from sybline.state_machine import versions
+from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
+from sybline.state_machine.streams.history import GracePeriod
 from sybline.state_machine.streams.segments import Run
 
 TRIMMED_PER_TICK_MAX: Final = 500  # Segments.
@@ -41,9 +44,49 @@ def trim_due(state: State) -> None:
         stream.changes()
         first = stream.history.segments.pop(0).summary
         stream.retain(-first.messages, -first.body_bytes, -first.header_bytes)
+        if (grace := stream.history.grace) is not None and grace.end_offset <= stream.history.first_offset:
+            end_grace_period(state, stream)
         state.waits.wake(stream.number)
 
 
 def may_grow(stream: Queue) -> bool:
     """Return whether neither a hold nor its retention by bytes keeps a stream at its size."""
-    return not stream.is_held and not 0 < stream.options.retention_bytes <= stream.retained_bytes
+    assert stream.history is not None
+    size = stream.retained_bytes + stream.history.header_bytes * stream.history.counts_headers
+    return not stream.is_held and not 0 < stream.options.retention_bytes <= size
+
+
+# --- grace periods ---
+def spare_messages(state: State, stream: Queue, options: QueuePolicy) -> None:
+    """Begin, restart or cancel the grace period of a stream that is about to get these effective options."""
+    history = stream.history
+    if history is None or not history.segments or state.version < versions.RETENTION_GRACE:
+        return
+    old, new, grace = history.retention_of(stream.options), history.retention_of(options), history.grace
+    widest = new.widen(old if grace is None else grace.retention)
+    if new.widen(old) != new:
+        history.grace = GracePeriod(widest, history.next_offset, state.now_ms)
+    elif grace is not None:
+        is_undone = (widest.age_ms, widest.size_bytes) == (new.age_ms, new.size_bytes)
+        history.grace = (
+            None if widest == new else GracePeriod(widest, grace.end_offset, None if is_undone else grace.since_ms)
+        )
+
+
+def begin_counting_headers(state: State) -> None:
+    """Count headers toward the retention by bytes, but not yet for the messages that this would delete at once."""
+    for stream in state.streams.values():
+        history = stream.history
+        assert history is not None
+        if history.header_bytes and 0 < stream.options.retention_bytes <= stream.retained_bytes + history.header_bytes:
+            stream.changes()
+            history.grace = GracePeriod(history.retention_of(stream.options), history.next_offset, None)
+        history.counts_headers = True
+
+
+def end_grace_period(state: State, stream: Queue) -> None:
+    """Apply the effective retention to all messages."""
+    assert stream.history is not None
+    stream.changes()
+    stream.history.grace = None
+    state.timers.trims.arm(stream)

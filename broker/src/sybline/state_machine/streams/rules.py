@@ -1,4 +1,4 @@
-"""Decides the commands about streams: named readers, replay, and the hold while disk space is low."""
+"""Decides the commands about streams: named readers, replay, grace periods, and the hold while disk space is low."""
 
 from functools import partial
 from typing import Final
@@ -11,6 +11,7 @@ from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Caller,
     DeleteReader,
+    EndGracePeriods,
     HoldStreams,
     OpenReader,
     Replay,
@@ -18,6 +19,7 @@ from sybline.state_machine.commands import (
     ResetReader,
     StoreOffset,
     StreamCall,
+    TrimStream,
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform
@@ -29,7 +31,7 @@ from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import NamedReader, StreamHistory
-from sybline.state_machine.streams.retention import may_grow
+from sybline.state_machine.streams.retention import end_grace_period, may_grow
 from sybline.state_machine.vhosts import shares
 
 _HELD_PER_COMMAND_MAX: Final = 500  # The leader repeats the command for further streams.
@@ -172,6 +174,41 @@ def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
         if target.options.keeps_routing_keys:
             target.keys_kept_from = max(target.keys_kept_from, each.position + 1)
     return Moved(len(command.messages))
+
+
+# --- grace periods ---
+def decide_trim_stream(state: State, meta: Meta, command: TrimStream) -> Decision:
+    """Decide an early end of a grace period. The reply counts the messages that ticks then delete."""
+    if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
+        return history
+    if history.grace is None:
+        return Moved(0)
+
+    def change() -> AnyReply:
+        stream = state.numbers[command.number]
+        end_grace_period(state, stream)
+        return Moved(history.count_outside(history.retention_of(stream.options), state.timer_ms))
+
+    return change
+
+
+def decide_end_grace_periods(state: State, meta: Meta, command: EndGracePeriods) -> Decision:
+    """Decide the end of the grace periods that the leader has chosen."""
+    streams = [
+        each
+        for each in map(state.streams.get, command.numbers)
+        if each is not None
+        and each.history is not None
+        and each.history.grace is not None
+        and (each.history.grace.since_ms or 0) <= command.began_by_ms
+    ]
+
+    def change() -> AnyReply:
+        for stream in streams:
+            end_grace_period(state, stream)
+        return Done(changed=bool(streams))
+
+    return change
 
 
 # --- low disk space ---

@@ -273,6 +273,8 @@ class QueueMessages(Paged):
 
     def retain(self, messages: int, body_bytes: int, header_bytes: int) -> None:
         """Account for messages that enter the history, or that leave it if the numbers are negative."""
+        assert self.history is not None
+        self.history.header_bytes += header_bytes
         self.retained += messages
         self.retained_bytes += body_bytes
         self.bytes += body_bytes
