@@ -19,6 +19,7 @@ from sybline.queue_options import QueueOptions
 from sybline.rest.json_messages import read_message
 from sybline.service.amqp_model.misspellings import warn_of_arguments
 from sybline.service.errors import CallError
+from sybline.state_machine.declared.stream_starts import parse_start
 from sybline.util.durations import parse_duration_ms
 from sybline.v1 import exchanges_pb2, messaging_pb2, queues_pb2
 from tests.support.api_server import ADMIN, ADMIN_PASSWORD, serving_api
@@ -51,6 +52,35 @@ def test_a_duration_means_the_same_everywhere(text: str, ms: int) -> None:
     assert QueueOptions.read({"message_ttl_ms": timedelta(milliseconds=ms)}) == QueueOptions(message_ttl_ms=ms)
     assert read_options({"ttl": text}).ttl_ms == read_delay_ms(text) == ms
     assert float(check_value("queues.lease_s", text)) == ms / 1000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("option", "text", "value"),
+    [
+        ("retention_ms", "6M", 180 * 86_400_000),
+        ("retention_ms", "1Y", 365 * 86_400_000),
+        ("retention_ms", "6m", 360_000),
+        ("retention_ms", "6MIN", 360_000),
+        ("retention_bytes", "10GiB", 10 << 30),
+        ("retention_bytes", "1.5 kB", 1_500),
+    ],
+)
+def test_a_retention_means_the_same_everywhere(option: str, text: str, value: int) -> None:
+    flag = "--" + option.removesuffix("_ms").replace("_", "-")
+    assert getattr(from_flags("queues", "create", "q", flag, text), option) == value
+    assert from_file(f"queues: {{q: {{type: stream, {option}: {text}}}}}").queues["q"][option] == value
+    assert getattr(from_rest(queues_pb2.DeclareQueueRequest, options={option: text}).options, option) == value
+    assert getattr(QueueOptions.read({option: text}), option) == value
+    assert option != "retention_ms" or parse_start(text) == ("age", value)
+
+
+def test_a_capital_m_in_another_duration_means_minutes_and_warns() -> None:
+    warnings: list[str] = []
+    assert from_rest(messaging_pb2.PublishMessageRequest, warnings, delayMs="17M").delay_ms == 1_020_000
+    with pytest.warns(UserWarning, match="17M is read as 17m"):
+        assert read_options({"ttl": "17M"}).ttl_ms == 1_020_000
+    assert "17M is read as 17m" in warnings[0]
 
 
 @pytest.mark.parametrize("text", ["", "s", "30", "-1s", "1.s", "1e3s", "5 months", "1s 2", "1,5s", "9" * 16 + "s"])

@@ -2537,7 +2537,8 @@ spec:
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
               retention:
-                description: Streams only. Deletes the messages that are older than this, such as 7d; at least 1s.
+                description: Streams only. Deletes the messages that are older than this, such as 7d, or 6M for months; at
+                  least 1s.
                 type: string
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
+from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_seconds
 from sybline.util.text import trim, trim_path
@@ -59,12 +60,13 @@ def parse_text(text: str) -> str:
     return trim(check_text(text))
 
 
-def whole_number(first: int, last: int | None = None) -> Callable[[str], int]:
+def whole_number(first: int, last: int | None = None, *, is_size: bool = False) -> Callable[[str], int]:
     """Return a parser for integers from `first` to `last`, which defaults to the largest uint64."""
     allowed = f"a whole number from {first}" + ("" if last is None else f" to {last}")
+    allowed += ", or a size such as 10GiB" * is_size
 
     def parse(text: str) -> int:
-        digits = trim(text)
+        digits = str(to_bytes(trim(text))) if is_size else trim(text)
         if digits.isascii() and digits.isdecimal() and len(digits) <= _DIGITS_MAX:
             number = int(digits)
             if first <= number <= (_FIELD_MAX if last is None else last):

@@ -42,6 +42,7 @@ from sybline.queue_options import (
 from sybline.queue_options.setting_names import documented_setting, stored_setting
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, QUEUE_TYPES
 from sybline.state_machine.declared.policy_keys import APPLY_TO
+from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.util.text import escape_controls, explain_space, trim
@@ -237,10 +238,10 @@ class _Entry:
             return json.loads(self.value)
         return str(self.value) if isinstance(self.value, str) else self.value
 
-    def as_number(self, least: int, most: int) -> int:
-        number = _parse_integer(self.value)
+    def as_number(self, least: int, most: int, *, is_size: bool = False) -> int:
+        number = _parse_integer(to_bytes(self.value) if is_size else self.value)
         if number is None:
-            raise self.wrong_type("a whole number")
+            raise self.wrong_type("a whole number" + ", or a size such as 10GiB" * is_size)
         if not least <= number <= most:
             raise self.error(f"{str(number)[:30]} is not allowed; allowed: {least} to {most}")
         return number
@@ -256,14 +257,14 @@ def _parse_integer(value: object) -> int | None:
 def _read_option(field: QueueField, entry: _Entry) -> Any:
     value: Any
     if isinstance(field, Duration) and isinstance(entry.value, str) and _parse_integer(entry.value) is None:
-        if (value := parse_duration_ms(entry.value)) is None:
+        if (value := parse_duration_ms(entry.value, is_age=field.is_age)) is None:
             raise entry.wrong_type("a whole number of milliseconds, or a duration such as 30s")
     elif field.name in LIMIT_NAMES.values() and entry.value == NO_LIMIT:
         return limits.QUEUE_NUMBER_MAX if field.name == "max_messages" else 0
     elif field.name == "max_messages" and _parse_integer(entry.value) == 0:
         return 0  # It is valid only in a combination, which `_read_queue` checks.
     elif isinstance(field, Number):
-        value = entry.as_number(0 if field.zero else field.minimum, field.maximum)
+        value = entry.as_number(0 if field.zero else field.minimum, field.maximum, is_size=field.is_size)
     else:
         value = entry.as_boolean() if isinstance(field, Flag) else field.read(entry.as_text())
     if not field.allows(value):
@@ -324,7 +325,7 @@ _POLICY: Final[_Schema] = {
 }
 _VHOST_LIMITS: Final[_Schema] = {
     **dict.fromkeys(("max_connections", "max_queues"), lambda entry: entry.as_number(0, limits.QUEUE_NUMBER_MAX)),
-    "max_bytes": lambda entry: entry.as_number(0, limits.QUEUE_BYTES_MAX),
+    "max_bytes": lambda entry: entry.as_number(0, limits.QUEUE_BYTES_MAX, is_size=True),
     "max_share": lambda entry: entry.as_number(1, 100),
 }
 _VHOST: Final[_Schema] = {

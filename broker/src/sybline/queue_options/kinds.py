@@ -1,11 +1,13 @@
 """The kinds of queue options. Each kind knows which values it allows, and how they are written as text."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal
 
 from sybline import limits
+from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms, write_duration
 
@@ -83,6 +85,7 @@ class Number(QueueField):
     minimum: int = 0
     maximum: int
     zero: str = ""  # what 0 means, if it is special
+    is_size: bool = False  # as text, it may have a unit such as GiB
 
     @property
     def help(self) -> str:
@@ -94,6 +97,9 @@ class Number(QueueField):
 
     def allows(self, value: object) -> bool:
         return isinstance(value, int) and not isinstance(value, bool) and self.minimum <= value <= self.maximum
+
+    def read(self, value: object) -> object:
+        return to_bytes(value) if self.is_size else value
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,6 +132,8 @@ class Limit(Number):
 class Duration(Number):
     """A time in milliseconds. As text, it has a unit."""
 
+    is_age: bool = False  # see `parse_duration_ms`
+
     @property
     def text_name(self) -> str:
         return self.name.removesuffix("_ms")
@@ -144,15 +152,15 @@ class Duration(Number):
     def allows(self, value: object) -> bool:
         return Number.allows(self, value) or (bool(self.zero) and type(value) is int and value == 0)
 
-    def parse(self, text: str) -> int | None:
+    def parse(self, text: str, warn: Callable[[str], object] | None = None) -> int | None:
         """Return the milliseconds of `30s` or `30`, or None if the text is malformed or out of range."""
-        milliseconds = parse_duration_ms(text, default_unit="s")
+        milliseconds = parse_duration_ms(text, default_unit="s", is_age=self.is_age, warn=warn)
         return milliseconds if self.allows(milliseconds) else None
 
     def read(self, value: object) -> object:
         if isinstance(value, timedelta):
             return -(-value // timedelta(milliseconds=1))
-        milliseconds = parse_duration_ms(value) if isinstance(value, str) else None
+        milliseconds = parse_duration_ms(value, is_age=self.is_age) if isinstance(value, str) else None
         return value if milliseconds is None else milliseconds
 
     def show(self, value: Any) -> str:

@@ -38,6 +38,7 @@ class QueueOptions:
             key="bytes",
             stored="max_bytes",
             unit="bytes",
+            is_size=True,
             maximum=limits.QUEUE_BYTES_MAX,
             zero="no limit",
             applies_to_dead_letters=True,
@@ -190,6 +191,7 @@ class QueueOptions:
             minimum=limits.RETENTION_MS_MIN,
             maximum=limits.RETENTION_MS_MAX,
             zero="no limit by age",
+            is_age=True,
             label="Retention",
             description="streams only: delete the messages that are older than this",
         )
@@ -198,6 +200,7 @@ class QueueOptions:
         Number(
             maximum=limits.QUEUE_BYTES_MAX,
             zero="no limit by size",
+            is_size=True,
             label="Retention bytes",
             description="streams only: keep this many bytes of the newest messages, and delete older ones",
         )
@@ -350,7 +353,7 @@ class QueueKeywords(TypedDict, total=False):
     """`QueueOptions` as keyword arguments, for editors and type checkers."""
 
     max_messages: int | None
-    max_bytes: int | None
+    max_bytes: int | str | None
     max_attempts: int | None
     overflow: Overflow | None
     limits_exclude_unacked: bool | None
@@ -369,7 +372,7 @@ class QueueKeywords(TypedDict, total=False):
     auto_delete: bool | None
     expires_ms: int | timedelta | str | None
     retention_ms: int | timedelta | str | None
-    retention_bytes: int | None
+    retention_bytes: int | str | None
 
 
 FIELDS: Final[tuple[QueueField, ...]] = tuple(

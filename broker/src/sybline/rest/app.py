@@ -134,5 +134,5 @@ async def _serve(dispatch: Dispatch, method: ApiMethod, request: Request, *, nee
     call = HttpCall(request, build, needs_session=needs_session)
     shown = message_to_json(method.response.FromString(await call.execute(dispatch, method.path)))
     if warnings:
-        shown["warnings"] += warnings
+        shown["warnings"] = [*shown.get("warnings", ()), *warnings]
     return JSONResponse({**shown, **({"token": call.sent["syb-token"]} if call.sent else {})})

@@ -24,6 +24,7 @@ from sybline.rest.defaults import find_warnings
 from sybline.rest.selections import check_selection
 from sybline.service.errors import CallError, Word, escape
 from sybline.service.validation import invalid
+from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.v1 import mq_pb2
@@ -94,7 +95,7 @@ def read_message(
     """
     given = read_object(body, is_batch=isinstance(message, mq_pb2.BatchMessages))
     check_selection(message.DESCRIPTOR.full_name, given)
-    checked = _check_message(message.DESCRIPTOR, given, "")
+    checked = _check_message(message.DESCRIPTOR, given, "", [] if warnings is None else warnings)
     if warnings is not None:
         warnings += find_warnings(message.DESCRIPTOR.full_name, given)
     return ParseDict(add_path_fields(checked, in_path), message)
@@ -153,38 +154,38 @@ def _list_spellings(names: tuple[str, ...]) -> dict[str, str]:
 
 
 # --- values ---
-def _check_message(descriptor: Any, given: Any, place: str) -> dict[str, Any]:
+def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str]) -> dict[str, Any]:
     """Return a message's object in a form that protobuf's parser reads without guessing."""
     if not isinstance(given, dict):
         raise _wrong(place, "a JSON object")
     prefix, fields = f"{place}." if place else "", descriptor.fields_by_name
     return {
-        name: _check_field(fields[name], value, prefix + name)
+        name: _check_field(fields[name], value, prefix + name, warnings)
         for name, value in name_fields(given, tuple(fields), prefix).items()
         if value is not None
     }
 
 
-def _check_field(field: Any, value: Any, place: str) -> Any:
+def _check_field(field: Any, value: Any, place: str, warnings: list[str]) -> Any:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         if not isinstance(value, dict):
             raise _wrong(place, "a JSON object")
         entry = field.message_type.fields_by_name["value"]
-        return {key: _check_value(entry, each, f"{place}.{escape(key)}") for key, each in value.items()}
+        return {key: _check_value(entry, each, f"{place}.{escape(key)}", warnings) for key, each in value.items()}
     if field.is_repeated:
         if not isinstance(value, list):
             raise _wrong(place, "a list")
-        return [_check_value(field, each, f"{place}[{index}]") for index, each in enumerate(value)]
-    return _check_value(field, value, place)
+        return [_check_value(field, each, f"{place}[{index}]", warnings) for index, each in enumerate(value)]
+    return _check_value(field, value, place, warnings)
 
 
-def _check_value(field: Any, value: Any, place: str) -> Any:
+def _check_value(field: Any, value: Any, place: str, warnings: list[str]) -> Any:
     if field.message_type is not None:
-        return _check_message(field.message_type, value, place)
+        return _check_message(field.message_type, value, place, warnings)
     if field.type == FieldDescriptor.TYPE_BYTES:
         return _check_base64(value, place)
     if isinstance(value, str):
-        value = _read_spelling(field, value)
+        value = _read_spelling(field, value, warnings)
     if not _fits(field, value):
         raise _wrong(place, _describe_allowed(field))
     return value
@@ -194,12 +195,14 @@ def _is_duration(field: Any) -> bool:
     return bool(field.name.endswith("_ms") and not field.name.endswith("_at_ms"))
 
 
-def _read_spelling(field: Any, text: str) -> object:
+def _read_spelling(field: Any, text: str, warnings: list[str]) -> object:
     """Return what a text such as `30s` or `topic` stands for, or else the text."""
     if field.enum_type is not None:
         names, prefix = field.enum_type.values_by_name, field.enum_type.name
         return next((each for each in (to_choice(text, names), to_choice(prefix + text, names)) if each in names), text)
-    milliseconds = parse_duration_ms(text) if _is_duration(field) else None
+    if not _is_duration(field):
+        return to_bytes(text) if field.name.endswith("bytes") else text
+    milliseconds = parse_duration_ms(text, is_age=field.name == "retention_ms", warn=warnings.append)
     return text if milliseconds is None else milliseconds
 
 

@@ -25,6 +25,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import (
     BootstrapAdmin,
     Caller,
+    EndGracePeriods,
     OpenSession,
     PasswordHash,
     PutVhost,
@@ -75,6 +76,8 @@ class MemoryMember(Channel):
         log = self._log
         while True:
             self._applied.clear()
+            if numbers := tuple(log.machine.find_grace_periods(None)):  # A test does not wait for a lowered retention.
+                log.apply(EndGracePeriods(numbers, log.now_ms()))
             due_ms = log.machine.next_due_ms()
             if due_ms is not None and due_ms <= log.now_ms():
                 log.apply(Tick())

@@ -2,6 +2,8 @@
 
 import math
 import re
+import warnings
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from fractions import Fraction
 from typing import Final
@@ -17,22 +19,46 @@ _OTHER_NAMES: Final = {
 _SPELLINGS_MS: Final = {
     name: _UNITS_MS[unit] for unit, names in _OTHER_NAMES.items() for name in (unit, *names.split())
 }
+_MONTH_MS, _YEAR_MS = 30 * _UNITS_MS["d"], 365 * _UNITS_MS["d"]  # As in RabbitMQ.
+_AGE_SPELLINGS_MS: Final = {
+    **_SPELLINGS_MS,
+    **dict.fromkeys(("month", "months"), _MONTH_MS),
+    **dict.fromkeys(("y", "year", "years"), _YEAR_MS),
+}
+_CAPITAL_M: Final = re.compile("(?<=[0-9]) ?M(?![A-Za-z])")
 _NUMBER: Final = r"[0-9]{1,15}(?:\.[0-9]{1,15})?|\.[0-9]{1,15}"
 _PART: Final = f"({_NUMBER}) ?([a-z]+)"
 
 
-def parse_duration_ms(text: str, *, default_unit: str = "") -> int | None:
+def parse_duration_ms(
+    text: str, *, default_unit: str = "", is_age: bool = False, warn: Callable[[str], object] | None = None
+) -> int | None:
     """Return the milliseconds of a duration, rounded up, or None if the text is not one.
 
-    A number without a unit is in `default_unit`. Without that, only 0 needs no unit.
+    Args:
+        text: The duration.
+        default_unit: That of a number without a unit. Without it, only 0 needs no unit.
+        is_age: It is a retention or a place in a stream, so it may have years, and `M` means months.
+        warn: It gets the warning that `M` was read as minutes. The default is Python's `warnings`.
     """
+    if is_age:
+        return _parse(_CAPITAL_M.sub("months", text), default_unit, _AGE_SPELLINGS_MS)
+    if (milliseconds := _parse(text, default_unit, _SPELLINGS_MS)) and _CAPITAL_M.search(text):
+        (warn or warnings.warn)(
+            f"{text.strip():.40} is read as {write_duration(milliseconds)}, because M means minutes here, and "
+            "months only in a retention; write min for minutes, or d for days"
+        )
+    return milliseconds
+
+
+def _parse(text: str, default_unit: str, units_ms: Mapping[str, int]) -> int | None:
     text = text.strip().lower()
     if re.fullmatch(_NUMBER, text):
         text += default_unit or ("ms" if text == "0" else "")
     parts = re.findall(_PART, text) if re.fullmatch(f"{_PART}(?: ?{_PART})*", text) else []
-    if not parts or any(unit not in _SPELLINGS_MS for _, unit in parts):
+    if not parts or any(unit not in units_ms for _, unit in parts):
         return None
-    return math.ceil(sum(Fraction(number) * _SPELLINGS_MS[unit] for number, unit in parts))
+    return math.ceil(sum(Fraction(number) * units_ms[unit] for number, unit in parts))
 
 
 def parse_seconds(text: str) -> float | None:

@@ -182,7 +182,7 @@ class QueueSpec(SharedOptions, InVhost):
         None,
     )
     retention: DurationText | None = field(
-        "Streams only. Deletes the messages that are older than this, such as 7d; at least 1s.", None
+        "Streams only. Deletes the messages that are older than this, such as 7d, or 6M for months; at least 1s.", None
     )
     retention_bytes: Bytes | None = field(
         "Streams only. Keeps this many bytes of the newest messages, such as 5Gi, and deletes older ones.", None

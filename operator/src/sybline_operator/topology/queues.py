@@ -5,13 +5,13 @@ from collections.abc import Iterator
 from sybline import limits
 from sybline.definitions.model import SIDES, Change, Definition, Definitions, InvalidDefinitions, read_queue_request
 from sybline.definitions.queues import change_queues, warn_of_arguments
-from sybline.queue_options import QueueOptions, check_combination, count_messages
+from sybline.queue_options import Duration, QueueOptions, check_combination, count_messages
 from sybline.queue_options.advice import find_warnings
 from sybline.role_names import ROLE_PREFIX
 from sybline.v1 import queues_pb2 as pb
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
-from sybline_operator.resource.topology import QueueSpec, Scope, in_spec_terms, read_options
+from sybline_operator.resource.topology import QUEUE_OPTIONS, QueueSpec, Scope, in_spec_terms, read_options
 from sybline_operator.topology.backlog import count_backlog
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Outcome, Topology, Vhost
@@ -136,7 +136,12 @@ def _warn(vhost: Vhost, resource: Resource, outcome: Outcome) -> None:
 
     fields, typed = read_options(resource.spec, "spec"), _keep(resource.spec, "type", "arguments")
     options = QueueOptions(**read_queue_request(typed).read_arguments().specified() | fields.specified())
+    misread: list[str] = []
+    for key, option in QUEUE_OPTIONS.items():
+        if isinstance(option, Duration) and key in resource.spec:
+            option.parse(str(resource.spec[key]), misread.append)
     found = (
+        *misread,
         *find_warnings(options, has_exchange=has_exchange, has_route=has_route),
         *warn_of_arguments(typed | fields.to_keys()),
     )

@@ -185,7 +185,7 @@ def _parse_period(text: str) -> float:
 
 
 def _parse_age(text: str) -> int:
-    if not (milliseconds := parse_duration_ms(parse_text(text))):
+    if not (milliseconds := parse_duration_ms(parse_text(text), is_age=True)):
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: a duration such as 30d or 12h")
     return milliseconds
 

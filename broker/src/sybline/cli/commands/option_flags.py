@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from sybline.cli.arguments import one_of, parse_text, warn_of_missing_unit, whole_number
+from sybline.cli.arguments import one_of, parse_text, print_lines, warn_of_missing_unit, whole_number
 from sybline.queue_options import Duration, Flag, Limit, Name, Number, OneOf, QueueField
 from sybline.util.text import trim
 
@@ -31,7 +31,10 @@ def _value_of(field: QueueField) -> dict[str, Any]:
     if isinstance(field, Duration):
         return {"type": partial(_parse_duration, field), "metavar": "DURATION"}
     if isinstance(field, Number):
-        return {"type": whole_number(field.minimum, field.maximum), "metavar": "N"}
+        return {
+            "type": whole_number(field.minimum, field.maximum, is_size=field.is_size),
+            "metavar": "SIZE" if field.is_size else "N",
+        }
     if isinstance(field, OneOf):
         return one_of(field.choices)
     if isinstance(field, Flag):
@@ -40,7 +43,7 @@ def _value_of(field: QueueField) -> dict[str, Any]:
 
 
 def _parse_duration(field: Duration, text: str) -> int:
-    milliseconds = field.parse(trim(text))
+    milliseconds = field.parse(trim(text), lambda warning: print_lines([warning], kind="warning: "))
     if milliseconds is None:
         raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed_text}")
     warn_of_missing_unit(text)

@@ -40,7 +40,10 @@ _SETTINGS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
         {**one_of(("classic", "quorum")), "help": "the x-queue-type of durable AMQP queues that name none"},
     ),
     **{
-        name: (f"--{name.replace('_', '-')}", {"type": whole_number(least, most), "metavar": "N", "help": text})
+        name: (
+            f"--{name.replace('_', '-')}",
+            {"type": whole_number(least, most, is_size=name == "max_bytes"), "metavar": "N", "help": text},
+        )
         for name, (text, least, most) in _LIMITS.items()
     },
 }

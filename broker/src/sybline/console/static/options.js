@@ -50,7 +50,7 @@ export const policyFields = (options, isOffered = () => true) =>
   POLICY.filter(isOffered).map((field) => ({
     name: field.name,
     label: field.label,
-    type: { Flag: "checkbox", Number: "number" }[field.kind],
+    type: field.is_size ? "text" : { Flag: "checkbox", Number: "number" }[field.kind],
     min: field.kind === "Number" ? field.minimum : undefined,
     options: field.choices?.map((choice) => [choice, choice]),
     value: shown(field, options),

@@ -55,7 +55,7 @@ def parse_start(text: str) -> Start:
         return _NAMED[text]
     if re.fullmatch("[0-9]{1,19}", text):
         return Start("offset", int(text))
-    if not re.search("[0-9] ?M$", text) and (age_ms := parse_duration_ms(text)) is not None:  # In AMQP, M is a month.
+    if (age_ms := parse_duration_ms(text, is_age=True)) is not None:
         return Start("age", age_ms)
     try:
         moment = datetime.fromisoformat(text)
