@@ -3880,7 +3880,7 @@ spec:
               applyTo:
                 description: What the policy may match.
                 type: string
-                enum: [all, queues, classic_queues, quorum_queues, exchanges]
+                enum: [all, queues, classic_queues, quorum_queues, streams, exchanges]
                 default: all
               priority:
                 description: Of the policies that match, only the one with the highest priority applies.

@@ -23,9 +23,11 @@ from sybline.state_machine.commands import (
     AnyCommand,
     ApplyUser,
     AssignRole,
+    BatchedChange,
     Bind,
     BootstrapAdmin,
     Caller,
+    ChangeBatch,
     ChangePassword,
     ChooseSettings,
     ClientIdentity,
@@ -190,6 +192,8 @@ class CommandLog:
         if machine.version >= versions.LOST_MESSAGES and len(self.log) % 50 == 7 and self._positions:
             position, number = self._positions[-1], max(machine.queue_names(), default=1)
             return DiscardLost(self._callers[0], number, ((position, position + 1),), (), 0)
+        if machine.version >= ChangeBatch.since and isinstance(command, BatchedChange) and len(self.log) % 4 == 0:
+            return ChangeBatch(command.caller, (command,))
         if machine.version < 4 or len(self.log) % 5:
             return command
         if isinstance(command, EnqueueFrame) and machine.version >= EnqueueMoved.since and len(self.log) % 2:

@@ -326,6 +326,7 @@ def small_commands_in_a_large_cluster(log, size):
             c.TrimStream(*stream),
             c.EndGracePeriods((stream[2],), 0),
             c.Bind(root, "q", "key"),
+            c.ChangeBatch(root, (c.Bind(root, "q", "other"),)),
             c.Unbind(root, "q", "key"),
             c.SetQueueAccess(root, "q", ("root",), ()),
             c.DeclareExchange(root, "x", "topic"),

@@ -169,3 +169,19 @@ async def test_a_policy_gives_a_stream_no_limit_that_nobody_has_set(api: Api, ty
     assert "retention 1h" in shown
     assert "100,000,000" not in shown
     assert "5 messages" in (await typed("queues update s --max-messages 5"))[1]
+
+
+async def test_a_change_says_what_it_deletes(broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
+    loss = "the retention of stream s deletes 2 messages after a grace period of 10m"
+    (file := tmp_path / "cluster.yaml").write_text("policies: {p: {pattern: s, definition: {max-age: 15s}}}")
+    assert loss in (await typed("queues update s --retention 15s --dry-run"))[1]
+    for command in (f"definitions diff {file}", 'policies set p s {"max-age":"15s"} --dry-run'):
+        shown = (await typed(command))[1]
+        assert (loss in shown, "policy p applies to 1 queue: s" in shown) == (True, True), shown
+    assert await typed("policies list") == (0, "no policies")
+    assert loss in (await typed(f"definitions apply {file}"))[1]
+    assert "can never apply" in (await typed('policies set both s {"max-age":"1h","max-length":5}'))[1]
+    await broker.create_queue("q", queue_type="classic")
+    await broker.publish_many("q", [b"x"] * 5)
+    shown = (await typed('policies set cap q {"max-length":2,"expires":60000}'))[1]
+    assert ("q is 3 messages above its limit" in shown, "q expires with its 5 messages" in shown) == (True, True), shown

@@ -52,10 +52,10 @@ def read(text: str) -> Definitions:
 
 
 async def apply(client: InProcessClient, text: str, *, delete: bool = False) -> list[str]:
-    changes = (await plan_changes(client.call, read(text), delete=delete)).changes
-    for change in changes:
+    plan = await plan_changes(client.call, read(text), delete=delete)
+    for change in plan.calls:
         await client.call(change.method, change.request, vhost=change.vhost)
-    return [change.text for change in changes]
+    return [change.text for change in plan.changes]
 
 
 async def get_queue(client: InProcessClient, name: str, vhost: str = "") -> Any:

@@ -1,6 +1,6 @@
 """Compares a cluster with a file, and plans the calls that make the cluster match it. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 
@@ -42,6 +42,9 @@ class ChangePlan:
 
     changes: list[Change]
     warnings: list[str]
+    # Only `plan_from` fills these; see `batches.py`.
+    calls: Sequence[Change] = ()  # They make the changes.
+    previews: Sequence[Change] = ()
 
 
 def compare(current: Definitions, wanted: Definitions, *, delete: bool, caller: str) -> ChangePlan:

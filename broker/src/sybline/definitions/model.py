@@ -62,6 +62,7 @@ EXCHANGES_SINCE: Final = 3
 VHOSTS_SINCE: Final = 4  # The same for policies, tags, routing by headers, and the new names of limits in exports.
 BOTH_SPELLINGS_SINCE: Final = 5  # Earlier members reject a file that has both names of a limit.
 DEFINITIONS_SINCE: Final = 5  # Members store the type, arguments and defaults of a queue, and the EXCHANGE_RECORD.
+BATCHES_SINCE: Final = 6  # Several changes can take effect together.
 SIDES: Final = ("producers", "consumers")  # of an access list
 DEAD_LETTER_LIMITS: Final = tuple(each.key for each in LIMITS if each.applies_to_dead_letters)
 LIMIT_KEYS: Final = tuple(each.key for each in LIMITS)
@@ -104,6 +105,7 @@ class Change:
     request: Message = field(repr=False)  # may have a password
     details: str = ""  # old and new values, or what a deletion destroys
     vhost: str = ""  # where to make the call; empty for the default one
+    parts: int = 1  # the planned changes that it makes
 
     def in_vhost(self, name: str) -> "Change":
         """Return the same change in another virtual host than the default one."""

@@ -6,6 +6,8 @@ from functools import partial
 from typing import Any
 
 from sybline.client.listing import Calling, list_all
+from sybline.client.previews import describe_losses
+from sybline.definitions.batches import plan_calls, plan_previews
 from sybline.definitions.changes import ChangePlan, compare
 from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.exchanges import check_records
@@ -178,4 +180,22 @@ async def plan_from(
     plan = compare(current, wanted, delete=delete, caller=me.username)
     is_in_copy = me.username in current.users  # Only the cluster can check the permissions of an unbound token.
     await dry_run_changes(current, plan.changes, caller=me.username if is_in_copy and not is_dry_run else None)
-    return plan
+    return replace(plan, calls=[*plan_calls(current, plan.changes)], previews=[*plan_previews(current, plan.changes)])
+
+
+async def describe_effects(
+    call: VhostCalling, plan: ChangePlan, failure: type[Exception], *, with_matches: bool
+) -> list[str]:
+    """Return how many messages a plan makes queues lose, and optionally which queues its policies apply to.
+
+    `failure` is what `call` raises. A user that may only read can still compare a file, so it becomes a line too.
+    """
+    lines: list[str] = []
+    for each in plan.previews:
+        try:
+            preview = await call(each.method, each.request, vhost=each.vhost)
+            found = [*(policy.text for policy in preview.policies if with_matches), *describe_losses(preview)]
+        except failure as error:
+            found = [f"the messages that the changes delete could not be counted: {error}"]
+        lines += (f"vhost {each.vhost}: {line}" if each.vhost else line for line in found)
+    return lines

@@ -9,9 +9,10 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from sybline.client.vhosts import VHOST_KEY, vhost_metadata
+from sybline.definitions.changes import ChangePlan
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
-from sybline.definitions.model import SECTIONS, Change, Definitions, InvalidDefinitions, VhostCalling
-from sybline.definitions.planning import check_not_empty, export_definitions, plan_changes
+from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, VhostCalling
+from sybline.definitions.planning import check_not_empty, describe_effects, export_definitions, plan_changes
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import read_json
 from sybline.rest.calls import Dispatch, call_method, read_body
@@ -55,9 +56,10 @@ async def _apply(dispatch: Dispatch, request: Request) -> Response:
         if isinstance(cause, CallError):
             raise _with_text(cause, str(error)) from error
         raise invalid("request", "{}", Word(error)) from error
+    lines = plan.warnings + await describe_effects(call, plan, CallError, with_matches=is_dry_run)
     if not is_dry_run:
-        await _apply_changes(call, plan.changes)
-    warnings = {"warnings": plan.warnings} if plan.warnings else {}
+        await _apply_changes(call, plan)
+    warnings = {"warnings": lines} if lines else {}
     return JSONResponse({"changes": [change.text for change in plan.changes], **warnings})
 
 
@@ -76,13 +78,15 @@ def _reject_file(_name: str) -> bytes:
     raise InvalidDefinitions("password_file names the file of a password, which REST cannot read; give a password_hash")
 
 
-async def _apply_changes(call: VhostCalling, changes: list[Change]) -> None:
-    for number, change in enumerate(changes):
+async def _apply_changes(call: VhostCalling, plan: ChangePlan) -> None:
+    made = 0
+    for change in plan.calls:
         try:
             await call(change.method, change.request, vhost=change.vhost)
         except CallError as error:
-            text = f"{change.action}: {error.text}; {number} of {len(changes)} changes were made"
+            text = f"{change.action}: {error.text}; {made} of {len(plan.changes)} changes were made"
             raise _with_text(error, text) from error
+        made += change.parts
 
 
 def _with_text(error: CallError, text: str) -> CallError:

@@ -19,7 +19,7 @@ from sybline.config.common import EffectiveSettings
 from sybline.definitions.file import parse_definitions, read_bytes
 from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions, InvalidDefinitions
-from sybline.definitions.planning import plan_changes
+from sybline.definitions.planning import describe_effects, plan_changes
 from sybline.definitions.rules import check_rules
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
@@ -146,13 +146,14 @@ class ConfigurationApplier:
         caller = await self._open_session(client.token)
         try:
             plan = await plan_changes(client.call, wanted, delete=False)
-            for change in plan.changes:
+            warnings = plan.warnings + await describe_effects(client.call, plan, CallError, with_matches=False)
+            for change in plan.calls:
                 try:
                     await client.call(change.method, change.request, vhost=change.vhost)
                 except CallError as error:
                     raise InvalidDefinitions(f"{change.action}: {error.text}") from error
-            if plan.warnings:
-                log.warning("definitions_warnings", warnings=plan.warnings)
+            if warnings:
+                log.warning("definitions_warnings", warnings=warnings)
             return [change.text for change in plan.changes]
         finally:
             await self._log.propose(CloseSession(caller), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)

@@ -159,11 +159,15 @@ def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str])
     if not isinstance(given, dict):
         raise _wrong(place, "a JSON object")
     prefix, fields = f"{place}." if place else "", descriptor.fields_by_name
-    return {
+    checked = {
         name: _check_field(fields[name], value, prefix + name, warnings)
         for name, value in name_fields(given, tuple(fields), prefix).items()
         if value is not None
     }
+    for oneof in descriptor.oneofs if len(checked) > 1 else ():
+        if len(chosen := [each.name for each in oneof.fields if each.name in checked]) > 1:
+            raise _wrong(place or "the body", f"an object with only one of {', '.join(chosen)}")
+    return checked
 
 
 def _check_field(field: Any, value: Any, place: str, warnings: list[str]) -> Any:

@@ -38,6 +38,7 @@ _REQUIRED: Final = {
     "MQ.UserCreds": "username password",
     "MQ.UserInformation": "username",
     "sybline.v1.AddMemberRequest": "address expected_version",
+    "sybline.v1.ApplyChangesRequest": "changes",
     "sybline.v1.ApplyUserRequest": "username owner",
     "sybline.v1.AssignRoleRequest": "username role",
     "sybline.v1.BindQueueRequest": "name routing_key",
@@ -100,6 +101,7 @@ _REQUIRED: Final = {
 _EXAMPLES: Final[Mapping[str, Any]] = {
     "fingerprint": "5f1c0e9a7b3d2c48",
     "reader": "billing",
+    "changes": [{"bind_queue": {"name": "orders", "routing_key": "returns"}}],
     "start": "1h",
     "target": "orders-again",
     "AckUpdate.id": "AAAAAAAAAAAAAAAAAAAAAQ==",

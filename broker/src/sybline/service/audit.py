@@ -13,7 +13,7 @@ from sybline.queue_options import QueueOptions
 from sybline.service.call import Call
 from sybline.state_machine import commands
 from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.replies import AnyReply, Rejected
+from sybline.state_machine.replies import AnyReply, Moved, Rejected
 
 log = structlog.get_logger(__name__)
 
@@ -91,6 +91,9 @@ _LOGGED_FIELDS: Final = (
 
 def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhost: str) -> None:
     """Log the user, its virtual host, the change, the client's address, and the reason if the change was rejected."""
+    if isinstance(command, commands.ChangeBatch):
+        for each in command.commands[: reply.count if isinstance(reply, Moved) else None]:
+            audit_change(call, each, reply, vhost)
     if type(command) not in _AUDITED:
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 from sybline import limits
 from sybline.auth.tokens import hash_token
 from sybline.clock import Clock
-from sybline.state_machine.commands import Caller, VerifiedLogin
+from sybline.state_machine.commands import AnyCommand, Caller, VerifiedLogin
 
 USERNAME_KEY: Final = "username"
 TOKEN_KEY: Final = "syb-token"  # noqa: S105 - a header, not a secret
@@ -58,13 +58,14 @@ class HttpContext:
 class Call:
     """A call in progress."""
 
-    __slots__ = ("_clock", "_ends_s", "caller", "context", "headers", "login", "metadata", "session_token")
+    __slots__ = ("_clock", "_ends_s", "caller", "context", "headers", "login", "metadata", "session_token", "staged")
 
     def __init__(self, context: Context, clock: Clock, started_s: float) -> None:
         self.context = context
         self.caller = _NOBODY  # Replaced by authentication.
         self.login: VerifiedLogin | None = None  # For the audit log.
         self.session_token: Token | None = None  # That of the session of its JWT, once the JWT is verified.
+        self.staged: list[AnyCommand] | None = None  # If set, its commands are collected here, and not proposed.
         # Cached, because gRPC rebuilds it on each access, at a tenth of the cost of a publish. Only keys ending in
         # "-bin" have bytes values, and we use none.
         self.metadata = cast("tuple[tuple[str, str], ...]", context.invocation_metadata() or ())

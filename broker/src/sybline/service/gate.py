@@ -24,7 +24,7 @@ from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.read_vhost import VhostReads
-from sybline.state_machine.replies import AnyReply, Reason, Rejected
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 
 
 def require_token(call: Call) -> bytes:
@@ -181,6 +181,8 @@ class Gate:
         Raises:
             NoLeader: no leader confirmed in time (C-2).
         """
+        if call.staged is not None:  # It has caught up before its first change.
+            return b""
         return await self._log.barrier(deadline_s=call.remaining_s(), note=note)
 
     async def propose(self, call: Call, command: AnyCommand) -> AnyReply:
@@ -192,6 +194,9 @@ class Gate:
         """
         if isinstance(command, Enqueue):
             return await self.publisher.store(command, call.remaining_s())
+        if call.staged is not None:
+            call.staged.append(command)
+            return Done()
         vhost = self._api_context.vhost_name(call.caller.vhost)
         reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:

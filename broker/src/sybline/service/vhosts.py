@@ -95,20 +95,20 @@ class VhostOperations:
                 check_exchange_name(definition[key], field="definition", what=key)
         check_binding_key(definition.get("dead-letter-routing-key", ""), field="definition")
         await self._gate.execute(call, PutPolicy(call.caller, policy))
-        await self._wait_for_queues(call)
+        await self.wait_for_queues(call)
 
     async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> AnyReply:
         """Delete a policy of the caller's virtual host, if it exists."""
         check_policy_name(name)
         await self._admit_policy(call, is_operator=is_operator)
         reply = await self._gate.execute(call, DeletePolicy(call.caller, name, is_operator))
-        await self._wait_for_queues(call)
+        await self.wait_for_queues(call)
         return reply
 
     async def _admit_policy(self, call: Call, *, is_operator: bool) -> None:
         await self._gate.admit_to(call, change_policy(is_operator=is_operator))
 
-    async def _wait_for_queues(self, call: Call) -> None:
+    async def wait_for_queues(self, call: Call) -> None:
         """Wait while ticks apply the change. It is committed, so the call succeeds even if they take too long."""
         until_s = self._api_context.clock.monotonic_s() + call.wait_s()
         while self._machine().vhost(call.caller.vhost).has_stale_queues:

@@ -31,7 +31,8 @@ from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules as streams
 from sybline.state_machine.streams.reads import StreamReads
 from sybline.state_machine.vhosts import admin as vhosts
-from sybline.state_machine.vhosts import policy_admin
+from sybline.state_machine.vhosts import change_batches, policy_admin
+from sybline.state_machine.vhosts.previews import ChangePreview
 from sybline.util.ranges import Range
 
 Handler = Callable[[State, Meta, Any], Decision]  # Any: the table pairs each type with its handler
@@ -72,7 +73,12 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply
     return reply
 
 
+def _decide(state: State, meta: Meta, command: commands.AnyCommand) -> Decision:
+    return _HANDLERS[type(command)](state, meta, command)
+
+
 _HANDLERS: dict[type[commands.Command], Handler] = {
+    commands.ChangeBatch: partial(change_batches.decide_change_batch, decide=_decide, execute=_execute),
     commands.EnqueueBatch: partial(batches.decide_enqueue_batch, execute=_execute),
     commands.ConsumerBatch: partial(batches.decide_consumer_batch, execute=_execute),
     commands.Enqueue: publishing.decide_enqueue,
@@ -194,6 +200,11 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads):
             return [], []
         offsets = [] if queue.history is None else lost_messages.list_offsets(queue.history, bodies)
         return lost_messages.list_ids(queue, bodies), offsets
+
+    def preview(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview | Rejected:
+        """Return what valid changes would do at this log time, or why they would be rejected. It changes nothing."""
+        decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), batch)
+        return decided if isinstance(decided, Rejected) else ChangePreview(self._state, batch, now_ms)
 
     def take_losses(self) -> dict[Loss, int]:
         """Return how many messages left their queues without an ack since the last call, for logging."""

@@ -84,6 +84,7 @@ class State:
         "busy_vhosts",
         "calendar",
         "connection_queues",
+        "defers_policies",
         "deleted_messages",
         "deleted_queues",
         "dropped_ranges",
@@ -165,6 +166,7 @@ class State:
         self.add_vhost(DEFAULT_VHOST, "")
         # Only while an entry is applied:
         self.first_free_key = 0  # The first key for messages that it moves.
+        self.defers_policies = False  # Queues follow changed policies only at the end of a `ChangeBatch`.
         # The work that it has done, which is limited.
         self.moved_dead_letters = self.expired_units = self.dropped_ranges = self.retired_queues = 0
         self.overflowed: dict[Queue, tuple[int, int]] = {}  # The messages and bytes that it has yet to dead-letter.

@@ -92,6 +92,7 @@ INTEGRITY_CHECKS: Final = 6  # Peers understand checksums of entries, state dige
 HEALTH_REPORTS: Final = 6  # A member that announces this version understands a `HealthReport`.
 RETENTION_GRACE: Final = 6  # A lowered retention spares the existing messages for a grace period (ADR-0038).
 RETAINED_HEADERS: Final = 6  # The headers that count toward `max_bytes` of a virtual host count toward retention too.
+CHANGE_BATCHES: Final = 6  # Changes of policies, options and bindings can take effect in one entry (ADR-0038).
 
 
 def too_old(version: int) -> str:

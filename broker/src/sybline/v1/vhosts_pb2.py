@@ -23,55 +23,67 @@ _sym_db = _symbol_database.Default()
 
 
 from sybline.v1 import accounts_pb2 as sybline_dot_v1_dot_accounts__pb2
+from sybline.v1 import exchanges_pb2 as sybline_dot_v1_dot_exchanges__pb2
+from sybline.v1 import queues_pb2 as sybline_dot_v1_dot_queues__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17sybline/v1/vhosts.proto\x12\nsybline.v1\x1a\x19sybline/v1/accounts.proto\"\xb3\x01\n\x0bVhostLimits\x12\x1c\n\x0fmax_connections\x18\x01 \x01(\rH\x00\x88\x01\x01\x12\x17\n\nmax_queues\x18\x02 \x01(\rH\x01\x88\x01\x01\x12\x16\n\tmax_bytes\x18\x03 \x01(\x04H\x02\x88\x01\x01\x12\x16\n\tmax_share\x18\x04 \x01(\rH\x03\x88\x01\x01\x42\x12\n\x10_max_connectionsB\r\n\x0b_max_queuesB\x0c\n\n_max_bytesB\x0c\n\n_max_share\"\xd4\x01\n\x05Vhost\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nis_default\x18\x02 \x01(\x08\x12\x13\n\x0b\x64\x65scription\x18\x03 \x01(\t\x12\x0c\n\x04tags\x18\x04 \x03(\t\x12\x1a\n\x12\x64\x65\x66\x61ult_queue_type\x18\x05 \x01(\t\x12\'\n\x06limits\x18\x06 \x01(\x0b\x32\x17.sybline.v1.VhostLimits\x12\x13\n\x0b\x63onnections\x18\x07 \x01(\r\x12\x0e\n\x06queues\x18\x08 \x01(\r\x12\r\n\x05\x62ytes\x18\t \x01(\x04\x12\r\n\x05share\x18\n \x01(\r\"\x13\n\x11ListVhostsRequest\"7\n\x12ListVhostsResponse\x12!\n\x06vhosts\x18\x01 \x03(\x0b\x32\x11.sybline.v1.Vhost\"\x87\x01\n\x0fPutVhostRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x02 \x01(\t\x12\x0c\n\x04tags\x18\x03 \x03(\t\x12\x1a\n\x12\x64\x65\x66\x61ult_queue_type\x18\x04 \x01(\t\x12\'\n\x06limits\x18\x05 \x01(\x0b\x32\x17.sybline.v1.VhostLimits\"\x12\n\x10PutVhostResponse\"\"\n\x12\x44\x65leteVhostRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\";\n\x13\x44\x65leteVhostResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"q\n\x06Policy\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07pattern\x18\x02 \x01(\t\x12\x10\n\x08\x61pply_to\x18\x03 \x01(\t\x12\x10\n\x08priority\x18\x04 \x01(\x05\x12\x12\n\ndefinition\x18\x05 \x01(\t\x12\x10\n\x08operator\x18\x06 \x01(\x08\"\x15\n\x13ListPoliciesRequest\"<\n\x14ListPoliciesResponse\x12$\n\x08policies\x18\x01 \x03(\x0b\x32\x12.sybline.v1.Policy\"6\n\x10PutPolicyRequest\x12\"\n\x06policy\x18\x01 \x01(\x0b\x32\x12.sybline.v1.Policy\"\x13\n\x11PutPolicyResponse\"5\n\x13\x44\x65letePolicyRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08operator\x18\x02 \x01(\x08\"<\n\x14\x44\x65letePolicyResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"7\n\x05\x43laim\x12\x0c\n\x04name\x18\x01 \x01(\t\x12 \n\x05owner\x18\x02 \x01(\x0b\x32\x11.sybline.v1.Owner\":\n\x11ListClaimsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\"P\n\x12ListClaimsResponse\x12!\n\x06\x63laims\x18\x01 \x03(\x0b\x32\x11.sybline.v1.Claim\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"Y\n\x0fSetClaimRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12 \n\x05owner\x18\x02 \x01(\x0b\x32\x11.sybline.v1.Owner\x12\x16\n\x0e\x65xpected_owner\x18\x03 \x01(\t\"\x12\n\x10SetClaimResponse2\xf0\x04\n\x06Vhosts\x12K\n\nListVhosts\x12\x1d.sybline.v1.ListVhostsRequest\x1a\x1e.sybline.v1.ListVhostsResponse\x12\x45\n\x08PutVhost\x12\x1b.sybline.v1.PutVhostRequest\x1a\x1c.sybline.v1.PutVhostResponse\x12N\n\x0b\x44\x65leteVhost\x12\x1e.sybline.v1.DeleteVhostRequest\x1a\x1f.sybline.v1.DeleteVhostResponse\x12Q\n\x0cListPolicies\x12\x1f.sybline.v1.ListPoliciesRequest\x1a .sybline.v1.ListPoliciesResponse\x12H\n\tPutPolicy\x12\x1c.sybline.v1.PutPolicyRequest\x1a\x1d.sybline.v1.PutPolicyResponse\x12Q\n\x0c\x44\x65letePolicy\x12\x1f.sybline.v1.DeletePolicyRequest\x1a .sybline.v1.DeletePolicyResponse\x12K\n\nListClaims\x12\x1d.sybline.v1.ListClaimsRequest\x1a\x1e.sybline.v1.ListClaimsResponse\x12\x45\n\x08SetClaim\x12\x1b.sybline.v1.SetClaimRequest\x1a\x1c.sybline.v1.SetClaimResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17sybline/v1/vhosts.proto\x12\nsybline.v1\x1a\x19sybline/v1/accounts.proto\x1a\x1asybline/v1/exchanges.proto\x1a\x17sybline/v1/queues.proto\"\xb3\x01\n\x0bVhostLimits\x12\x1c\n\x0fmax_connections\x18\x01 \x01(\rH\x00\x88\x01\x01\x12\x17\n\nmax_queues\x18\x02 \x01(\rH\x01\x88\x01\x01\x12\x16\n\tmax_bytes\x18\x03 \x01(\x04H\x02\x88\x01\x01\x12\x16\n\tmax_share\x18\x04 \x01(\rH\x03\x88\x01\x01\x42\x12\n\x10_max_connectionsB\r\n\x0b_max_queuesB\x0c\n\n_max_bytesB\x0c\n\n_max_share\"\xd4\x01\n\x05Vhost\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nis_default\x18\x02 \x01(\x08\x12\x13\n\x0b\x64\x65scription\x18\x03 \x01(\t\x12\x0c\n\x04tags\x18\x04 \x03(\t\x12\x1a\n\x12\x64\x65\x66\x61ult_queue_type\x18\x05 \x01(\t\x12\'\n\x06limits\x18\x06 \x01(\x0b\x32\x17.sybline.v1.VhostLimits\x12\x13\n\x0b\x63onnections\x18\x07 \x01(\r\x12\x0e\n\x06queues\x18\x08 \x01(\r\x12\r\n\x05\x62ytes\x18\t \x01(\x04\x12\r\n\x05share\x18\n \x01(\r\"\x13\n\x11ListVhostsRequest\"7\n\x12ListVhostsResponse\x12!\n\x06vhosts\x18\x01 \x03(\x0b\x32\x11.sybline.v1.Vhost\"\x87\x01\n\x0fPutVhostRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x02 \x01(\t\x12\x0c\n\x04tags\x18\x03 \x03(\t\x12\x1a\n\x12\x64\x65\x66\x61ult_queue_type\x18\x04 \x01(\t\x12\'\n\x06limits\x18\x05 \x01(\x0b\x32\x17.sybline.v1.VhostLimits\"\x12\n\x10PutVhostResponse\"\"\n\x12\x44\x65leteVhostRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\";\n\x13\x44\x65leteVhostResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"q\n\x06Policy\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07pattern\x18\x02 \x01(\t\x12\x10\n\x08\x61pply_to\x18\x03 \x01(\t\x12\x10\n\x08priority\x18\x04 \x01(\x05\x12\x12\n\ndefinition\x18\x05 \x01(\t\x12\x10\n\x08operator\x18\x06 \x01(\x08\"\x15\n\x13ListPoliciesRequest\"<\n\x14ListPoliciesResponse\x12$\n\x08policies\x18\x01 \x03(\x0b\x32\x12.sybline.v1.Policy\"6\n\x10PutPolicyRequest\x12\"\n\x06policy\x18\x01 \x01(\x0b\x32\x12.sybline.v1.Policy\"\x13\n\x11PutPolicyResponse\"5\n\x13\x44\x65letePolicyRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08operator\x18\x02 \x01(\x08\"<\n\x14\x44\x65letePolicyResponse\x12\x16\n\tunchanged\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_unchanged\"7\n\x05\x43laim\x12\x0c\n\x04name\x18\x01 \x01(\t\x12 \n\x05owner\x18\x02 \x01(\x0b\x32\x11.sybline.v1.Owner\":\n\x11ListClaimsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\"P\n\x12ListClaimsResponse\x12!\n\x06\x63laims\x18\x01 \x03(\x0b\x32\x11.sybline.v1.Claim\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"Y\n\x0fSetClaimRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12 \n\x05owner\x18\x02 \x01(\x0b\x32\x11.sybline.v1.Owner\x12\x16\n\x0e\x65xpected_owner\x18\x03 \x01(\t\"\x12\n\x10SetClaimResponse\"\xbe\x04\n\x0eTopologyChange\x12\x32\n\nput_policy\x18\x01 \x01(\x0b\x32\x1c.sybline.v1.PutPolicyRequestH\x00\x12\x38\n\rdelete_policy\x18\x02 \x01(\x0b\x32\x1f.sybline.v1.DeletePolicyRequestH\x00\x12\x36\n\x0c\x64\x65\x66ine_queue\x18\x03 \x01(\x0b\x32\x1e.sybline.v1.DefineQueueRequestH\x00\x12<\n\x0f\x63onfigure_queue\x18\x04 \x01(\x0b\x32!.sybline.v1.ConfigureQueueRequestH\x00\x12\x36\n\x0cupdate_queue\x18\x05 \x01(\x0b\x32\x1e.sybline.v1.UpdateQueueRequestH\x00\x12=\n\x10set_queue_access\x18\x06 \x01(\x0b\x32!.sybline.v1.SetQueueAccessRequestH\x00\x12\x32\n\nbind_queue\x18\x07 \x01(\x0b\x32\x1c.sybline.v1.BindQueueRequestH\x00\x12<\n\x0fupdate_exchange\x18\x08 \x01(\x0b\x32!.sybline.v1.UpdateExchangeRequestH\x00\x12\'\n\x04\x62ind\x18\t \x01(\x0b\x32\x17.sybline.v1.BindRequestH\x00\x12+\n\x06unbind\x18\n \x01(\x0b\x32\x19.sybline.v1.UnbindRequestH\x00\x42\t\n\x07request\"S\n\x13\x41pplyChangesRequest\x12+\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x1a.sybline.v1.TopologyChange\x12\x0f\n\x07\x64ry_run\x18\x02 \x01(\x08\"\x83\x01\n\x14\x41pplyChangesResponse\x12*\n\x08policies\x18\x01 \x03(\x0b\x32\x18.sybline.v1.PolicyQueues\x12(\n\x06losses\x18\x02 \x03(\x0b\x32\x18.sybline.v1.ExpectedLoss\x12\x15\n\rlost_messages\x18\x03 \x01(\x04\"[\n\x0cPolicyQueues\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08operator\x18\x02 \x01(\x08\x12\x0e\n\x06queues\x18\x03 \x03(\t\x12\r\n\x05total\x18\x04 \x01(\r\x12\x0c\n\x04text\x18\x05 \x01(\t\"L\n\x0c\x45xpectedLoss\x12\r\n\x05queue\x18\x01 \x01(\t\x12\r\n\x05\x63\x61use\x18\x02 \x01(\t\x12\x10\n\x08messages\x18\x03 \x01(\x04\x12\x0c\n\x04text\x18\x04 \x01(\t2\xc3\x05\n\x06Vhosts\x12K\n\nListVhosts\x12\x1d.sybline.v1.ListVhostsRequest\x1a\x1e.sybline.v1.ListVhostsResponse\x12\x45\n\x08PutVhost\x12\x1b.sybline.v1.PutVhostRequest\x1a\x1c.sybline.v1.PutVhostResponse\x12N\n\x0b\x44\x65leteVhost\x12\x1e.sybline.v1.DeleteVhostRequest\x1a\x1f.sybline.v1.DeleteVhostResponse\x12Q\n\x0cListPolicies\x12\x1f.sybline.v1.ListPoliciesRequest\x1a .sybline.v1.ListPoliciesResponse\x12H\n\tPutPolicy\x12\x1c.sybline.v1.PutPolicyRequest\x1a\x1d.sybline.v1.PutPolicyResponse\x12Q\n\x0c\x44\x65letePolicy\x12\x1f.sybline.v1.DeletePolicyRequest\x1a .sybline.v1.DeletePolicyResponse\x12Q\n\x0c\x41pplyChanges\x12\x1f.sybline.v1.ApplyChangesRequest\x1a .sybline.v1.ApplyChangesResponse\x12K\n\nListClaims\x12\x1d.sybline.v1.ListClaimsRequest\x1a\x1e.sybline.v1.ListClaimsResponse\x12\x45\n\x08SetClaim\x12\x1b.sybline.v1.SetClaimRequest\x1a\x1c.sybline.v1.SetClaimResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'sybline.v1.vhosts_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_VHOSTLIMITS']._serialized_start=67
-  _globals['_VHOSTLIMITS']._serialized_end=246
-  _globals['_VHOST']._serialized_start=249
-  _globals['_VHOST']._serialized_end=461
-  _globals['_LISTVHOSTSREQUEST']._serialized_start=463
-  _globals['_LISTVHOSTSREQUEST']._serialized_end=482
-  _globals['_LISTVHOSTSRESPONSE']._serialized_start=484
-  _globals['_LISTVHOSTSRESPONSE']._serialized_end=539
-  _globals['_PUTVHOSTREQUEST']._serialized_start=542
-  _globals['_PUTVHOSTREQUEST']._serialized_end=677
-  _globals['_PUTVHOSTRESPONSE']._serialized_start=679
-  _globals['_PUTVHOSTRESPONSE']._serialized_end=697
-  _globals['_DELETEVHOSTREQUEST']._serialized_start=699
-  _globals['_DELETEVHOSTREQUEST']._serialized_end=733
-  _globals['_DELETEVHOSTRESPONSE']._serialized_start=735
-  _globals['_DELETEVHOSTRESPONSE']._serialized_end=794
-  _globals['_POLICY']._serialized_start=796
-  _globals['_POLICY']._serialized_end=909
-  _globals['_LISTPOLICIESREQUEST']._serialized_start=911
-  _globals['_LISTPOLICIESREQUEST']._serialized_end=932
-  _globals['_LISTPOLICIESRESPONSE']._serialized_start=934
-  _globals['_LISTPOLICIESRESPONSE']._serialized_end=994
-  _globals['_PUTPOLICYREQUEST']._serialized_start=996
-  _globals['_PUTPOLICYREQUEST']._serialized_end=1050
-  _globals['_PUTPOLICYRESPONSE']._serialized_start=1052
-  _globals['_PUTPOLICYRESPONSE']._serialized_end=1071
-  _globals['_DELETEPOLICYREQUEST']._serialized_start=1073
-  _globals['_DELETEPOLICYREQUEST']._serialized_end=1126
-  _globals['_DELETEPOLICYRESPONSE']._serialized_start=1128
-  _globals['_DELETEPOLICYRESPONSE']._serialized_end=1188
-  _globals['_CLAIM']._serialized_start=1190
-  _globals['_CLAIM']._serialized_end=1245
-  _globals['_LISTCLAIMSREQUEST']._serialized_start=1247
-  _globals['_LISTCLAIMSREQUEST']._serialized_end=1305
-  _globals['_LISTCLAIMSRESPONSE']._serialized_start=1307
-  _globals['_LISTCLAIMSRESPONSE']._serialized_end=1387
-  _globals['_SETCLAIMREQUEST']._serialized_start=1389
-  _globals['_SETCLAIMREQUEST']._serialized_end=1478
-  _globals['_SETCLAIMRESPONSE']._serialized_start=1480
-  _globals['_SETCLAIMRESPONSE']._serialized_end=1498
-  _globals['_VHOSTS']._serialized_start=1501
-  _globals['_VHOSTS']._serialized_end=2125
+  _globals['_VHOSTLIMITS']._serialized_start=120
+  _globals['_VHOSTLIMITS']._serialized_end=299
+  _globals['_VHOST']._serialized_start=302
+  _globals['_VHOST']._serialized_end=514
+  _globals['_LISTVHOSTSREQUEST']._serialized_start=516
+  _globals['_LISTVHOSTSREQUEST']._serialized_end=535
+  _globals['_LISTVHOSTSRESPONSE']._serialized_start=537
+  _globals['_LISTVHOSTSRESPONSE']._serialized_end=592
+  _globals['_PUTVHOSTREQUEST']._serialized_start=595
+  _globals['_PUTVHOSTREQUEST']._serialized_end=730
+  _globals['_PUTVHOSTRESPONSE']._serialized_start=732
+  _globals['_PUTVHOSTRESPONSE']._serialized_end=750
+  _globals['_DELETEVHOSTREQUEST']._serialized_start=752
+  _globals['_DELETEVHOSTREQUEST']._serialized_end=786
+  _globals['_DELETEVHOSTRESPONSE']._serialized_start=788
+  _globals['_DELETEVHOSTRESPONSE']._serialized_end=847
+  _globals['_POLICY']._serialized_start=849
+  _globals['_POLICY']._serialized_end=962
+  _globals['_LISTPOLICIESREQUEST']._serialized_start=964
+  _globals['_LISTPOLICIESREQUEST']._serialized_end=985
+  _globals['_LISTPOLICIESRESPONSE']._serialized_start=987
+  _globals['_LISTPOLICIESRESPONSE']._serialized_end=1047
+  _globals['_PUTPOLICYREQUEST']._serialized_start=1049
+  _globals['_PUTPOLICYREQUEST']._serialized_end=1103
+  _globals['_PUTPOLICYRESPONSE']._serialized_start=1105
+  _globals['_PUTPOLICYRESPONSE']._serialized_end=1124
+  _globals['_DELETEPOLICYREQUEST']._serialized_start=1126
+  _globals['_DELETEPOLICYREQUEST']._serialized_end=1179
+  _globals['_DELETEPOLICYRESPONSE']._serialized_start=1181
+  _globals['_DELETEPOLICYRESPONSE']._serialized_end=1241
+  _globals['_CLAIM']._serialized_start=1243
+  _globals['_CLAIM']._serialized_end=1298
+  _globals['_LISTCLAIMSREQUEST']._serialized_start=1300
+  _globals['_LISTCLAIMSREQUEST']._serialized_end=1358
+  _globals['_LISTCLAIMSRESPONSE']._serialized_start=1360
+  _globals['_LISTCLAIMSRESPONSE']._serialized_end=1440
+  _globals['_SETCLAIMREQUEST']._serialized_start=1442
+  _globals['_SETCLAIMREQUEST']._serialized_end=1531
+  _globals['_SETCLAIMRESPONSE']._serialized_start=1533
+  _globals['_SETCLAIMRESPONSE']._serialized_end=1551
+  _globals['_TOPOLOGYCHANGE']._serialized_start=1554
+  _globals['_TOPOLOGYCHANGE']._serialized_end=2128
+  _globals['_APPLYCHANGESREQUEST']._serialized_start=2130
+  _globals['_APPLYCHANGESREQUEST']._serialized_end=2213
+  _globals['_APPLYCHANGESRESPONSE']._serialized_start=2216
+  _globals['_APPLYCHANGESRESPONSE']._serialized_end=2347
+  _globals['_POLICYQUEUES']._serialized_start=2349
+  _globals['_POLICYQUEUES']._serialized_end=2440
+  _globals['_EXPECTEDLOSS']._serialized_start=2442
+  _globals['_EXPECTEDLOSS']._serialized_end=2518
+  _globals['_VHOSTS']._serialized_start=2521
+  _globals['_VHOSTS']._serialized_end=3228
 # @@protoc_insertion_point(module_scope)

@@ -1,4 +1,6 @@
 from sybline.v1 import accounts_pb2 as _accounts_pb2
+from sybline.v1 import exchanges_pb2 as _exchanges_pb2
+from sybline.v1 import queues_pb2 as _queues_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -170,3 +172,71 @@ class SetClaimRequest(_message.Message):
 class SetClaimResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class TopologyChange(_message.Message):
+    __slots__ = ("put_policy", "delete_policy", "define_queue", "configure_queue", "update_queue", "set_queue_access", "bind_queue", "update_exchange", "bind", "unbind")
+    PUT_POLICY_FIELD_NUMBER: _ClassVar[int]
+    DELETE_POLICY_FIELD_NUMBER: _ClassVar[int]
+    DEFINE_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    CONFIGURE_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    UPDATE_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    SET_QUEUE_ACCESS_FIELD_NUMBER: _ClassVar[int]
+    BIND_QUEUE_FIELD_NUMBER: _ClassVar[int]
+    UPDATE_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    BIND_FIELD_NUMBER: _ClassVar[int]
+    UNBIND_FIELD_NUMBER: _ClassVar[int]
+    put_policy: PutPolicyRequest
+    delete_policy: DeletePolicyRequest
+    define_queue: _queues_pb2.DefineQueueRequest
+    configure_queue: _queues_pb2.ConfigureQueueRequest
+    update_queue: _queues_pb2.UpdateQueueRequest
+    set_queue_access: _queues_pb2.SetQueueAccessRequest
+    bind_queue: _queues_pb2.BindQueueRequest
+    update_exchange: _exchanges_pb2.UpdateExchangeRequest
+    bind: _exchanges_pb2.BindRequest
+    unbind: _exchanges_pb2.UnbindRequest
+    def __init__(self, put_policy: _Optional[_Union[PutPolicyRequest, _Mapping]] = ..., delete_policy: _Optional[_Union[DeletePolicyRequest, _Mapping]] = ..., define_queue: _Optional[_Union[_queues_pb2.DefineQueueRequest, _Mapping]] = ..., configure_queue: _Optional[_Union[_queues_pb2.ConfigureQueueRequest, _Mapping]] = ..., update_queue: _Optional[_Union[_queues_pb2.UpdateQueueRequest, _Mapping]] = ..., set_queue_access: _Optional[_Union[_queues_pb2.SetQueueAccessRequest, _Mapping]] = ..., bind_queue: _Optional[_Union[_queues_pb2.BindQueueRequest, _Mapping]] = ..., update_exchange: _Optional[_Union[_exchanges_pb2.UpdateExchangeRequest, _Mapping]] = ..., bind: _Optional[_Union[_exchanges_pb2.BindRequest, _Mapping]] = ..., unbind: _Optional[_Union[_exchanges_pb2.UnbindRequest, _Mapping]] = ...) -> None: ...
+
+class ApplyChangesRequest(_message.Message):
+    __slots__ = ("changes", "dry_run")
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    changes: _containers.RepeatedCompositeFieldContainer[TopologyChange]
+    dry_run: bool
+    def __init__(self, changes: _Optional[_Iterable[_Union[TopologyChange, _Mapping]]] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+
+class ApplyChangesResponse(_message.Message):
+    __slots__ = ("policies", "losses", "lost_messages")
+    POLICIES_FIELD_NUMBER: _ClassVar[int]
+    LOSSES_FIELD_NUMBER: _ClassVar[int]
+    LOST_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    policies: _containers.RepeatedCompositeFieldContainer[PolicyQueues]
+    losses: _containers.RepeatedCompositeFieldContainer[ExpectedLoss]
+    lost_messages: int
+    def __init__(self, policies: _Optional[_Iterable[_Union[PolicyQueues, _Mapping]]] = ..., losses: _Optional[_Iterable[_Union[ExpectedLoss, _Mapping]]] = ..., lost_messages: _Optional[int] = ...) -> None: ...
+
+class PolicyQueues(_message.Message):
+    __slots__ = ("name", "operator", "queues", "total", "text")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OPERATOR_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    operator: bool
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    total: int
+    text: str
+    def __init__(self, name: _Optional[str] = ..., operator: _Optional[bool] = ..., queues: _Optional[_Iterable[str]] = ..., total: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
+
+class ExpectedLoss(_message.Message):
+    __slots__ = ("queue", "cause", "messages", "text")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    cause: str
+    messages: int
+    text: str
+    def __init__(self, queue: _Optional[str] = ..., cause: _Optional[str] = ..., messages: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...

@@ -64,6 +64,11 @@ class VhostsStub:
                 request_serializer=sybline_dot_v1_dot_vhosts__pb2.DeletePolicyRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_vhosts__pb2.DeletePolicyResponse.FromString,
                 _registered_method=True)
+        self.ApplyChanges = channel.unary_unary(
+                '/sybline.v1.Vhosts/ApplyChanges',
+                request_serializer=sybline_dot_v1_dot_vhosts__pb2.ApplyChangesRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_vhosts__pb2.ApplyChangesResponse.FromString,
+                _registered_method=True)
         self.ListClaims = channel.unary_unary(
                 '/sybline.v1.Vhosts/ListClaims',
                 request_serializer=sybline_dot_v1_dot_vhosts__pb2.ListClaimsRequest.SerializeToString,
@@ -123,6 +128,15 @@ class VhostsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ApplyChanges(self, request, context):
+        """Make up to 500 changes in the call's virtual host at one instant, or only report what they would do. Each has the
+        permissions and errors of its own method, and if one is rejected, none is made. Only a limit that they exceed
+        together stops them halfway. Needs release 0.6.0: on all members, or for a dry run on this one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListClaims(self, request, context):
         """For controllers: list the claims of the call's virtual host. Needs CreateQueue and DeleteQueue on `*`.
         """
@@ -170,6 +184,11 @@ def add_VhostsServicer_to_server(servicer, server):
                     servicer.DeletePolicy,
                     request_deserializer=sybline_dot_v1_dot_vhosts__pb2.DeletePolicyRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_vhosts__pb2.DeletePolicyResponse.SerializeToString,
+            ),
+            'ApplyChanges': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApplyChanges,
+                    request_deserializer=sybline_dot_v1_dot_vhosts__pb2.ApplyChangesRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_vhosts__pb2.ApplyChangesResponse.SerializeToString,
             ),
             'ListClaims': grpc.unary_unary_rpc_method_handler(
                     servicer.ListClaims,
@@ -344,6 +363,33 @@ class Vhosts:
             '/sybline.v1.Vhosts/DeletePolicy',
             sybline_dot_v1_dot_vhosts__pb2.DeletePolicyRequest.SerializeToString,
             sybline_dot_v1_dot_vhosts__pb2.DeletePolicyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApplyChanges(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Vhosts/ApplyChanges',
+            sybline_dot_v1_dot_vhosts__pb2.ApplyChangesRequest.SerializeToString,
+            sybline_dot_v1_dot_vhosts__pb2.ApplyChangesResponse.FromString,
             options,
             channel_credentials,
             insecure,

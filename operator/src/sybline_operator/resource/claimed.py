@@ -113,7 +113,7 @@ class PolicySpec(InVhost):
 
     name: Name = field("Name of the policy. Defaults to the resource's name. It cannot be changed.", "")
     pattern: str = field("A regular expression that is searched in the names of queues and exchanges.", max_length=1024)
-    apply_to: Literal["all", "queues", "classic_queues", "quorum_queues", "exchanges"] = field(
+    apply_to: Literal["all", "queues", "classic_queues", "quorum_queues", "streams", "exchanges"] = field(
         "What the policy may match.", "all"
     )
     priority: int = field(

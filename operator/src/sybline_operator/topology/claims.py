@@ -265,6 +265,17 @@ def confine_claimed(topology: Topology, resource: Resource, scope: Scope) -> Non
         read_claim(resource.key).confine(vhost, scope)
 
 
+def change_claimed(topology: Topology, vhost: Vhost, resource: Resource) -> Applied:
+    """Make an object match its resource, without claiming it, or raise NotReady."""
+    if len(resource.key.encode()) > _CLAIM_BYTES_MAX:
+        raise NotReady(Reason.INVALID_SPEC, f"its names, key and arguments exceed {_CLAIM_BYTES_MAX} bytes as JSON")
+    claimed, owner = read_claim(resource.key), vhost.claim(resource.key).name
+    # Otherwise, a user of the virtual host could write a claim that keeps its limits from being applied.
+    if not claimed.is_administrative or namespace_of(owner) == resource.namespace:
+        topology.check_owner(resource, owner)
+    return claimed.apply(topology, vhost, resource.spec)
+
+
 def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> None:
     """Make an object match its resource, and then claim it: a resource that never applied must not delete it.
 
@@ -273,14 +284,8 @@ def apply_claimed(topology: Topology, resource: Resource, outcome: Outcome) -> N
     """
     topology.require_vhosts()
     vhost, claim = topology.find_vhost(resource.vhost), resource.key
-    if len(claim.encode()) > _CLAIM_BYTES_MAX:
-        raise NotReady(Reason.INVALID_SPEC, f"its names, key and arguments exceed {_CLAIM_BYTES_MAX} bytes as JSON")
     before, subject = vhost.claim(claim), claim.replace("/", " ", 1)
-    claimed = read_claim(claim)
-    # Otherwise, a user of the virtual host could write a claim that keeps its limits from being applied.
-    if not claimed.is_administrative or namespace_of(before.name) == resource.namespace:
-        topology.check_owner(resource, before.name)
-    applied = claimed.apply(topology, vhost, resource.spec)
+    applied = change_claimed(topology, vhost, resource)
     owner = topology.build_owner(resource.owner, resource.on_delete)
     if before != owner:
         vhost.set_claim(claim, owner)

@@ -2,13 +2,15 @@
 
 import json
 from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 from types import ModuleType
 from typing import Any, Final
 
+from sybline.definitions.batches import is_batchable
 from sybline.definitions.claims import BindingKey
-from sybline.definitions.model import Definitions, define
+from sybline.definitions.model import BATCHES_SINCE, Change, Definitions, define
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, default_vhost, resolve_vhost
@@ -52,10 +54,23 @@ class Vhost:
         self.claims: dict[str, accounts_pb2.Owner] = {}
         self.created_exchanges: set[str] = set()  # Since the listing.
         self.definitions: Definitions | None = None  # See `Topology.definitions`.
+        self._recorded: list[Change] | None = None
 
     def call(self, method: str, request: Any) -> Any:
         """Make a call in this virtual host, or raise as `Broker.call` does."""
+        if self._recorded is not None and is_batchable(method, request):
+            self._recorded.append(Change(method, method, request))
+            return None
         return self._broker.call(method, request, vhost=self.name)
+
+    @contextmanager
+    def recording(self) -> Iterator[list[Change]]:
+        """Collect the changes that can be a part of a batch, instead of making them."""
+        self._recorded = []
+        try:
+            yield self._recorded
+        finally:
+            self._recorded = None
 
     def read_owners(self, *, has_claims: bool) -> None:
         """List the queues and the claims."""
@@ -113,6 +128,7 @@ class Topology:
             raise ClusterUnavailable(Reason.MEMBERS_TOO_OLD, _too_old("0.3.0"))
         pb = accounts_pb2
         self._has_vhosts = self._settings.state_version >= _VHOSTS_VERSION
+        self.has_batches = self._settings.state_version >= BATCHES_SINCE
         self.vhosts = {each.name: each for each in self._list_vhosts()}
         users = broker.list_all("Accounts.ListUsers", pb.ListUsersRequest(), pb.ListUsersResponse())
         roles = broker.list_all("Accounts.ListRoles", pb.ListRolesRequest(), pb.ListRolesResponse())

@@ -39,19 +39,14 @@ def collect(
     """
     if owned.kind == USER_KIND:
         return _collect_user(topology, owned, owner, final)
-    policy = final or topology.recorded_policy(owner)
-    if policy == "Delete" and final is None:  # The policy may have been changed while the operator was down.
-        policy = "DeleteIfEmpty"
+    policy = choose_policy(topology, owned, owner, final)
     vhost, scope = topology.vhosts[owned.vhost], Scope.of(topology.cluster, namespace_of(owner.name) or "", owned.vhost)
     if owned.kind == QUEUE_KIND:
-        return _collect_queue(topology, vhost, owned.key, policy if scope.allows(owned.key) else "Retain")
+        return _collect_queue(topology, vhost, owned.key, policy)
     claimed = read_claim(owned.key)
     if _awaits_replacement(topology, owned, resources):
         claimed.confine(vhost, scope)
         return None
-    is_default = owned.key == build_claim(ClaimNoun.VHOST, topology.vhosts[""].about.name)  # It cannot be deleted.
-    if is_default or any(claimed.check_scope(scope, {})) or (claimed.is_administrative and final is None):
-        policy = "Retain"
     if (
         owned.kind == VHOST_KIND
         and policy != "Retain"
@@ -64,6 +59,20 @@ def collect(
         where = f"It was restored, and is in effect in vhost {vhost.about.name}"
         return Event(event.reason, f"{event.message}. {where}: apply its resource, or delete it by hand", "Warning")
     return event
+
+
+def choose_policy(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, final: OnDelete | None) -> OnDelete:
+    """Return what becomes of a queue or a claimed object. The arguments and the ValueError are those of `collect`."""
+    policy = final or topology.recorded_policy(owner)
+    if policy == "Delete" and final is None:  # The policy may have been changed while the operator was down.
+        policy = "DeleteIfEmpty"
+    scope = Scope.of(topology.cluster, namespace_of(owner.name) or "", owned.vhost)
+    if owned.kind == QUEUE_KIND:
+        return policy if scope.allows(owned.key) else "Retain"
+    claimed = read_claim(owned.key)
+    is_default = owned.key == build_claim(ClaimNoun.VHOST, topology.vhosts[""].about.name)  # It cannot be deleted.
+    is_kept = is_default or any(claimed.check_scope(scope, {})) or (claimed.is_administrative and final is None)
+    return "Retain" if is_kept else policy
 
 
 def _awaits_replacement(topology: Topology, owned: Owned, resources: Sequence[Resource]) -> bool:

@@ -55,13 +55,9 @@ def confine_queue(topology: Topology, resource: Resource, scope: Scope) -> None:
         vhost.call("Queues.ConfigureQueue", pb.ConfigureQueueRequest(name=queue.name, options=cleared))
 
 
-def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> None:
-    """Make the broker's queue match a resource, and fill in the outcome as far as that succeeds.
-
-    Raises:
-        NotReady: it cannot be applied.
-    """
-    name, vhost = resource.target, topology.find_vhost(resource.vhost)
+def plan_queue(topology: Topology, vhost: Vhost, resource: Resource) -> list[Change]:
+    """Return the changes after which a queue matches its resource, or raise NotReady."""
+    name = resource.target
     found = vhost.queues.get(name)
     if found is not None and found.dead_letters_of:
         raise NotReady(Reason.CONFLICT, f"{name} is the dead-letter queue of {found.dead_letters_of}")
@@ -70,6 +66,18 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
     topology.check_owner(resource, found.owner.name if found else "")
     changes = _plan(topology.definitions(vhost), resource)
     _check_listed(topology, vhost, resource)
+    return changes
+
+
+def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> None:
+    """Make the broker's queue match a resource, and fill in the outcome as far as that succeeds.
+
+    Raises:
+        NotReady: it cannot be applied.
+    """
+    name, vhost = resource.target, topology.find_vhost(resource.vhost)
+    found = vhost.queues.get(name)
+    changes = plan_queue(topology, vhost, resource)
     is_adopting = found is not None and (
         found.owner.name != resource.owner or "appliedGeneration" not in resource.status
     )

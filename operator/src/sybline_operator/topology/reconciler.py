@@ -3,6 +3,7 @@
 New and changed resources are applied at once. The others are checked in rounds, for drift and for their counts.
 """
 
+import math
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -12,20 +13,22 @@ from typing import Final
 
 import structlog
 
+from sybline.definitions.claims import ClaimNoun
 from sybline.v1 import accounts_pb2
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
-from sybline_operator.resource.claimed import VHOST_KIND
+from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_KIND
 from sybline_operator.resource.spec import Amqp
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, Scope
 from sybline_operator.tls.material import CA_KEY
+from sybline_operator.topology.batches import apply_together, joins_batch
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
 from sybline_operator.topology.claims import apply_claimed, check_claimed_scope, confine_claimed
 from sybline_operator.topology.index import Index
 from sybline_operator.topology.observed import Outcome, Topology
-from sybline_operator.topology.orphans import Event, collect
+from sybline_operator.topology.orphans import Event, choose_policy, collect
 from sybline_operator.topology.queues import apply_queue, check_queue_scope, confine_queue
 from sybline_operator.topology.resources import (
     API_VERSION,
@@ -56,6 +59,7 @@ class _Round:
     failed: set[object] = field(default_factory=set)  # Those of them that the next reconcile tries again.
     next_s: float | None = None  # When the next round begins. It is None until this one is complete.
     missing_since_s: dict[Owned, float] = field(default_factory=dict)
+    deferred_since_s: dict[str, float] = field(default_factory=dict)  # See `_Reconcile._apply_batches`.
     reported: dict[Owned, Event] = field(default_factory=dict)  # The last event of each orphan, which is not repeated.
 
 
@@ -96,6 +100,7 @@ class _Reconcile:
         self._cluster: Json | None = None
         self._listed: set[tuple[str, str]] = set()  # The kinds and namespaces whose lists succeeded.
         self._failed_users: set[str] = set()  # The SyblineUsers that could not be applied, as owners.
+        self._batched: set[str] = set()  # The virtual hosts whose batch is done, so that their orphans may go.
 
     def run(self) -> float | None:
         try:
@@ -175,15 +180,13 @@ class _Reconcile:
 
     def _apply_due(self, resources: list[Resource]) -> float:
         """Apply the resources that this round has not checked, and return the seconds until more are due."""
-        progress, about = self._round, self._topology.cluster["metadata"]
+        progress = self._round
         if progress.next_s is not None and self._began_s >= progress.next_s:
             progress.checked.clear()
             progress.next_s = None
         is_stale = False
-        for resource in sorted(resources, key=_rank):
-            mark = resource.version, about["uid"], about["generation"]
-            if mark in progress.checked or "deletionTimestamp" in resource.metadata:
-                continue
+        for resource in self._take_turns(resources):
+            mark = self._mark(resource)
             if self._index.clock() >= self._ends_s:
                 return 0.0  # List again, so that newer changes go first.
             self._may_act()
@@ -209,6 +212,64 @@ class _Reconcile:
         if progress.next_s is None:
             progress.next_s = self._index.clock() + limits.TOPOLOGY_ROUND_S
         return limits.REQUEUE_S if is_stale else max(0.0, progress.next_s - self._index.clock())
+
+    def _mark(self, resource: Resource) -> object:
+        about = self._topology.cluster["metadata"]
+        return resource.version, about["uid"], about["generation"]
+
+    def _take_turns(self, resources: list[Resource]) -> Iterator[Resource]:
+        """Yield the due resources: new objects, then the edits after their batch, and then those without a change."""
+        live = (each for each in resources if "deletionTimestamp" not in each.metadata)
+        due = sorted((each for each in live if self._mark(each) not in self._round.checked), key=_rank)
+        edits = {
+            each.owner: each for each in due if joins_batch(self._topology, each) and self._check_scope(each) is None
+        }
+        others = [each for each in due if each.owner not in edits]
+        yield from (each for each in others if not each.was_applied)
+        yield from self._apply_batches([*edits.values()], resources)
+        yield from (each for each in others if each.was_applied)
+
+    def _apply_batches(self, edits: list[Resource], resources: list[Resource]) -> Iterator[Resource]:
+        """Apply the edits of each virtual host together with its deletions, and yield them.
+
+        Edits wait once for the delay of a policy or a binding that was deleted with them.
+        """
+        topology, progress, now_s = self._topology, self._round, self._index.clock()
+        deleted = [*self._find_deletions(resources)] if topology.has_batches else []
+        existing = {each.owner for each in resources}
+        waiting = {
+            each
+            for each in deleted
+            if each.owner not in existing
+            and progress.missing_since_s.setdefault(each, now_s) + limits.ORPHAN_DELAY_S > self._began_s
+        }
+        by_vhost: dict[str, list[Resource]] = {each.vhost: [] for each in deleted}
+        for each in edits:
+            by_vhost.setdefault(topology.resolve(each.vhost), []).append(each)
+        self._batched = topology.vhosts.keys() - by_vhost.keys()
+        progress.deferred_since_s = {each.vhost: progress.deferred_since_s.get(each.vhost, now_s) for each in waiting}
+        for name, own in by_vhost.items():
+            if progress.deferred_since_s.get(name, -math.inf) + limits.ORPHAN_DELAY_S > self._began_s:
+                continue
+            self._may_act()
+            began_s, gone = (
+                self._index.clock(),
+                [each for each in deleted if each.vhost == name and each not in waiting],
+            )
+            apply_together(topology, topology.vhosts[name], own, gone)
+            self._ends_s += self._index.clock() - began_s  # Otherwise, a slow batch could be repeated for ever.
+            self._batched.add(name)
+            yield from own
+
+    def _find_deletions(self, resources: list[Resource]) -> Iterator[Owned]:
+        """Yield the policies and bindings that are to be deleted."""
+        for owned, owner in self._find_orphans(resources):
+            if owned.kind in (POLICY_KIND, BINDING_KIND) and not owned.key.startswith(
+                (ClaimNoun.VHOST, ClaimNoun.EXCHANGE)
+            ):
+                with suppress(ValueError):  # `_collect` reports a claim that the operator has not written.
+                    if choose_policy(self._topology, owned, owner, self._final_policy(owned)) != "Retain":
+                        yield owned
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
         """Apply a resource, and return why it is not ready. An ApiError means that its Secret changed meanwhile."""
@@ -281,7 +342,7 @@ class _Reconcile:
         for owned, owner in orphans:
             # The resources were listed after the reconcile began, so they were still missing after the delay.
             wait_s = since_s[owned] + limits.ORPHAN_DELAY_S - self._began_s
-            if wait_s > 0:
+            if wait_s > 0 or (owned.kind != USER_KIND and owned.vhost not in self._batched):
                 again_s = min(again_s, limits.ORPHAN_DELAY_S)
             elif self._index.clock() >= self._ends_s:
                 return 0.0

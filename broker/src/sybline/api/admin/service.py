@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from sybline.api.accounts import AccountMethods
 from sybline.api.admin.accounts import AccountAdministration
+from sybline.api.admin.changes import ChangeAdministration
 from sybline.api.admin.exchanges import ExchangeAdministration
 from sybline.api.admin.identities import IdentityMethods
 from sybline.api.admin.lost_messages import LostMessageMethods
@@ -55,7 +56,11 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
         Service(
             EXCHANGES_SERVICE_NAME, dispatcher, _exchange_methods(ExchangeAdministration(api_context, gate, activity))
         ),
-        Service(VHOSTS_SERVICE_NAME, dispatcher, _vhost_methods(VhostAdministration(api_context, gate))),
+        Service(
+            VHOSTS_SERVICE_NAME,
+            dispatcher,
+            _vhost_methods(VhostAdministration(api_context, gate), ChangeAdministration(services)),
+        ),
         Service(
             ACCOUNTS_SERVICE_NAME,
             dispatcher,
@@ -109,7 +114,7 @@ def _exchange_methods(exchanges: ExchangeAdministration) -> Iterator[Method[Any]
     yield Method("TraceRoute", pb.TraceRouteRequest.FromString, exchanges.trace_route)
 
 
-def _vhost_methods(vhosts: VhostAdministration) -> Iterator[Method[Any]]:
+def _vhost_methods(vhosts: VhostAdministration, changes: ChangeAdministration) -> Iterator[Method[Any]]:
     pb = vhosts_pb2
     yield Method("ListVhosts", pb.ListVhostsRequest.FromString, vhosts.list_vhosts)
     yield Method("PutVhost", pb.PutVhostRequest.FromString, vhosts.put_vhost)
@@ -117,6 +122,7 @@ def _vhost_methods(vhosts: VhostAdministration) -> Iterator[Method[Any]]:
     yield Method("ListPolicies", pb.ListPoliciesRequest.FromString, vhosts.list_policies)
     yield Method("PutPolicy", pb.PutPolicyRequest.FromString, vhosts.put_policy)
     yield Method("DeletePolicy", pb.DeletePolicyRequest.FromString, vhosts.delete_policy)
+    yield Method("ApplyChanges", pb.ApplyChangesRequest.FromString, changes.apply_changes)
     yield Method("ListClaims", pb.ListClaimsRequest.FromString, vhosts.list_claims)
     yield Method("SetClaim", pb.SetClaimRequest.FromString, vhosts.set_claim)
 

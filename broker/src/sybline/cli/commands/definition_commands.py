@@ -12,7 +12,7 @@ from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostCalling
-from sybline.definitions.planning import export_definitions, plan_changes
+from sybline.definitions.planning import describe_effects, export_definitions, plan_changes
 from sybline.definitions.rabbitmq.accounts import Logins
 from sybline.definitions.rabbitmq.conversion import Conversion, plan_import
 from sybline.definitions.rabbitmq.omissions import describe_omissions
@@ -38,38 +38,48 @@ async def export(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def diff(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Return the changes that `apply` or `import` would make, with exit status 1 if there are any."""
     if arguments.export is None:
-        changes = _warn(await _plan(client, arguments, is_dry_run=True), arguments.wanted)
+        plan = await _plan(client, arguments, is_dry_run=True)
+        _warn(plan, arguments.wanted)
     else:
-        changes, converted = await _plan_import(
-            client, arguments, Logins(with_all=arguments.all_vhosts), is_dry_run=True
-        )
+        plan, converted = await _plan_import(client, arguments, Logins(with_all=arguments.all_vhosts), is_dry_run=True)
         if converted.omissions:
             print(describe_omissions(converted.omissions), file=sys.stderr)
+    await _print_effects(client, arguments, plan, with_matches=True)
+    changes = plan.changes
     return CommandResult([change.text for change in changes], _list(changes) or "nothing to change", int(bool(changes)))
 
 
 async def preview_apply(client: MemberClient, arguments: Namespace) -> str | None:
     """Return the deletions that `apply` would make, one per line, or None if there are none."""
-    deletions = [change for change in (await _plan(client, arguments)).changes if change.is_deletion]
+    plan = await _plan(client, arguments)
+    deletions = [change for change in plan.changes if change.is_deletion]
     arguments.confirmed = {change.action for change in deletions}
-    return f"the file would\n{indent(_list(deletions), '  ')}\n" if deletions else None
+    if not deletions:
+        return None
+    await _print_effects(client, arguments, plan, with_matches=False)
+    return f"the file would\n{indent(_list(deletions), '  ')}\n"
 
 
 async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Apply the changes. After an error the earlier ones remain, and applying the file again makes the rest."""
-    changes = _warn(await _plan(client, arguments), arguments.wanted)
+    plan = await _plan(client, arguments)
+    changes = _warn(plan, arguments.wanted)
     unconfirmed = {change.action for change in changes if change.is_deletion} - arguments.confirmed
     if unconfirmed and not arguments.yes:
         raise CommandFailed(f"the cluster has changed, and the file would also {min(unconfirmed)}; nothing was changed")
-    await _make(client, arguments, changes)
+    if not arguments.confirmed:  # Otherwise, they came with the question.
+        await _print_effects(client, arguments, plan, with_matches=False)
+    await _make(client, arguments, plan)
     return CommandResult([change.text for change in changes], _list(changes) or "nothing to change")
 
 
 async def import_export(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Add what a RabbitMQ export has and the cluster lacks, and return the changes and the report."""
-    changes, converted = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
+    plan, converted = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
+    changes = plan.changes
+    await _print_effects(client, arguments, plan, with_matches=arguments.dry_run)
     if not arguments.dry_run:
-        await _make(client, arguments, changes)
+        await _make(client, arguments, plan)
     report = assess(arguments.export, converted, arguments.traffic)
     vhosts = [name for name, queues in converted.queues.items() if queues] or [*converted.queues]
     data = {
@@ -86,14 +96,21 @@ async def import_export(client: MemberClient, arguments: Namespace) -> CommandRe
     return CommandResult(data, "\n\n".join(filter(None, parts)))
 
 
-async def _make(client: MemberClient, arguments: Namespace, changes: list[Change]) -> None:
-    for number, change in enumerate(changes):
+async def _print_effects(client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool) -> None:
+    lines = await describe_effects(_calling(client, arguments), plan, CommandFailed, with_matches=with_matches)
+    print_lines(map(escape_controls, lines))
+
+
+async def _make(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:
+    done = 0
+    for change in plan.calls:
         client.extend(arguments.timeout)
         try:
             await client.call_with_retries(change.method, change.request, vhost=change.vhost)
         except CommandFailed as error:
-            made = f"{number} of {len(changes)} changes were made; {arguments.action} the file again for the rest"
+            made = f"{done} of {len(plan.changes)} changes were made; {arguments.action} the file again for the rest"
             raise CommandFailed(f"{change.action}: {error}; {made}") from error
+        done += change.parts
 
 
 def _calling(client: MemberClient, arguments: Namespace) -> VhostCalling:
@@ -114,7 +131,7 @@ async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool 
 
 async def _plan_import(
     client: MemberClient, arguments: Namespace, logins: Logins, *, is_dry_run: bool
-) -> tuple[list[Change], Conversion]:
+) -> tuple[ChangePlan, Conversion]:
     try:
         return await plan_import(
             _calling(client, arguments), arguments.export, logins, is_dry_run=is_dry_run, is_repair=arguments.repair

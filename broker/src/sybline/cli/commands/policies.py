@@ -5,6 +5,7 @@ from typing import Final
 
 from sybline.cli.arguments import check_text, one_of, signed_number
 from sybline.cli.command_groups import CommandGroup, argument
+from sybline.cli.commands.previews import DRY_RUN, dry_run, print_effects
 from sybline.cli.commands.removals import name_vhost, remove
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_table
@@ -55,6 +56,7 @@ async def _list(client: MemberClient, _: Namespace) -> CommandResult:
     argument("--apply-to", **one_of(tuple(APPLY_TO)), help="default: all, or queues for an operator policy"),
     argument("--priority", type=signed_number, default=0, metavar="N", help="default: %(default)s"),
     _OPERATOR,
+    DRY_RUN,
 )
 async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     policy = pb.Policy(
@@ -65,13 +67,20 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
         definition=arguments.definition,
         operator=arguments.operator,
     )
-    await client.call_newer("Vhosts.PutPolicy", pb.PutPolicyRequest(policy=policy))
+    request = pb.PutPolicyRequest(policy=policy)
+    if arguments.dry_run:
+        return await dry_run(client, put_policy=request)
+    await print_effects(client, put_policy=request)
+    await client.call_newer("Vhosts.PutPolicy", request)
     return CommandResult(policy, f"{_name_kind(is_operator=policy.operator)} {policy.name} is set")
 
 
-@POLICIES.command("delete", "delete a policy; its queues return to their own options", _NAME, _OPERATOR)
+@POLICIES.command("delete", "delete a policy; its queues return to their own options", _NAME, _OPERATOR, DRY_RUN)
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeletePolicyRequest(name=arguments.name, operator=arguments.operator)
+    if arguments.dry_run:
+        return await dry_run(client, delete_policy=request)
+    await print_effects(client, delete_policy=request)
     named = f"{_name_kind(is_operator=request.operator)} {request.name}"
     missing = f"{named} does not exist in {name_vhost(client)}"
     return await remove(client, "Vhosts.DeletePolicy", request, done=f"{named} is deleted", missing=missing)

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from sybline.cli.arguments import print_lines, whole_number
 from sybline.cli.command_groups import PREFIX, AddArguments, CommandGroup, argument, repeatable
 from sybline.cli.commands.option_flags import add_option_flags, parse_arguments
+from sybline.cli.commands.previews import DRY_RUN, dry_run, print_effects
 from sybline.cli.commands.queue_texts import (
     NOBODY,
     describe_access,
@@ -115,11 +116,16 @@ async def _plan_creation(client: MemberClient, arguments: Namespace) -> tuple[st
     "change options of a queue; its messages and other options are kept",
     _NAME,
     partial(add_option_flags, fields=[each for each in FIELDS if not each.is_fixed], is_change=True),
+    DRY_RUN,
 )
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     options = _read_options(arguments)
     if not options.specified():
         raise UsageError("no option is given: pass at least one flag, such as --message-ttl")
+    request = pb.ConfigureQueueRequest(name=arguments.name, options=options.specified())
+    if arguments.dry_run:
+        return await dry_run(client, configure_queue=request)
+    await print_effects(client, configure_queue=request)
     try:
         queue = await update_queue(partial(_call_with_options, client), arguments.name, options)
     except InvalidOption as error:
@@ -133,7 +139,9 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _set_limits(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Change the limits that have a flag, as release 0.2.0 did."""
     queue = await _get_queue(client, arguments.name)
-    queue = await update_limits(client.call_with_retries, queue, _read_options(arguments))
+    options = _read_options(arguments)
+    await print_effects(client, configure_queue={"name": arguments.name, "options": options.specified()})
+    queue = await update_limits(client.call_with_retries, queue, options)
     return CommandResult(queue, describe_queue(queue))
 
 

@@ -58,6 +58,7 @@ export function compare(before, text) {
  * more: Further fields, which are folded away at first.
  * typed: A name that the user must type to confirm.
  * shown(values): Returns the equivalent command, or "" if there is none.
+ * preview(values): Returns `{note, loss}`. If there is a loss, the user must submit the same values once more.
  * run(values, say): Performs the action and returns the result's text. Then `done` is called, and live.js refreshes the
  * page. say(progress) returns whether the dialog is still open, so that work in steps can stop when it is closed.
  */
@@ -70,12 +71,15 @@ export function ask({
   action,
   danger = false,
   shown,
+  preview,
   run,
   done = () => {},
 }) {
   const problem = h("p.warn", { role: "alert" }),
     result = h("p", { role: "status" }),
+    effect = h("p.effect"),
     line = h("code");
+  let previewed;
   const inputs = [...fields, ...more].map((field) => {
     // Browsers ignore "off" on a password field, and would fill in the administrator's own password.
     const autocomplete = field.type === "password" ? "new-password" : "off";
@@ -114,6 +118,13 @@ export function ask({
     go.disabled = true;
     setText(problem, "");
     try {
+      if (preview && previewed !== JSON.stringify(values())) {
+        const given = values(),
+          { note = "", loss } = await preview(given);
+        previewed = JSON.stringify(given);
+        setText(effect, note);
+        if (loss) throw new Error(`${loss} Press ${action} again to confirm.`);
+      }
       setText(
         result,
         await run(values(), (progress) => {
@@ -144,6 +155,7 @@ export function ask({
       more.length > 0 && h("details", h("summary", "More options"), h("div", labels.slice(fields.length))),
       typed && h("label", h("span", "Type the name ", h("code", typed), " to confirm"), proof),
       shown && h("p.command", h("span", "Equivalent command"), line),
+      preview && effect,
       problem,
       result,
       h("div.actions", close, go),

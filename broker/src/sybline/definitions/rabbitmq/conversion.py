@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from sybline import limits
+from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import (
     DEFINITIONS_SINCE,
     VHOSTS_SINCE,
-    Change,
     Definition,
     Definitions,
     InvalidDefinitions,
@@ -168,7 +168,7 @@ class _VhostOptions:
 
 async def plan_import(
     call: VhostCalling, export: RabbitExport, logins: Logins, *, is_dry_run: bool, is_repair: bool = False
-) -> tuple[list[Change], Conversion]:
+) -> tuple[ChangePlan, Conversion]:
     """Return the changes of an import, after all of them have succeeded on a copy of the cluster, and their source.
 
     Raises:
@@ -177,4 +177,5 @@ async def plan_import(
     current = await fetch_definitions(call)
     converted = convert_repairs(export, current) if is_repair else convert(export, current, logins)
     # The plan's warnings are about what the conversion has already ruled out or listed.
-    return (await plan_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)).changes, converted
+    plan = await plan_from(call, current, converted.wanted, delete=False, is_dry_run=is_dry_run)
+    return replace(plan, warnings=[]), converted

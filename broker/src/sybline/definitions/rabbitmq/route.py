@@ -17,9 +17,10 @@ import structlog
 from starlette.responses import Response
 
 from sybline import limits
+from sybline.definitions.batches import is_batchable, join_changes
 from sybline.definitions.changes import change_contents
 from sybline.definitions.file import FILE_BYTES_MAX
-from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.model import Change, InvalidDefinitions
 from sybline.definitions.rabbitmq.export import (
     ExportReader,
     RabbitExport,
@@ -41,6 +42,7 @@ from sybline.management.errors import ManagementError
 from sybline.management.responses import respond_to_change
 from sybline.rest.calls import Dispatch
 from sybline.service.errors import Word
+from sybline.state_machine import versions
 from sybline.util.text import escape_controls
 
 log = structlog.get_logger(__name__)
@@ -153,7 +155,12 @@ class _Import:
 
     async def _add_contents(self, vhost: RabbitVhost) -> None:
         request = self._request
-        settings = (await request.enter(vhost.name)).names.settings
+        scope = await request.enter(vhost.name)
+        await scope.catch_up()
+        settings = scope.names.settings
+        # Where there may be messages, the policies and bindings take effect together, at the end.
+        is_batched = scope.machine.version >= versions.CHANGE_BATCHES and bool(scope.names.usage().queues)
+        batched: dict[str, Change] | None = {} if is_batched else None
         # Queues get what a declaration would give them here, so there is no default delivery limit.
         empty = RabbitVhost(vhost.name, default_queue_type=settings.default_queue_type)
         stages: Iterable[tuple[Iterator[RabbitVhost], int]] = (
@@ -168,18 +175,24 @@ class _Import:
                 scope = await request.enter(vhost.name)
                 await scope.catch_up()
                 for outcome in await asyncio.gather(
-                    *(self._add(scope, each) for each in batch), return_exceptions=True
+                    *(self._add(scope, each, batched) for each in batch), return_exceptions=True
                 ):
                     if outcome is not None:
                         raise outcome
+        for change in join_changes([*(batched or {}).values()]):
+            await self._call(change.method, change.request, vhost=change.vhost)
 
-    async def _add(self, scope: ManagementRequest, part: RabbitVhost) -> None:
+    async def _add(self, scope: ManagementRequest, part: RabbitVhost, batched: dict[str, Change] | None) -> None:
         current = read_named(scope.machine, scope.call.caller.vhost, part)
         topology = RabbitTopology(part, current, is_in_member=True)
         self._report(each.in_vhost(scope.vhost) for each in topology.omissions)
         vhost = "" if scope.vhost == scope.api_context.default_vhost else scope.vhost
         for change in list(change_contents(current, topology.wanted, delete=False)):
-            await self._call(change.method, change.request, vhost=vhost)
+            is_new_queue = bool(part.queues) and not current.queues
+            if batched is not None and not is_new_queue and is_batchable(change.method, change.request):
+                batched[change.action] = replace(change, vhost=vhost)  # Of two policies with one name, the last counts.
+            else:
+                await self._call(change.method, change.request, vhost=vhost)
 
 
 def _pair_dead_letter_queues(queues: list[RabbitQueue]) -> Iterator[list[RabbitQueue]]:

@@ -1,8 +1,10 @@
-"""Commands that carry the commands of many callers. They share the tags of `messages.py`."""
+"""Commands that carry other commands. They share the tags of `messages.py` and `vhosts.py`."""
 
 from typing import TypeAlias
 
-from sybline.state_machine.commands.base import Command
+from sybline.state_machine import versions
+from sybline.state_machine.commands.base import Caller, Command
+from sybline.state_machine.commands.exchanges import AddBinding, ConfigureExchange, RemoveBinding
 from sybline.state_machine.commands.messages import (
     Ack,
     AnnounceConsumers,
@@ -16,8 +18,10 @@ from sybline.state_machine.commands.messages import (
     Subscribe,
     Unsubscribe,
 )
+from sybline.state_machine.commands.queues import Bind, ConfigureQueue, SetQueueAccess
 from sybline.state_machine.commands.sessions import CloseSession
 from sybline.state_machine.commands.streams import StoreOffset
+from sybline.state_machine.commands.vhosts import DeletePolicy, PutPolicy
 
 
 class EnqueueBatch(Command, frozen=True, tag=9):
@@ -55,4 +59,18 @@ class ConsumerBatch(Command, frozen=True, tag=10):
     since = 3
 
 
-BatchCommand: TypeAlias = EnqueueBatch | ConsumerBatch
+# In the order of their execution. Those that a limit can stop come first, and options last, under the final policies.
+BatchedChange: TypeAlias = (
+    SetQueueAccess | Bind | AddBinding | PutPolicy | DeletePolicy | ConfigureExchange | RemoveBinding | ConfigureQueue
+)
+
+
+class ChangeBatch(Command, frozen=True, tag=117):
+    """Changes of one caller that take effect together. The reply counts those that were made (ADR-0038)."""
+
+    caller: Caller
+    commands: tuple[BatchedChange, ...]
+    since = versions.CHANGE_BATCHES
+
+
+BatchCommand: TypeAlias = ChangeBatch | EnqueueBatch | ConsumerBatch

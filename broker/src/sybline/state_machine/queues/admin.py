@@ -155,18 +155,16 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     own_config, own_policy = queue.declared.own
     if command.expected not in (None, (own_config.size, own_config.retry_limit, own_config.max_bytes, own_policy)):
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)
-    retry_limit = NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
-    config = QueueConfig(command.size, retry_limit, own_config.dead_letter, command.max_bytes)
-    policy = command.policy or own_policy
+    config, policy = _read_options(queue, command)
     for field in FIXED_FIELDS:
         if getattr(policy, field) != getattr(own_policy, field):
             return Rejected(Reason.OPTION_FIXED, queue.name, (field,))
     if command.definition is not None and command.definition.dead_letters != config.dead_letter:
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)  # It was deleted and created again.
-    declared = _reconfigure(options.upgrade(state, queue.declared), StoredOptions(config, policy), command)
+    declared = reconfigure(state, queue, command)
     if declared.is_stream != queue.declared.is_stream:
         return Rejected(Reason.OPTION_FIXED, queue.name, ("type",))
-    if declared.is_stream and retry_limit > 0:
+    if declared.is_stream and config.retry_limit > 0:
         return Rejected(Reason.NOT_FOR_STREAMS, queue.name, ("max_attempts",))
     if declared.is_stream and limits.STREAM_MESSAGES_MAX < config.size < limits.QUEUE_NUMBER_MAX:
         return Rejected(Reason.NOT_FOR_STREAMS, queue.name, (f"max_messages above {limits.STREAM_MESSAGES_MAX}",))
@@ -180,9 +178,16 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     return change
 
 
-def _reconfigure(
-    has: Declared | LegacyOptions, own: StoredOptions, command: ConfigureQueue
-) -> Declared | LegacyOptions:
+def _read_options(queue: Queue, command: ConfigureQueue) -> StoredOptions:
+    own = queue.declared.own
+    retry_limit = NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
+    config = QueueConfig(command.size, retry_limit, own.config.dead_letter, command.max_bytes)
+    return StoredOptions(config, command.policy or own.policy)
+
+
+def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared | LegacyOptions:
+    """Return what a queue is declared with after a command."""
+    has, own = options.upgrade(state, queue.declared), _read_options(queue, command)
     if command.definition is not None:
         has = Declared(command.definition, has.original)
     elif command.explicit:

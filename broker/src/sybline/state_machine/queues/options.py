@@ -16,7 +16,7 @@ from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
-from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
+from sybline.state_machine.vhosts.policies import NO_MATCH, Policies, PolicyMatch
 
 _NOBODY: Final = Caller("", b"")
 _MATCH_STEPS: Final = 10  # Besides those of the patterns.
@@ -34,7 +34,7 @@ def redefine(state: State, queue: Queue, declared: Declared | LegacyOptions, cal
     """Replace the definition of a queue. With another type, it may match other policies."""
     matched = queue.policies
     if state.version >= versions.QUEUE_DEFINITIONS:
-        matched, _ = _match(state, queue, declared)
+        matched, _ = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
     _set(state, queue, declared, matched, caller)
 
 
@@ -46,7 +46,7 @@ def refresh(state: State, queue: Queue) -> None:
 def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
     """Apply the policies that match a queue now, and return the steps of that work."""
     declared = upgrade(state, queue.declared)
-    matched, steps = _match(state, queue, declared)
+    matched, steps = match_policies(state.vhosts[queue.vhost].policies, queue, declared)
     if matched == queue.policies and declared is queue.declared:
         return steps
     moved_before = state.moved_dead_letters
@@ -54,9 +54,12 @@ def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
     return steps + _CHANGE_STEPS * (1 + state.moved_dead_letters - moved_before)
 
 
-def _match(state: State, queue: Queue, declared: Declared | LegacyOptions) -> tuple[PolicyMatch, int]:
-    """A dead-letter queue and a hidden reply queue follow no policy, because they belong to something else."""
-    policies, name = state.vhosts[queue.vhost].policies, queue.name
+def match_policies(policies: Policies, queue: Queue, declared: Declared | LegacyOptions) -> tuple[PolicyMatch, int]:
+    """Return the policies of a queue, and the steps of finding them.
+
+    A dead-letter queue and a hidden reply queue follow no policy, because they belong to something else.
+    """
+    name = queue.name
     if not (policies.weight or any(queue.policies)) or queue.dead_letter_of or name.startswith(limits.DIRECT_REPLY_TO):
         return NO_MATCH, 1
     kind = declared.type.kind
@@ -67,6 +70,13 @@ def _derive(declared: Declared | LegacyOptions, matched: PolicyMatch) -> Options
     if isinstance(declared, LegacyOptions):
         return declared.under_policy(matched.definition())
     return derive_options(declared.definition, matched.definition())
+
+
+def derive_effective(declared: Declared | LegacyOptions, matched: PolicyMatch) -> StoredOptions:
+    """Return the options of a queue under its policies."""
+    if matched == NO_MATCH:
+        return declared.own
+    return StoredOptions.of(_derive(declared, matched), dead_letters=declared.own.config.dead_letter)
 
 
 def find_sources(queue: Queue) -> dict[str, str]:
@@ -87,9 +97,7 @@ def _set(
     is_new: bool = False,
 ) -> None:
     queue.changes()
-    queue.declared, queue.policies, (config, policy) = declared, matched, declared.own
-    if matched != NO_MATCH:
-        config, policy = StoredOptions.of(_derive(declared, matched), dead_letters=config.dead_letter)
+    queue.declared, queue.policies, (config, policy) = declared, matched, derive_effective(declared, matched)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
     queue.config = config if queue.history is None else queue.history.restrict(config)

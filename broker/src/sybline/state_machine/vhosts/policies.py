@@ -1,6 +1,6 @@
 """The policies of a virtual host, and which of them match a name (V-5). The rules are in `policy_admin`."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import reduce
 from typing import Any, ClassVar, Final, NamedTuple
 
@@ -117,6 +117,15 @@ class Policies:
         """Remove a policy that exists."""
         self.rows.remove((is_operator, name))
         self._index()
+
+    @classmethod
+    def of(cls, policies: Iterable[CompiledPolicy]) -> "Policies":
+        """Return a table outside the state."""
+        table = cls()
+        for each in policies:
+            table.rows.put((each.stored.is_operator, each.stored.name), each)
+        table._index()
+        return table
 
     def _index(self) -> None:
         self._ranked, self._costs, self.weight = {}, {}, 0

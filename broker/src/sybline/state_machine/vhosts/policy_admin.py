@@ -35,10 +35,13 @@ def decide_put_policy(state: State, _meta: Meta, command: PutPolicy) -> Decision
     compiled = compile_policy(policy, state.version)
     weight = vhost.policies.weight + compiled.pattern.weight - (0 if existing is None else existing.pattern.weight)
     if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
-        return Rejected(
-            Reason.LIMIT, "characters in the patterns of a virtual host", (limits.POLICY_PATTERNS_WEIGHT_MAX,)
-        )
+        return reject_pattern_weight()
     return _change(state, vhost, partial(vhost.policies.put, compiled))
+
+
+def reject_pattern_weight() -> Rejected:
+    """Return the reply to patterns that are too large together."""
+    return Rejected(Reason.LIMIT, "characters in the patterns of a virtual host", (limits.POLICY_PATTERNS_WEIGHT_MAX,))
 
 
 def decide_delete_policy(state: State, _meta: Meta, command: DeletePolicy) -> Decision:
@@ -56,11 +59,17 @@ def _change(state: State, vhost: Vhost, mutation: Callable[[], None]) -> Decisio
     def change() -> AnyReply:
         mutation()
         vhost.exchanges.clear_cache()
-        _mark_stale(state, vhost)
-        _match_some(state, vhost, STEPS_PER_ENTRY_MAX)
+        if not state.defers_policies:
+            follow_changed_policies(state, vhost, STEPS_PER_ENTRY_MAX)
         return Done()
 
     return change
+
+
+def follow_changed_policies(state: State, vhost: Vhost, steps: int) -> None:
+    """Let the queues of a virtual host follow its policies, and leave the work beyond these steps to ticks."""
+    _mark_stale(state, vhost)
+    _match_some(state, vhost, steps)
 
 
 def _mark_stale(state: State, vhost: Vhost) -> None:

@@ -1,0 +1,148 @@
+"""Vhosts.ApplyChanges. The handler of each single change validates it, while the gate collects the commands."""
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, get_args
+
+from sybline import limits
+from sybline.api.admin.exchanges import ExchangeAdministration
+from sybline.api.admin.queues import QueueAdministration
+from sybline.api.admin.vhosts import VhostAdministration
+from sybline.service.call import Call
+from sybline.service.error_mapping import rejection_error
+from sybline.service.member import MemberServices
+from sybline.service.validation import check_known_fields, invalid
+from sybline.service.vhosts import VhostOperations
+from sybline.state_machine import versions
+from sybline.state_machine.commands import BatchedChange, ChangeBatch, ConfigureQueue, DeletePolicy, Policy, PutPolicy
+from sybline.state_machine.declared import policy_keys
+from sybline.state_machine.permissions.privileges import See
+from sybline.state_machine.replies import Moved, Rejected
+from sybline.state_machine.vhosts.previews import Cause, ChangePreview
+from sybline.util.durations import write_duration
+from sybline.util.text import format_count
+from sybline.v1 import vhosts_pb2 as pb
+
+_ORDER: Final = get_args(BatchedChange)
+_QUEUES_SHOWN: Final = 20
+_LOSSES_SHOWN: Final = 100
+_QUEUES_PER_TURN: Final = 20  # Of the event loop.
+
+
+class ChangeAdministration:
+    """The handler."""
+
+    def __init__(self, services: MemberServices) -> None:
+        context, gate = self._context, self._gate = services.api_context, services.gate
+        self._operations = VhostOperations(context, gate)
+        vhosts, queues = VhostAdministration(context, gate), QueueAdministration(context, gate, services.directory)
+        exchanges = ExchangeAdministration(context, gate, services.activity)
+        self._handlers: dict[str, Callable[[Call, Any], Awaitable[bytes]]] = {
+            "put_policy": vhosts.put_policy,
+            "delete_policy": vhosts.delete_policy,
+            "define_queue": queues.define_queue,
+            "configure_queue": queues.configure_queue,
+            "update_queue": queues.update_queue,
+            "set_queue_access": queues.set_queue_access,
+            "bind_queue": queues.bind_queue,
+            "update_exchange": exchanges.update_exchange,
+            "bind": exchanges.bind,
+            "unbind": exchanges.unbind,
+        }
+
+    async def apply_changes(self, call: Call, request: pb.ApplyChangesRequest) -> bytes:
+        """Make the changes in one log entry, or report their effect."""
+        check_known_fields(request, "request")
+        if not 0 < len(request.changes) <= limits.CHANGES_PER_BATCH_MAX:
+            text = "changes must have 1 to {} entries, not {}"
+            raise invalid("changes", text, limits.CHANGES_PER_BATCH_MAX, len(request.changes))
+        commands = await self._stage(call, request.changes)
+        _check_distinct(commands)
+        if request.dry_run:
+            preview = self._context.machine().preview(ChangeBatch(call.caller, commands), self._context.log.now_ms())
+            if isinstance(preview, Rejected):
+                raise rejection_error(preview)
+            return (await self._report(call, commands, preview)).SerializeToString()
+        while commands:  # If a limit has stopped the batch, the rest is rejected with its error.
+            reply = await self._gate.execute(call, ChangeBatch(call.caller, commands))
+            assert isinstance(reply, Moved)
+            commands = commands[reply.count :]
+        await self._operations.wait_for_queues(call)
+        return b""
+
+    async def _stage(self, call: Call, changes: Sequence[pb.TopologyChange]) -> tuple[BatchedChange, ...]:
+        await self._gate.catch_up(call)
+        staged: list[Any] = []
+        call.staged = staged
+        for number, change in enumerate(changes):
+            kind = change.WhichOneof("request")
+            if kind is None or (kind == "define_queue" and not change.define_queue.replace):
+                raise invalid("changes", "changes[{}] must have one known request, which creates no queue", number)
+            await self._handlers[kind](call, getattr(change, kind))
+            await asyncio.sleep(0)
+        call.staged = None
+        return tuple(sorted(staged, key=lambda each: _ORDER.index(type(each))))
+
+    async def _report(
+        self, call: Call, commands: Sequence[BatchedChange], preview: ChangePreview
+    ) -> pb.ApplyChangesResponse:
+        followers = defaultdict[Policy, list[str]](list)
+        losses: list[pb.ExpectedLoss] = []
+        total = 0
+        for first in range(0, len(preview.queue_names), _QUEUES_PER_TURN):
+            await asyncio.sleep(0)
+            if (rejected := self._context.machine().authenticate(call.caller)) is not None:
+                raise rejection_error(rejected)
+            vhost = self._context.machine().vhost(call.caller.vhost)
+            for name in preview.queue_names[first : first + _QUEUES_PER_TURN]:
+                if vhost.may(call.caller.user, See("queue", name)):
+                    effect = preview.of(name)
+                    for policy in filter(None, effect.policies):
+                        followers[policy].append(name)
+                    losses += (self._show_loss(name, *each) for each in effect.losses.items())
+                    total += max(effect.losses.values(), default=0)
+        return pb.ApplyChangesResponse(
+            policies=[
+                _show_queues(each.policy, followers[each.policy]) for each in commands if isinstance(each, PutPolicy)
+            ],
+            losses=sorted(losses, key=lambda each: -each.messages)[:_LOSSES_SHOWN],
+            lost_messages=total,
+        )
+
+    def _show_loss(self, queue: str, cause: Cause, messages: int) -> pb.ExpectedLoss:
+        counted, grace_ms = format_count(messages, "message"), self._context.settings.retention_grace_ms()
+        has_grace = grace_ms and self._context.machine().version >= versions.RETENTION_GRACE
+        when = f"after a grace period of {write_duration(grace_ms)}" if has_grace else "at once"
+        texts = {
+            "retention": f"the retention of stream {queue} deletes {counted} {when}",
+            "overflow": f"queue {queue} is {counted} above its limit, and drops its oldest as new ones arrive",
+            "expiry": f"queue {queue} expires with its {counted} if it stays unused",
+        }
+        return pb.ExpectedLoss(queue=queue, cause=cause, messages=messages, text=texts[cause])
+
+
+def _check_distinct(commands: Sequence[BatchedChange]) -> None:
+    """Each command is built from the state before the batch, so a second one would undo the first."""
+    subjects = [("queue", each.queue) for each in commands if isinstance(each, ConfigureQueue)]
+    for each in commands:
+        if isinstance(each, PutPolicy | DeletePolicy):
+            policy = each.policy if isinstance(each, PutPolicy) else each
+            subjects.append(("operator policy" if policy.is_operator else "policy", policy.name))
+    for (kind, name), count in Counter(subjects).items():
+        if count > 1:
+            raise invalid("changes", f"{kind} {{}} is changed twice; combine the changes", name)
+
+
+def _show_queues(policy: Policy, queues: list[str]) -> pb.PolicyQueues:
+    shown, named = queues[:_QUEUES_SHOWN], f"{'operator ' * policy.is_operator}policy {policy.name}"
+    kinds = {*policy_keys.list_kinds(policy.apply_to, policy_keys.parse_valid(policy.definition))}
+    if queues:
+        text = (
+            f"{named} applies to {format_count(len(queues), 'queue')}: {', '.join(shown)}{', ...' * (shown != queues)}"
+        )
+    elif kinds - {policy_keys.EXCHANGE} or policy.apply_to == "exchanges":
+        text = f"{named} applies to no existing queue"
+    else:
+        text = f"{named} can never apply to a queue, because no type that it is for supports all its keys"
+    return pb.PolicyQueues(name=policy.name, operator=policy.is_operator, queues=shown, total=len(queues), text=text)

@@ -1,0 +1,37 @@
+"""Says what a change of options or policies does to the messages that queues have."""
+
+from typing import Any, Final
+
+import grpc
+
+from sybline.cli.arguments import print_lines
+from sybline.cli.command_groups import argument
+from sybline.cli.member_client import CallFailed, MemberClient
+from sybline.cli.output import CommandResult
+from sybline.client.previews import describe_losses
+from sybline.util.text import escape_controls
+from sybline.v1 import vhosts_pb2 as pb
+
+DRY_RUN: Final = argument(
+    "--dry-run", action="store_true", help="show how many messages would be deleted, and change nothing"
+)
+_METHOD: Final = "Vhosts.ApplyChanges"
+
+
+async def dry_run(client: MemberClient, **change: Any) -> CommandResult:
+    """Return the effect of one change, which is given as a field of TopologyChange."""
+    preview = await client.call_newer(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
+    lines = [*(each.text for each in preview.policies), *(describe_losses(preview) or ["no message is deleted"])]
+    return CommandResult(preview, "\n".join([*map(escape_controls, lines), "This was a dry run; nothing was changed."]))
+
+
+async def print_effects(client: MemberClient, **change: Any) -> None:
+    """Like `dry_run`, to standard error, for a change that is about to be made."""
+    try:
+        preview = await client.call_with_retries(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
+    except CallFailed as error:
+        if error.code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+            raise
+        return  # A member of an earlier release cannot count, and the change itself reports any other error.
+    print_lines(escape_controls(each.text) for each in preview.policies)
+    print_lines(map(escape_controls, describe_losses(preview)), kind="warning: ")

@@ -1,0 +1,117 @@
+"""Joins planned changes, so that no message meets a mix of the old and the new configuration (ADR-0038). Pure.
+
+New queues and exchanges come first, then one batch with all that decides where messages go and how long they stay, and
+then the removals, which only take away what the new configuration does not use.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from sybline import limits
+from sybline.definitions.model import BATCHES_SINCE, Change, Definitions
+from sybline.queue_options import QueueOptions
+from sybline.v1 import queues_pb2, vhosts_pb2
+
+APPLY_CHANGES: Final = "Vhosts.ApplyChanges"
+_OPTION_FIELDS: Final = {
+    "Vhosts.PutPolicy": "put_policy",
+    "Vhosts.DeletePolicy": "delete_policy",
+    "Queues.DefineQueue": "define_queue",
+    "Queues.ConfigureQueue": "configure_queue",
+    "Queues.UpdateQueue": "update_queue",
+}
+# The fields of TopologyChange, in the order that does the least harm if one batch cannot take all changes.
+_FIELDS: Final = {
+    "Queues.SetQueueAccess": "set_queue_access",
+    "Queues.BindQueue": "bind_queue",
+    "Exchanges.Bind": "bind",
+    **_OPTION_FIELDS,
+    "Exchanges.UpdateExchange": "update_exchange",
+    "Exchanges.Unbind": "unbind",
+}
+_REMOVALS: Final = ("Queues.UnbindQueue", "Exchanges.DeleteExchange", "Queues.DeleteQueue")
+
+
+def is_batchable(method: str, request: Message) -> bool:
+    """Return whether a call can be a part of a batch."""
+    return method in _FIELDS and (not isinstance(request, queues_pb2.DefineQueueRequest) or request.replace)
+
+
+def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
+    """Yield the calls that make the changes of a plan."""
+    for (vhost, is_content), grouped in groupby(changes, lambda each: (each.vhost, _is_content(each))):
+        group, queues = [*grouped], _list_queues(current, vhost)
+        if not (is_content and queues and current.state_version >= BATCHES_SINCE):
+            yield from group  # Without a queue, there is no message to lose.
+            continue
+        yield from (each for each in group if not _is_switch(each, queues) and each.method not in _REMOVALS)
+        switches = [each for each in group if _is_switch(each, queues)]
+        yield from join_changes(switches) if len(switches) > 1 else switches
+        yield from (each for each in group if each.method in _REMOVALS)
+
+
+def plan_previews(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
+    """Yield the dry runs that report what a plan does to the existing queues."""
+    if current.state_version >= BATCHES_SINCE:
+        for vhost, group in groupby(
+            (each for each in changes if each.method in _OPTION_FIELDS), lambda each: each.vhost
+        ):
+            if queues := _list_queues(current, vhost):
+                yield from join_changes([each for each in group if _is_switch(each, queues)], is_dry_run=True)
+
+
+def _is_content(change: Change) -> bool:
+    return change.method in _FIELDS or change.method.startswith(("Queues.", "Exchanges."))
+
+
+def _list_queues(current: Definitions, vhost: str) -> set[str]:
+    if (level := current.vhosts.get(vhost) if vhost else current) is None:
+        return set()
+    return {*level.queues, *(name for section, name in level.managers if section == "queues")}
+
+
+def _is_switch(change: Change, queues: Collection[str]) -> bool:
+    """A new queue gets its access list and its options at once, and not with the batch."""
+    request: Any = change.request
+    return is_batchable(change.method, request) and (not change.method.startswith("Queues.") or request.name in queues)
+
+
+def join_changes(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
+    """Yield the batches for changes of one virtual host. Of too many, bindings are the first to be made apart."""
+    ordered = sorted(_merge_options(changes), key=lambda each: [*_FIELDS].index(each.method))
+    most = limits.CHANGES_PER_BATCH_MAX
+    additions = sum(each.method in ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind") for each in ordered)
+    early = min(additions, max(0, len(ordered) - most))
+    for part in (ordered[:early], ordered[early:]):
+        for batch in (part[first : first + most] for first in range(0, len(part), most)):
+            fields = [{_FIELDS[each.method]: each.request} for each in batch]
+            request = vhosts_pb2.ApplyChangesRequest(changes=fields, dry_run=is_dry_run)
+            action = batch[0].action + ", and the changes that go with it" * (len(batch) > 1)
+            yield Change(action, APPLY_CHANGES, request, vhost=batch[0].vhost, parts=sum(each.parts for each in batch))
+
+
+def _merge_options(changes: Iterable[Change]) -> list[Change]:
+    """Join the two changes with which a dead-letter queue gets its limits and then its other options."""
+    merged: list[Change] = []
+    for change in changes:
+        first, second = merged[-1].request if merged else None, change.request
+        if (
+            isinstance(first, queues_pb2.UpdateQueueRequest | queues_pb2.ConfigureQueueRequest)
+            and isinstance(second, queues_pb2.ConfigureQueueRequest)
+            and first.name == second.name
+        ):
+            options = (
+                QueueOptions.from_limits(first.limits).specified()
+                if isinstance(first, queues_pb2.UpdateQueueRequest)
+                else first.options
+            )
+            both = queues_pb2.ConfigureQueueRequest(name=first.name, options=options)
+            both.MergeFrom(second)
+            merged[-1] = replace(change, request=both, parts=2)
+        else:
+            merged.append(change)
+    return merged

@@ -1,0 +1,64 @@
+"""What a batch of changes would do to each queue. This only reads."""
+
+from typing import Literal, NamedTuple, TypeAlias
+
+from sybline.state_machine.commands import ChangeBatch, ConfigureQueue, DeletePolicy, PutPolicy
+from sybline.state_machine.policy import StoredOptions
+from sybline.state_machine.queues import admin, options
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.policies import NO_MATCH, Policies, PolicyMatch, compile_policy
+
+Cause: TypeAlias = Literal["retention", "overflow", "expiry"]
+
+
+class QueuePreview(NamedTuple):
+    """The policies that a queue would have, and how many of its messages it would lose."""
+
+    policies: PolicyMatch
+    losses: dict[Cause, int]
+
+
+class ChangePreview:
+    """It may be kept while the state changes, because it reads each queue when it is asked."""
+
+    def __init__(self, state: State, batch: ChangeBatch, now_ms: int) -> None:
+        self._state, self._vhost = state, state.vhost_of(batch.caller)
+        self._timer_ms = now_ms + state.calendar.timer_offset_ms
+        self._configured = {each.queue: each for each in batch.commands if isinstance(each, ConfigureQueue)}
+        rows = dict(self._vhost.policies.rows.items())
+        for each in batch.commands:
+            if isinstance(each, PutPolicy):
+                rows[each.policy.is_operator, each.policy.name] = compile_policy(each.policy, state.version)
+            elif isinstance(each, DeletePolicy):
+                rows.pop((each.is_operator, each.name), None)
+        self._policies = Policies.of(rows.values())
+        has_policies = any(isinstance(each, PutPolicy | DeletePolicy) for each in batch.commands)
+        self.queue_names = sorted(self._vhost.queues if has_policies else self._configured)  # Those that may change.
+
+    def of(self, name: str) -> QueuePreview:
+        """Return the effect on one queue."""
+        if (queue := self._vhost.queues.get(name)) is None:
+            return QueuePreview(NO_MATCH, {})
+        command = self._configured.get(name)
+        declared = queue.declared if command is None else admin.reconfigure(self._state, queue, command)
+        matched, _ = options.match_policies(self._policies, queue, declared)
+        if not queue.total or (command is None and matched == queue.policies):
+            return QueuePreview(matched, {})
+        after = options.derive_effective(declared, matched)
+        old, new = (self._count_excess(queue, each) for each in (StoredOptions(queue.config, queue.options), after))
+        losses: dict[Cause, int] = {"overflow" if queue.history is None else "retention": new} if new > old else {}
+        expires_ms = after.policy.expires_ms
+        if expires_ms and not 0 < queue.options.expires_ms <= expires_ms:
+            losses["expiry"] = queue.total
+        return QueuePreview(matched, losses)
+
+    def _count_excess(self, queue: Queue, stored: StoredOptions) -> int:
+        """For a queue's limit of bytes, this assumes messages of equal size."""
+        config, policy = stored
+        if queue.history is not None:
+            return queue.history.count_outside(queue.history.retention_of(policy), self._timer_ms)
+        if policy.overflow != "drop_oldest":
+            return 0
+        fitting = config.max_bytes * queue.total // queue.bytes if config.max_bytes and queue.bytes else config.size
+        return max(0, queue.total - queue.leased.messages * policy.limits_exclude_unacked - min(config.size, fitting))

@@ -1,0 +1,95 @@
+"""Makes the changes of several resources in one call, so that no message meets a mix of them (ADR-0038).
+
+The pass then handles each resource from its earlier listing, as if nothing had happened. That repeats the calls without
+effect, claims the objects, and reports the error of each resource that was left out here.
+"""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+import structlog
+
+from sybline.definitions.batches import is_batchable, join_changes
+from sybline.definitions.model import Change
+from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND
+from sybline_operator.resource.topology import QUEUE_KIND
+from sybline_operator.topology.brokers import Rejected
+from sybline_operator.topology.claims import change_claimed, read_claim
+from sybline_operator.topology.observed import Topology, Vhost
+from sybline_operator.topology.queues import plan_queue
+from sybline_operator.topology.resources import ClusterUnavailable, NotReady, Owned, Resource
+
+log = structlog.get_logger(__name__)
+
+
+def joins_batch(topology: Topology, resource: Resource) -> bool:
+    """Return whether a resource has an edit that may affect messages. New queues and exchanges come before those."""
+    vhost = topology.vhosts.get(topology.resolve(resource.vhost))
+    if resource.was_applied or not topology.has_batches or vhost is None or not vhost.queues:
+        return False
+    if resource.kind == EXCHANGE_KIND:
+        with suppress(Rejected):  # The virtual host has just been deleted, which the resource then reports.
+            return resource.target in vhost.exchanges
+    return (
+        resource.target in vhost.queues if resource.kind == QUEUE_KIND else resource.kind in (POLICY_KIND, BINDING_KIND)
+    )
+
+
+def apply_together(topology: Topology, vhost: Vhost, resources: Sequence[Resource], deleted: Sequence[Owned]) -> None:
+    """Apply resources and delete policies and bindings, except for those that the broker would reject.
+
+    Raises:
+        ClusterUnavailable: it does not respond.
+    """
+    if len(resources) + len(deleted) <= 1 and all(each.kind != QUEUE_KIND for each in resources):
+        return
+    planned = _plan_resources(topology, vhost, resources)
+    existing = {each.owner for each in topology.existing}
+    # An edited binding goes only together with its replacement.
+    for owned in (each for each in deleted if each.owner in planned or each.owner not in existing):
+        with vhost.recording() as changes:
+            read_claim(owned.key).delete(vhost)
+        planned.setdefault(owned.owner, []).extend(changes)
+    if sum(map(len, planned.values())) <= 1:
+        return
+    accepted = _select_accepted(vhost, [*filter(None, planned.values())])
+    try:
+        _call(vhost, accepted, is_dry_run=False)
+    except Rejected as error:
+        log.warning("changes_not_batched", vhost=vhost.about.name, reason=str(error))
+
+
+def _plan_resources(topology: Topology, vhost: Vhost, resources: Iterable[Resource]) -> dict[str, list[Change]]:
+    planned: dict[str, list[Change]] = {}
+    taken: set[tuple[str, str]] = set()  # Of two resources with one name, the first wins.
+    for resource in (each for each in resources if (each.kind, each.key) not in taken):
+        try:
+            if resource.kind == QUEUE_KIND:
+                changes = [
+                    each for each in plan_queue(topology, vhost, resource) if is_batchable(each.method, each.request)
+                ]
+            else:
+                with vhost.recording() as changes:
+                    change_claimed(topology, vhost, resource)
+        except ClusterUnavailable:
+            raise
+        except NotReady:
+            continue
+        taken.add((resource.kind, resource.key))
+        planned[resource.owner] = changes
+    return planned
+
+
+def _select_accepted(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
+    """Return the changes of the groups that pass a dry run. Bisection finds the others."""
+    changes, middle = [each for group in groups for each in group], len(groups) // 2
+    try:
+        _call(vhost, changes, is_dry_run=True)
+    except Rejected:
+        return _select_accepted(vhost, groups[:middle]) + _select_accepted(vhost, groups[middle:]) if middle else []
+    return changes
+
+
+def _call(vhost: Vhost, changes: list[Change], *, is_dry_run: bool) -> None:
+    for batch in join_changes(changes, is_dry_run=is_dry_run):
+        vhost.call(batch.method, batch.request)
