@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-catch-up bench-repair bench-connections bench-neighbour bench-peers soak-connections examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help sync run test quick test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-catch-up bench-repair bench-backups bench-connections bench-neighbour bench-peers soak-connections examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -203,6 +203,9 @@ bench: sync  ## throughput, latency, failover and memory beside raw limits of th
 
 bench-catch-up: sync  ## what a member needs to join and to catch up, beside a plain copy; GB=size of the backlog (default 1)
 	$(BIN)/python -m tests.bench.catch_up $(if $(GB),--gigabytes $(GB))
+
+bench-backups: sync  ## the time of a backup after the same change, with 1 GB and with 10 GB stored
+	$(BIN)/python -m tests.bench.frequent_backups
 
 bench-repair: sync  ## a restart beside release 0.5.0, and the repair of one record; GB=size of the backlog (default 1)
 	$(BIN)/python -m tests.bench.repair $(if $(GB),--gigabytes $(GB))

@@ -94,6 +94,22 @@ async def test_a_damaged_member_is_not_backed_up(source: Cluster, store: Store) 
     assert await store.ids() == [taken["id"]]
 
 
+async def test_old_files_are_not_read_again_and_their_damage_replaces_no_chunk(
+    own_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    cluster, store = own_cluster(members=1), Store(str(tmp_path / "store"))
+    await fill(cluster, BODIES[:2])
+    await store.backup(cluster)
+    pages = min(cluster[1].data_dir.rglob("pages-*"))
+    [chunk] = [each for each in (tmp_path / "store").glob("chunks/*/*") if each.read_bytes() == pages.read_bytes()]
+    with flipped_on_disk(pages, 50):
+        assert not (await store.backup(cluster)).get("warning")
+        succeeded(await store.verify())
+        chunk.unlink()
+        failed = await (await store.start_backup(cluster)).end()
+        assert (failed.status, "has a damaged file" in failed.err, chunk.exists()) == (1, True, False)
+
+
 async def test_backups_of_release_0_3_restore_unless_they_have_copied_damage(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:

@@ -1525,6 +1525,16 @@ spec:
                     description: Also keeps every backup that is younger than this, such as 30d.
                     type: string
                     pattern: ^[1-9][0-9]{0,4}[dh]$
+                  keepHourly:
+                    description: Also keeps one backup for each of the last so many hours.
+                    type: integer
+                    minimum: 1
+                    maximum: 1000
+                  keepDaily:
+                    description: Also keeps one backup for each of the last so many days, in UTC.
+                    type: integer
+                    minimum: 1
+                    maximum: 1000
                   rateMiBPerSecond:
                     description: Rate limit of a backup.
                     type: integer

@@ -300,13 +300,13 @@ async def test_large_messages_come_in_responses_that_fit(client: Client, queue: 
     assert seen == list(range(6))
 
 
-async def test_a_message_that_was_acked_while_the_response_was_built_is_left_out(
-    api: Api, client: Client, queue: str
-) -> None:
+@pytest.mark.slow
+async def test_a_missing_body_is_not_taken_for_an_acked_one(api: Api, client: Client, queue: str) -> None:
     for body in (b"a", b"b"):
         await client.publish(queue, body)
     api.log.drop(api.log.status().applied_index)
-    assert [body for _, body in await client.fetch(queue)] == [b"a"]
+    with refused("UNAVAILABLE", "is damaged"):
+        await client.fetch(queue)
 
 
 async def test_a_disk_that_hangs_ends_a_fetch_with_its_deadline(

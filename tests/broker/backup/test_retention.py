@@ -174,3 +174,23 @@ def test_wrong_arguments_are_named(line: str, text: str, capsys: pytest.CaptureF
     with pytest.raises(SystemExit, match="2"):
         main(line.split())
     assert text in capsys.readouterr().err
+
+
+def test_older_backups_are_thinned_to_hourly_and_daily_ones(repository: Repository, tmp_path: Path) -> None:
+    times = [
+        "0 23:00",
+        "1 08:00",
+        "1 09:00",
+        "2 10:00",
+        "2 23:55",
+        "3 00:05",
+        "3 02:00",
+        "3 02:55",
+        "3 05:00",
+        "3 05:05",
+    ]
+    for index, text in enumerate(times, 1):
+        time_s = int(text[0]) * DAY_S + int(text[2:4]) * 3_600 + int(text[5:]) * 60
+        add(repository, index, time_s=time_s, is_verified=text == "1 08:00")
+    assert main(["backup", "prune", "--from", str(tmp_path), "--keep-hourly", "2", "--keep-daily", "3"]) == 0
+    assert [times[index - 1] for index in indexes(repository)] == ["1 08:00", "2 23:55", "3 02:55", "3 05:05"]

@@ -430,7 +430,7 @@ spec:
   jobTemplate:
     metadata:
       annotations:
-        sybline.io/template: db867fd1a362f5e3
+        sybline.io/template: 5adb3a833c7114a6
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/managed-by: sybline-operator
@@ -454,8 +454,10 @@ spec:
           - args:
             - backup
             - --to=s3://backups/orders
-            - --keep=14
+            - --keep=12
             - --rate=64
+            - --keep-hourly=24
+            - --keep-daily=14
             - --server=orders-0.orders-peers.shop.svc:2221
             - --server=orders-1.orders-peers.shop.svc:2221
             - --server=orders-2.orders-peers.shop.svc:2221
@@ -531,7 +533,7 @@ spec:
           - configMap:
               name: orders-ca
             name: ca
-  schedule: 0 3 * * *
+  schedule: '*/5 * * * *'
   startingDeadlineSeconds: 3600
   successfulJobsHistoryLimit: 1
   suspend: false

@@ -1,8 +1,11 @@
-"""Copies the chunks of a member's snapshot that the store lacks, and verifies every record of each new file."""
+"""Copies the chunks of a member's snapshot that the store lacks, and verifies every record of each new file.
+
+A file that an earlier backup has verified, and that never changes, is not read at all while the store has its chunks.
+"""
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Container
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from sybline import limits
@@ -110,23 +113,31 @@ class SnapshotCopy:
         self._done_bytes = 0  # of the files before it
         self._total_bytes = sum(file.bytes for file in reader.description.files)
 
-    async def run(self, checked: Container[BackedUpFile]) -> tuple[BackedUpFile, ...]:
-        """Copy the files. An earlier backup has verified those in `checked`.
+    async def run(self, checked: Iterable[BackedUpFile]) -> tuple[BackedUpFile, ...]:
+        """Copy the files. Earlier backups of this member, with this key, have verified those in `checked`.
 
         Raises:
             CorruptData: a file of the member is damaged.
             BackupError: the member or the store failed.
         """
         files, root = [], checkpoint_name(self._reader.description.index)
+        unchanged, sound = {}, set()
+        for each in checked:
+            sound.add((each.name, each.chunks))
+            if each.content_id and all(self._uploads.has(*chunk) for chunk in each.chunks):
+                unchanged[each.name, sum(size for _, size in each.chunks), each.content_id] = each
         with contextlib.closing(ChunkedFiles(self._fetch_from_thread)) as view:
             try:
                 for described in sorted(self._reader.description.files, key=lambda each: each.name != root):
-                    files.append(file := await self._describe(described))
+                    known = unchanged.get((described.name, described.bytes, described.content_id))
+                    files.append(file := known or await self._describe(described))
+                    for name, _ in file.chunks:
+                        self._need(name)
                     view.show([file])
                     path = ROOT / file.name
                     if file.name == root:
                         self._checkpoint, _ = await asyncio.to_thread(load_root, view, path, self._owner)
-                    elif file not in checked:
+                    elif (file.name, file.chunks) not in sound:
                         await asyncio.to_thread(check_file, view, path, described.bytes, self._owner, self._checkpoint)
                     for number, chunk in enumerate(file.chunks):
                         if not self._uploads.has(*chunk):
@@ -145,10 +156,9 @@ class SnapshotCopy:
             await asyncio.to_thread(self._uploads.lock.hold)
             self._digests.append(await self._reader.checksum(file.name, offset, size))
             chunks.append((name := self._uploads.cipher.name(self._digests[-1]), size))
-            self._need(name)
             if self._uploads.has(name, size):
                 await self._pacer.take(size // _CHECKSUM_SPEEDUP)
-        return BackedUpFile(file.name, tuple(chunks))
+        return BackedUpFile(file.name, tuple(chunks), file.content_id)
 
     def _fetch_from_thread(self, file: BackedUpFile, number: int) -> bytes:
         return asyncio.run_coroutine_threadsafe(self._fetch(file, number), self._loop).result()

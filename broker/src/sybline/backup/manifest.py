@@ -18,11 +18,12 @@ _ID_TIME: Final = "%Y%m%dT%H%M%S%z"
 Sha256 = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
 
-class BackedUpFile(Struct, frozen=True):
+class BackedUpFile(Struct, frozen=True, omit_defaults=True):
     """A file of the snapshot, as the names and sizes of its chunks."""
 
     name: str
     chunks: tuple[tuple[Sha256, int], ...]
+    content_id: str = ""  # from the member, if the file never changes
 
 
 class BackupOrigin(Struct, frozen=True):

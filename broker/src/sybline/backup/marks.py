@@ -39,7 +39,10 @@ class BackupMarks:
 
     def health(self, manifest: Manifest) -> Health:
         """Return what is known about whether a backup restores."""
-        if self.has(manifest.id, "damaged") or any(self.has(name, "damaged") for name, _ in manifest.chunks()):
+        damaged = {
+            subject for subject, kind in list(self._numbers) if kind == "damaged" and self.has(subject, "damaged")
+        }
+        if damaged and not damaged.isdisjoint((manifest.id, *dict(manifest.chunks()))):
             return "damaged"
         return "verified" if self.has(manifest.id, "verified") else "unverified"
 

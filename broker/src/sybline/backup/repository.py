@@ -60,12 +60,16 @@ class Repository:
         self.store = store
         self.cipher = key or PLAIN  # for new backups
         self._key = key
+        self._known: dict[tuple[str, ObjectInfo], Listed] = {}  # One command lists the backups many times.
 
     def backups(self, cluster_uid: str = "") -> list[Listed]:
         """Return the backups of one cluster or of all, oldest first. An unreadable one says why."""
         keys = self.store.list_objects(f"backups/{cluster_uid}".rstrip("/"))
-        found = map_ahead(self._read_manifest, filter(None, map(_MANIFEST_KEY.fullmatch, keys)))
-        return sorted(filter(None, found), key=lambda each: (each.time, each.index))
+        names = filter(None, map(_MANIFEST_KEY.fullmatch, keys))
+        read = map_ahead(lambda name: self._known.get((name[0], keys[name[0]])) or self._read_manifest(name), names)
+        found = list(filter(None, read))
+        self._known = {(each.key, keys[each.key]): each for each in found if each.manifest}
+        return sorted(found, key=lambda each: (each.time, each.index))
 
     def _read_manifest(self, name: re.Match[str]) -> Listed | None:
         key, cluster_uid, backup = name[0], name[1], name[2]

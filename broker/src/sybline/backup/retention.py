@@ -20,15 +20,19 @@ from sybline.backup.store import BackupError, ObjectInfo, WriteFailed
 from sybline.backup.verify import NotVerifiable, Verifier
 from sybline.clock import SystemClock
 
+_HOUR_S: Final = 3_600
+_DAY_S: Final = 24 * _HOUR_S
 _FAILURES_MAX: Final = 10  # After so many rejected deletions, the store is taken to reject the rest too.
 
 
 @dataclass(frozen=True, slots=True)
 class RetentionPolicy:
-    """Which backups stay: those that either rule keeps, and pinned ones. Without a rule, all stay."""
+    """Which backups stay: those that any rule keeps, and pinned ones. Without a rule, all stay."""
 
     keep: int | None = None  # the newest ones that are neither pinned nor known to be damaged
     keep_for_ms: int | None = None
+    keep_hourly: int = 0  # one for each of the last so many hours that have a backup
+    keep_daily: int = 0  # likewise for days, in UTC
 
 
 @dataclass(slots=True)
@@ -84,10 +88,19 @@ class Pruning:
         count = policy.keep or 1
         if policy == RetentionPolicy() or len(good) < count:
             return []
-        older = unpinned[: unpinned.index(good[-count])]
+        thinned = self._one_per_period(good, _HOUR_S, policy.keep_hourly) | self._one_per_period(
+            good, _DAY_S, policy.keep_daily
+        )
+        older = [each for each in unpinned[: unpinned.index(good[-count])] if each.key not in thinned]
         if policy.keep_for_ms is None:
             return older
         return [each for each in older if SystemClock().wall_ms() - each.time.timestamp() * 1000 > policy.keep_for_ms]
+
+    def _one_per_period(self, backups: Sequence[Listed], period_s: int, periods: int) -> set[str]:
+        """Return the key of each period's last backup. A verified one is preferred, which saves verifying another."""
+        ordered = sorted(backups, key=lambda each: self.marks.has(each.id, "verified"))
+        chosen = {each.time.timestamp() // period_s: each.key for each in ordered}
+        return {chosen[period] for period in sorted(chosen, reverse=True)[:periods]}
 
     def _find_verified(self, listed: Sequence[Listed], *, may_verify: bool) -> Listed | None:
         readable = [(each, each.manifest) for each in listed if each.manifest]

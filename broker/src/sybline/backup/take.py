@@ -184,7 +184,9 @@ class BackupRun:
     ) -> Manifest:
         uid, is_full = self._cluster_uid, self._options.is_full
         uploads = await asyncio.to_thread(Uploads, self._repository, uid, lock, is_full=is_full)
-        checked = {file for each in earlier if each.is_checked and not is_full for file in each.files}
+        trusted = (
+            [] if is_full else [each for each in earlier if each.is_checked and each.key_id == uploads.cipher.key_id]
+        )
         time_ms, self._needed = SystemClock().wall_ms(), set()
         try:
             async with open_snapshot(source.address, self._access, metadata) as reader:
@@ -192,6 +194,7 @@ class BackupRun:
                 if f"{found.cluster_uid:016x}" != uid:
                     raise SourceLost(f"{source.address} now belongs to another cluster")
                 self._notify(f"reading member {found.member} at {source.address}, as of entry {found.index}")
+                checked = {file for each in trusted if each.member == found.member for file in each.files}
                 files = await SnapshotCopy(reader, uploads, self._pacer, self._progress, self._needed.add).run(checked)
         except CorruptData as error:
             text = f"member {source.member} has a damaged file: {describe_damage(error)}"

@@ -1,12 +1,16 @@
 """Opens snapshots of this member's files for online backups (ADR-0018)."""
 
 import asyncio
+from bisect import bisect_left
+from operator import attrgetter
 from typing import Final
 
 from sybline.errors import DIVERGED, DataDamaged
 from sybline.replication.engine import Engine
 from sybline.replication.interface import PinnedSnapshot
 from sybline.replication.pressure import Resource
+from sybline.storage.checkpoints.page_files import page_file_name
+from sybline.storage.journal import Journal
 from sybline.storage.snapshot import Snapshot
 
 _POLL_S: Final = 0.05
@@ -20,6 +24,7 @@ class BackupSnapshot(PinnedSnapshot):
         self._engine = engine
         self._snapshot = snapshot
         self.index, self.term, self.sizes = snapshot.index, snapshot.term, snapshot.sizes
+        self.content_ids = _identify_files(engine.journal)
         self.cluster_uid = engine.journal.cluster_uid
         self.origin = engine.node.configuration.origin
 
@@ -41,6 +46,18 @@ class BackupSnapshot(PinnedSnapshot):
 
     def close(self) -> None:
         self._snapshot.close()
+
+
+def _identify_files(journal: Journal) -> dict[str, str]:
+    """Identify the page files by their checksums, and the cold files by their random seeds."""
+    checkpoint = journal.checkpoints.newest
+    ids = {page_file_name(each.number): f"{each.checksum:08x}" for each in checkpoint.files}
+    for file in journal.cold.tier:
+        # A restored disk continues a segment with other entries, but those have a later term.
+        at = bisect_left(checkpoint.term_ends, file.next_index - 1, key=attrgetter("log_index"))
+        term = checkpoint.term_ends[at].term if at else 0
+        ids[file.path.name] = ids[file.sidecar_path.name] = f"{file.seed:08x}-{term}"
+    return ids
 
 
 async def open_backup_snapshot(engine: Engine) -> BackupSnapshot:

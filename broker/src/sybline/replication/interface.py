@@ -272,6 +272,7 @@ class PinnedSnapshot(Protocol):
     cluster_uid: int
     origin: ClusterOrigin | None
     sizes: Mapping[str, int]  # by file name
+    content_ids: Mapping[str, str]  # of the files that never change; see `SnapshotFile` in backups.proto
 
     def read_file(self, name: str, offset: int, size: int) -> bytes:
         """Return a range of a file, or raise OSError. Any thread may call this; check `why_lost` afterwards."""

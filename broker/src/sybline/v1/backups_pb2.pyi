@@ -53,9 +53,11 @@ class SnapshotDescription(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., cluster_uid: _Optional[int] = ..., member: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., state_version: _Optional[int] = ..., pepper_checks: _Optional[_Iterable[bytes]] = ..., files: _Optional[_Iterable[_Union[SnapshotFile, _Mapping]]] = ..., origin_cluster_uid: _Optional[int] = ..., origin_index: _Optional[int] = ...) -> None: ...
 
 class SnapshotFile(_message.Message):
-    __slots__ = ("name", "bytes")
+    __slots__ = ("name", "bytes", "content_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
+    CONTENT_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     bytes: int
-    def __init__(self, name: _Optional[str] = ..., bytes: _Optional[int] = ...) -> None: ...
+    content_id: str
+    def __init__(self, name: _Optional[str] = ..., bytes: _Optional[int] = ..., content_id: _Optional[str] = ...) -> None: ...

@@ -148,6 +148,8 @@ def _backup_spec(wanted: Wanted, backup: Backup, flags: list[str]) -> Json:
         f"--keep={backup.keep}",
         f"--rate={backup.rate_mib_per_second}",
         *([f"--keep-for={backup.keep_for}"] if backup.keep_for else []),
+        *([f"--keep-hourly={backup.keep_hourly}"] if backup.keep_hourly else []),
+        *([f"--keep-daily={backup.keep_daily}"] if backup.keep_daily else []),
         *flags,
         # Each member by itself, because a backup is incremental only if it reads the same member again.
         *(f"--server={names.peer_host(names.pod(ordinal))}:{CLIENT_PORT}" for ordinal in range(spec.replicas)),

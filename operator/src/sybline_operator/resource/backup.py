@@ -126,6 +126,12 @@ class Backup(Part):
     keep_for: str = field(
         "Also keeps every backup that is younger than this, such as 30d.", "", pattern="^[1-9][0-9]{0,4}[dh]$"
     )
+    keep_hourly: Positive | None = field(
+        "Also keeps one backup for each of the last so many hours.", None, maximum=1_000
+    )
+    keep_daily: Positive | None = field(
+        "Also keeps one backup for each of the last so many days, in UTC.", None, maximum=1_000
+    )
     rate_mib_per_second: Positive = field(
         "Rate limit of a backup.", limits.BACKUP_MIB_PER_S_DEFAULT, alias="rateMiBPerSecond", maximum=100_000
     )

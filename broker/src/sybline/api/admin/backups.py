@@ -24,7 +24,6 @@ from sybline.service.waiters import LongCalls
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.actions import Action
 from sybline.state_machine.permissions.privileges import Privilege
-from sybline.storage.errors import CorruptData
 from sybline.v1 import backups_pb2 as pb
 
 BACKUPS_SERVICE_NAME: Final = "sybline.v1.Backups"
@@ -76,10 +75,7 @@ class BackupsService(grpc.GenericRpcHandler):
             if not opening.cancel() and opening.exception() is None:
                 opening.result().close()
             raise
-        try:
-            return opening.result()
-        except CorruptData as error:
-            raise _lost(f"{error.path.name} is damaged at byte {error.offset}") from error
+        return opening.result()
 
     async def _serve_while_pinned(self, call: Call, snapshot: PinnedSnapshot) -> None:
         serving = asyncio.ensure_future(self._respond(call, snapshot))
@@ -127,7 +123,10 @@ class BackupsService(grpc.GenericRpcHandler):
             pepper_checks=sorted({each.pepper_check for each in hashes if not each.is_imported}),
             origin_cluster_uid=origin.cluster_uid if origin else 0,
             origin_index=origin.index if origin else 0,
-            files=[pb.SnapshotFile(name=name, bytes=size) for name, size in snapshot.sizes.items()],
+            files=[
+                pb.SnapshotFile(name=name, bytes=size, content_id=snapshot.content_ids.get(name, ""))
+                for name, size in snapshot.sizes.items()
+            ],
         )
 
 

@@ -174,8 +174,11 @@ def _add_key(parser: Any) -> None:
 
 def _add_policy(parser: Any) -> None:
     parser.add_argument("--keep", type=whole_number(1), metavar="N", help="delete all but a cluster's newest N backups")
-    text = "delete backups older than this, such as 30d; with --keep, a backup stays if either option keeps it"
+    text = "delete backups older than this, such as 30d; a backup stays if any --keep option keeps it"
     parser.add_argument("--keep-for", type=_parse_age, metavar="DURATION", help=text)
+    for flag, periods in (("--keep-hourly", "hours"), ("--keep-daily", "days")):
+        text = f"keep one backup for each of the last N {periods} that have one"
+        parser.add_argument(flag, type=whole_number(1), default=0, metavar="N", help=text)
 
 
 def _parse_period(text: str) -> float:

@@ -65,7 +65,7 @@ def _open_repository(arguments: Namespace) -> Repository:
 def _take(repository: Repository, arguments: Namespace) -> CommandResult:
     from sybline.backup.take import BackupOptions, BackupRun
 
-    policy = RetentionPolicy(arguments.keep, arguments.keep_for)
+    policy = _read_policy(arguments)
     options = BackupOptions(arguments.rate * limits.MIB, policy, arguments.full, arguments.pin, arguments.timeout)
     access = load_access(arguments)
     if arguments.server_name:
@@ -166,7 +166,7 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
     if unknown := next((each for each in listed if each.is_unknown and each.cluster_uid not in uids), None):
         raise BackupError(f"nothing was deleted, because the cluster of {unknown.id} is unknown: {unknown.problem}")
     uids |= repository.uids_with_chunks() - history.by_cluster_uid(everything).keys()
-    results, policy = [], RetentionPolicy(arguments.keep, arguments.keep_for)
+    results, policy = [], _read_policy(arguments)
     for uid in sorted(uids):
         pruning = Pruning(repository, uid, _notify)
         if arguments.dry_run:
@@ -296,3 +296,7 @@ _COMMANDS: Final = {
     "unpin": _pin,
     "restore": _restore,
 }
+
+
+def _read_policy(arguments: Namespace) -> RetentionPolicy:
+    return RetentionPolicy(arguments.keep, arguments.keep_for, arguments.keep_hourly, arguments.keep_daily)
