@@ -10,7 +10,7 @@ from sybline import limits
 from sybline.api.streams import consume as consume_stream
 from sybline.delivery import consumers
 from sybline.delivery.multiplexer import Multiplexer
-from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueRun, LeaseMessages
+from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueRun, LeaseMessages, Purge
 from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2
 from sybline.v1 import streams_pb2 as pb
@@ -428,6 +428,7 @@ async def test_a_message_whose_body_is_gone_takes_no_credit(api: Api, client: Cl
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
         machine = api.log.machine
         await wait_for(lambda: machine.queue("q").ready == 0, what="the message is leased", deadline_s=READ_S)
+        api.log.apply(Purge(api.admin, "q", include_leased=True))
         api.log.drop(index)
         api.log.disk_answers.set()
         await client.publish("q", b"2")

@@ -9,8 +9,8 @@ import pytest
 
 from sybline.cli.main import main
 from sybline.membership.configuration import encode_configuration, static_configuration
+from sybline.state_machine.machine import StateMachine
 from sybline.storage.journal import COMMAND, Entry, Journal, JournalOptions
-from tests.support.checkpoints import RootOnlyCapture
 from tests.support.paged_bytes import remove_dead
 
 pytestmark = pytest.mark.slow
@@ -26,7 +26,7 @@ def store(directory: Path) -> Path:
         journal.append([Entry(index, 3, COMMAND, rng.randbytes(700))])
         journal.sync()
     members = encode_configuration(static_configuration((1, 2, 3)))
-    job = journal.begin_checkpoint(70, RootOnlyCapture(b"state"), live=lambda *_: True, configuration=members)
+    job = journal.begin_checkpoint(70, StateMachine().begin_capture(1), live=lambda *_: True, configuration=members)
     journal.run_checkpoint(job)
     assert journal.end_checkpoint(job)
     remove_dead(journal)
@@ -85,7 +85,7 @@ def test_verify_names_each_damaged_file_with_offset_and_advice(
     assert main(["log", "verify", str(directory)]) == 1
     *lines, summary = capsys.readouterr().out.splitlines()
     assert {line.split(" at byte ")[0] for line in lines} == {str(path) for path in damaged}
-    assert all("Restore the disk" in line for line in lines)
+    assert all("Start the member" in line for line in lines)
     assert summary == f"damaged: {len(lines)}"
     assert main(["log", "verify", str(directory), "--json"]) == 1
     assert len(json.loads(capsys.readouterr().out)) == len(lines)

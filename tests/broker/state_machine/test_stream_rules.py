@@ -211,7 +211,7 @@ def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free
             broker.apply(c.Tick())
 
     compact()
-    assert broker.journal.cold.rewrites
+    assert any(file.name.number for file in broker.journal.cold.tier), "some files were compacted"
     for _ in range(2):
         pages, read_page = [], broker.journal.checkpoints.read_page
         monkeypatch.setattr(broker.journal.checkpoints, "read_page", lambda n: pages.append(n) or read_page(n))  # noqa: B023

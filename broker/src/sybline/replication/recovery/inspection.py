@@ -17,8 +17,8 @@ from sybline.membership.configuration import Configuration, MemberInfo, UnknownC
 from sybline.replication.calls.machine_state import load_stored_state
 from sybline.replication.calls.stored_bodies import check_stored_bodies
 from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
-from sybline.storage.data_directory import Contents, DataDirectory, check_vote, verify_contents
-from sybline.storage.errors import CorruptData, ForeignData
+from sybline.storage.data_directory import GENERATION_PREFIX, Contents, DataDirectory, check_vote, verify_contents
+from sybline.storage.errors import REJOIN_ADVICE, REPAIR_ADVICE, CorruptData, ForeignData
 from sybline.storage.files import Files
 from sybline.storage.generation import list_generation, verify_alone
 from sybline.storage.identity import Identity
@@ -194,7 +194,10 @@ class Finding(Struct, frozen=True):
 
     @classmethod
     def of(cls, error: CorruptData) -> "Finding":
-        return cls(str(error.path), error.offset, error.reason, error.advice)
+        # Replacing the member would throw away its intact records, which others may need.
+        is_in_generation = any(part.startswith(GENERATION_PREFIX) for part in error.path.parts[-2:])
+        can_heal = is_in_generation and error.advice == REJOIN_ADVICE and not isinstance(error, ForeignData)
+        return cls(str(error.path), error.offset, error.reason, REPAIR_ADVICE if can_heal else error.advice)
 
 
 def inspect(files: Files, root: Path) -> DirectoryInfo:
