@@ -10,10 +10,9 @@ from sybline import limits
 from sybline.storage.checkpoints.checkpoint import CheckpointInfo, load_root, parse_checkpoint_name
 from sybline.storage.checkpoints.page_files import PageFile, page_file_name
 from sybline.storage.cold.cold_file import (
-    SIDECAR_SUFFIX,
     ColdName,
     load_seed,
-    parse_sidecar_name,
+    parse_record_file_name,
 )
 from sybline.storage.errors import CorruptData
 from sybline.storage.files import ReadableFiles
@@ -54,7 +53,7 @@ def check_in_steps(
         yield from _check_pages(files, page_file)
     elif parse_checkpoint_name(path.name) is not None:
         load_root(files, path, owner)
-    elif (name := parse_sidecar_name(path.name + SIDECAR_SUFFIX)) is not None:
+    elif (name := parse_record_file_name(path.name)) is not None:
         yield from _check_records(files, path, length, owner, name)
 
 

@@ -379,3 +379,20 @@ def test_backup_verify_finds_a_hole_that_no_checksum_shows(tmp_path):
     cut_between_records(member, list(scene.queued)[2])
     member.start()
     assert "messages are missing" in verify_backup()[0]
+
+
+def test_a_single_member_takes_back_a_missing_file_after_further_checkpoints():
+    scene = Scene(size=1)
+    [member] = scene.members
+    path, _ = scene.place(member, "compacted")
+    data = member.disk.peek(path)
+    member.stop()
+    harm(member, path, 0, "delete")
+    member.start()
+    scene.extend(50)
+    assert member.node.repairs.lost.messages
+    member.stop()
+    member.disk.create(path).close()
+    member.disk.poke(path, data)
+    member.start()
+    scene.require_everything()

@@ -67,10 +67,13 @@ def parse_cold_name(name: str) -> ColdName | None:
 def parse_sidecar_name(name: str) -> ColdName | None:
     """Return the file that a sidecar belongs to, or None if it is not the name of a sidecar."""
     base = name.removesuffix(SIDECAR_SUFFIX)
-    if base == name:
-        return None
-    sequence = parse_segment_name(base)
-    return ColdName(sequence, sequence) if sequence is not None else parse_cold_name(base)
+    return None if base == name else parse_record_file_name(base)
+
+
+def parse_record_file_name(name: str) -> ColdName | None:
+    """Like `parse_cold_name`, for a segment too."""
+    sequence = parse_segment_name(name)
+    return ColdName(sequence, sequence) if sequence is not None else parse_cold_name(name)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from typing import Final
 
 import structlog
 
-from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, Needs
+from sybline.storage.cold.cold_file import SIDECAR_SUFFIX, ColdFile, ColdName, Needs, parse_record_file_name
 from sybline.storage.cold.rewrite import Rewrite, Thin, write_cold, write_sidecar_if_room
 from sybline.storage.damage import Damage
 from sybline.storage.files import Files
@@ -184,6 +184,9 @@ class ColdStore:
         self._leftovers = leftovers
         self._damage = damage
         self._to_remove = [file.path for file in cold if not file.offsets]
+        # Files that were missing at the start. Checkpoints go on naming them, so that they can still be put back.
+        absent = (path for path in damage.files if all(file.path != path for file in self.tier))
+        self.awaited = {path: name for path in absent if (name := parse_record_file_name(path.name)) is not None}
         self._next_number = 1 + max((file.name.number for file in cold), default=0)
         self._is_full = False  # the last rewrite or sidecar failed; the next checkpoint allows another try
         self.is_repairing = False  # A repair is choosing and replacing files, so compaction waits.
@@ -201,6 +204,8 @@ class ColdStore:
         dead = tuple(file for file in self.tier if file.needs is not None and file.needs.is_dead)
         kept = [file.name for file in self.tier if file not in dead]
         kept += [file.name for file in becoming_cold]
+        kept += [name for name in self.awaited.values() if name.last < first_of_log]
+        kept.sort(key=lambda name: name.first)
         return TierPlan(tuple(leaving), becoming_cold, dead, needed_ranges(kept, first_of_log))
 
     def apply_plan(self, plan: TierPlan) -> None:

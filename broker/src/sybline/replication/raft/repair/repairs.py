@@ -237,8 +237,10 @@ class Repairs:
     def _complete(self, filled: list[range]) -> Steps[None]:
         """Clear what is repaired, after a checkpoint that needs nothing of what is gone."""
         journal, damage = self._journal, self._journal.damage
-        root, control = checkpoint_name(journal.checkpoint_index), journal.control_files()
-        paths = [each for each in damage.files if each.name == root or not (journal.uses(each) or each in control)]
+        if damage.is_audited and filled == damage.holes:
+            journal.cold.awaited.clear()
+        root, pending = checkpoint_name(journal.checkpoint_index), {*journal.control_files(), *journal.cold.awaited}
+        paths = [each for each in damage.files if each.name == root or not (journal.uses(each) or each in pending)]
         has_pages = damage.lacks_pages and not self._missing_pages()
         if not (paths or filled or has_pages):
             return
