@@ -56,10 +56,9 @@ def address_of(member: int) -> str:
 
 def _is_damage_before_apply(error: Exception) -> bool:
     """Return whether a member has stopped at a damaged entry that it has not applied. Its next start recovers."""
-    cause = error.__cause__
-    return isinstance(cause, CorruptData) and any(
-        each.name == "_apply" for each in traceback.extract_tb(cause.__traceback__)
-    )
+    cause = error.__cause__ if isinstance(error.__cause__, CorruptData) else error
+    places = {each.name for each in traceback.extract_tb(cause.__traceback__)}
+    return bool(places & ({"_stop_if_deadlocked"} if cause is error else {"_apply", "_send_entries"}))
 
 
 @dataclass(frozen=True)
@@ -164,7 +163,7 @@ class Host:
 
     def _own_options(self) -> JournalOptions:
         """Return the journal's sizes: some members keep more of their log than others."""
-        options, factor = self._manner.options, self._times.choice((1, 1, 100))
+        options, factor = self._manner.options, self._times.choice((1, 1, 5 if self._manner.recovers else 100))
         return replace(
             options, margin_entries=options.margin_entries * factor, margin_bytes=options.margin_bytes * factor
         )

@@ -14,6 +14,9 @@ from sybline.replication.raft.log_exchange import LogExchange
 from sybline.replication.raft.log_recovery import LogRecovery
 from sybline.replication.raft.member_changes import MemberChanges
 from sybline.replication.raft.node import RaftNode
+from sybline.replication.raft.repair.holes import HoleFiller
+from sybline.replication.raft.repair.peer_copies import PeerCopies
+from sybline.replication.raft.repair.repairs import Repairs
 from sybline.replication.raft.replicator import Replicator
 from sybline.replication.raft.snapshot_demand import SnapshotDemands
 from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
@@ -36,6 +39,7 @@ from sybline.storage.vote import VoteFile
 from tests.simulation.mutation import Edit, Mutation, off
 
 BROKER = ("product-state",)
+DAMAGE = ("damage",)
 DAMAGED_LOGS = ("damaged-logs",)
 LAST_WRITE = ("damaged last write",)
 CATCH_UP = ("catch-up",)
@@ -103,6 +107,37 @@ MUTATIONS: tuple[Mutation, ...] = (
         "a failed sync ends the member",
         off(RaftCore, "_run_sync", 'raise FailStop(f"the log cannot be synced: {error}") from error'),
         ("disk-errors", "everything"),
+    ),
+    # --- repairs (ADR-0034)
+    Mutation(
+        "a repair keeps every intact record",
+        off(HoleFiller, "_rewrite", "self._files, intact,", "self._files, None,"),
+        DAMAGE,
+    ),
+    Mutation(
+        "a repair takes only entries of this history",
+        off(PeerCopies, "_is_in_history", "else is_known", "else True"),
+        ("replaced entry offered for a hole",),
+    ),
+    Mutation(
+        "a repair comes before any snapshot",
+        off(Journal, "open_sound_snapshot", "self.damage.allows_snapshots", "True"),
+        DAMAGE,
+    ),
+    Mutation(
+        "a repair follows a start with missing bodies",
+        off(Repairs, "_audit", "journal.report_hole(min(missing))"),
+        DAMAGE,
+    ),
+    Mutation(
+        "a repair ends with a checkpoint",
+        off(Repairs, "_complete", "yield from self._write_checkpoint()"),
+        ("restart after a repair",),
+    ),
+    Mutation(
+        "a repair can use a peer's salvage",
+        off(PeerCopies, "_own_copy", " or next(self._salvaged(index), None)", ""),
+        ("last copy in a salvage",),
     ),
     # --- damaged logs (ADR-0035)
     Mutation(

@@ -2,6 +2,9 @@
 
 from collections.abc import Callable
 
+from sybline.replication.raft.messages import RepairReply, RepairRequest
+from sybline.storage.checkpoints.checkpoint import checkpoint_name
+from sybline.storage.errors import CorruptData
 from sybline.storage.identity import Identity
 from sybline.storage.log.records import RECORD_BYTES
 from tests.simulation.damage import generation_of
@@ -46,6 +49,7 @@ def _run(stage: Stage, members: tuple[int, ...], seconds: float) -> bool:
         stage.clock.jumped_s += 0.1
         for member in members:
             stage.nodes[member].tick()
+            stage.finish_background(member)
             for other in members:
                 stage.exchange(member, other, rounds=4)
     return any(stage.nodes[member].role == "leader" for member in members)
@@ -118,11 +122,74 @@ def lost_end_under_the_same_leader() -> None:
         raise Violation("no agreement", "member 2 does not recover from its leader")
 
 
+def _restart_with_hole(stage: Stage, member: int, index: int) -> None:
+    node = stage.nodes[member]
+    node.checkpointing.begin(node.applied_index)
+    stage.finish_background(member)
+    _restart_damaged(stage, member, index, _flip)
+
+
+def _repair(stage: Stage, member: int, *, source: int) -> None:
+    """Let a member repair its files from one peer, whose log stays as it is."""
+    for _ in range(50):
+        stage.clock.jumped_s += 0.05
+        stage.nodes[member].tick()
+        stage.finish_background(member)
+        for direction in ((member, source), (source, member)):
+            stage.deliver_only(direction, (RepairRequest, RepairReply))
+
+
+def replaced_entry_offered_for_a_hole() -> None:
+    """A former leader still has another entry with the index of a missing body."""
+    stage = _committed_on(2, 3)
+    stage.propose(1, 2)
+    stage.lose()
+    stage.lead(2, 3)
+    stage.propose(2, 2)
+    stage.exchange(2, 3)
+    _restart_with_hole(stage, 2, 8)
+    stage.lose()
+    _repair(stage, 2, source=1)
+    assert stage.nodes[2].repairs.copies.received_bytes
+    if stage.journal(2).stored(8) is not None:
+        raise Violation("wrong body", "member 2 has taken entry 8 from member 1")
+
+
+def last_copy_in_a_salvage() -> None:
+    """The only reachable copy of a body lies behind a gap in a damaged log."""
+    stage = _committed_on(2, 3)
+    _restart_with_hole(stage, 1, 4)
+    _restart_damaged(stage, 2, 2, _flip)
+    _repair(stage, 1, source=2)
+    if stage.journal(1).stored(4) is None:
+        raise Violation("body lost", "member 1 has not fetched entry 4")
+
+
+def restart_after_a_repair() -> None:
+    """What a running member counts as repaired is not damaged at its next start."""
+    stage = _committed_on(2, 3)
+    node, disk = stage.nodes[1], stage.disks[1]
+    node.checkpointing.begin(node.applied_index)
+    stage.finish_background(1)
+    root = generation_of(disk) / checkpoint_name(node.applied_index)
+    disk.damage(root, b"")
+    node.journal.damage.report(CorruptData(root, 0, "it is empty"))
+    _repair(stage, 1, source=2)
+    assert node.repairs.completed
+    stage.checker.disks[1].remember()
+    stage.start(1)
+    if stage.nodes[1].recovery.is_recovering:
+        raise Violation("not repaired", "the checkpoint of member 1")
+
+
 RECOVERY_SCHEDULES = {
     each.__name__.replace("_", " "): each
     for each in (
         damaged_last_write,
         torn_last_write,
+        restart_after_a_repair,
+        replaced_entry_offered_for_a_hole,
+        last_copy_in_a_salvage,
         replaced_entry_in_the_gap,
         entry_lost_everywhere,
         all_logs_truncated,

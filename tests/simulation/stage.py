@@ -159,6 +159,12 @@ class Stage:
             self.nodes[peer].receive(member, decode(*frame))
             self.nodes[peer].tick()
 
+    def deliver_only(self, direction: tuple[int, int], kinds: tuple[type, ...]) -> None:
+        """Deliver the messages of these kinds, and lose the others of this direction."""
+        frames = [each for each in self._under_way.get(direction, []) if isinstance(decode(*each), kinds)]
+        self._under_way[direction] = frames
+        self.deliver(direction, len(frames))
+
     def exchange(self, one: int, other: int, rounds: int = 20) -> None:
         """Deliver everything between two members, and what comes of it."""
         for _ in range(rounds):

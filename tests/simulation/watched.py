@@ -8,7 +8,8 @@ from typing import Any
 
 from sybline.replication.raft.node import RaftNode
 from sybline.replication.raft.quirks import LEADER
-from sybline.storage.journal import Entry, Installation, Journal, SyncBatch
+from sybline.storage.journal import Entry, Installation, Journal, Snapshot, SyncBatch
+from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from tests.simulation.checker import Checker
 from tests.simulation.violation import Violation
 
@@ -29,6 +30,11 @@ class WatchedJournal(Journal):
         if self.checker is not None:
             self.checker.appended(self.member, entries, term_before)
             self.checker.step("appended", self.member, last, self.last)
+
+    def open_snapshot(self, base: EntryId = NO_ENTRY) -> Snapshot:
+        if self.damage.holes:
+            raise Violation("hole in a snapshot", f"member {self.member}: {self.damage.holes}")
+        return super().open_snapshot(base)
 
     def lift_vote_floor(self) -> None:
         super().lift_vote_floor()

@@ -14,7 +14,7 @@ from sybline.membership.integrity import Integrity
 from sybline.replication.calls import codec
 from sybline.replication.raft.messages import HealthReport
 from sybline.state_machine import commands as c
-from sybline.storage.journal import Entry
+from sybline.storage.journal import Entry, OnDamage
 from tests.simulation.disk import SimulatedFile
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import CALLER, PER_ENTRY
@@ -396,3 +396,19 @@ def test_a_single_member_takes_back_a_missing_file_after_further_checkpoints():
     member.disk.poke(path, data)
     member.start()
     scene.require_everything()
+
+
+@pytest.mark.slow
+def test_members_that_all_start_with_another_damaged_page_of_a_stream_index_keep_their_checkpoints():
+    scene = Scene(3)
+    for page, member in enumerate(scene.members):
+        place = scene.place(member, "index", page)
+        member.stop()
+        harm(member, *place)
+    for member in scene.members:
+        member.start(OnDamage.RECOVER)
+        assert member.journal.damage.count
+    scene.heal()
+    for member in scene.members:
+        assert [member.body(each, SIZE) for each in member.stream_positions("s")] == list(scene.retained.values())
+        assert (member.installs, member.findings()) == (0, [])

@@ -13,7 +13,7 @@ from typing import Final
 import structlog
 
 from sybline import limits
-from sybline.errors import DataDamaged
+from sybline.errors import DataDamaged, FailStop
 from sybline.replication.body_check import find_missing, list_slices
 from sybline.replication.interface import LostData, ReplicatedState
 from sybline.replication.raft.checkpointing import Checkpointing
@@ -36,6 +36,7 @@ RETRY_S_MIN: Final = 0.25
 RETRY_S_MAX: Final = 60.0  # A round reads the damaged files. New findings and new connections end the pause early.
 CHECKPOINT_WAIT_S: Final = 60.0
 TIDY_WAIT_S: Final = 5.0  # A backup may pin a replaced file for longer.
+DEADLOCK_ELECTIONS: Final = 15  # election timeouts
 CATCH_UP_WAIT_S: Final = 1.0
 PAGES_PER_CHECKPOINT: Final = 256  # Fetched pages stay in memory until a checkpoint has them.
 
@@ -156,7 +157,7 @@ class Repairs:
         journal, damage = self._journal, self._journal.damage
         self.copies.begin_round()
         filler = HoleFiller(journal, self._state, self.copies)
-        for step in (self._rewrite_control_files, self._replace_hot_files, self._fetch_pages):
+        for step in (self._rewrite_control_files, self._replace_hot_files, self._stop_if_deadlocked, self._fetch_pages):
             with self._attempt():
                 yield from step()
         if not damage.is_audited:
@@ -197,6 +198,17 @@ class Repairs:
             checkpoints.intact[info.number] = yield from in_thread(partial(checkpoints.find_intact, info))
         if 0 < journal.intact_from <= applied or checkpoints.intact:
             yield from self._write_checkpoint()
+
+    def _stop_if_deadlocked(self) -> Steps[None]:
+        """Stop a leader that needs a commit to leave a damaged segment, while its followers need a snapshot first."""
+        core, journal, applied = self._core, self._journal, self._core.applied_index
+
+        def is_free() -> bool:
+            is_waiting = core.applied_index == applied < min(journal.intact_from, journal.last)
+            return not (is_waiting and core.leader == core.member and core.voting_peers)
+
+        if not (yield from wait(core, DEADLOCK_ELECTIONS * core.timing.election_s, is_free)):
+            raise FailStop("the leader's log is damaged, and nothing can be committed; a restart recovers the log")
 
     def _fetch_pages(self) -> Steps[None]:
         fetched = 0
