@@ -199,26 +199,26 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file that is not repaired yet"
-          runbook_url: docs/operations/storage.md#a-damaged-file
+          runbook_url: docs/operations/damaged-data.md#during-a-repair
       - alert: SyblineDataRepaired
         expr: max by (namespace, pod) (increase(sybline_repairs_total[1h]) > 0 or (sybline_repairs_total > 0 unless sybline_repairs_total offset 1h))
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has repaired damaged data: check its disk"
-          runbook_url: docs/operations/monitoring.md#alerts
+          runbook_url: docs/operations/damaged-data.md#during-a-repair
       - alert: SyblineMessagesLost
         expr: max by (namespace, sybline_io_cluster) (sybline_lost_messages) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has messages of which no member has a good copy"
-          runbook_url: docs/operations/monitoring.md#alerts
+          runbook_url: docs/operations/damaged-data.md#lost-messages
       - alert: SyblineScrubOverdue
         expr: max by (namespace, pod) (sybline_scrub_age_seconds) > 7 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} has not verified all its files for a week"
-          runbook_url: docs/operations/monitoring.md#alerts
+          runbook_url: docs/operations/damaged-data.md#how-damage-is-found
       - alert: SyblineStateDiverged
         expr: max by (namespace, pod) (increase(sybline_state_divergences_total[1h]) > 0 or (sybline_state_divergences_total > 0 unless sybline_state_divergences_total offset 1h))
         labels: {severity: critical}

@@ -484,14 +484,14 @@ spec:
         severity: warning
     - alert: SyblineFileDamaged
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/storage.md#a-damaged-file
+        runbook_url: https://git.example/sybline/docs/operations/damaged-data.md#during-a-repair
         summary: '{{ $labels.namespace }}/{{ $labels.pod }} has a damaged file that is not repaired yet'
       expr: max by (namespace, pod) (sybline_damaged_files) > 0
       labels:
         severity: critical
     - alert: SyblineDataRepaired
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        runbook_url: https://git.example/sybline/docs/operations/damaged-data.md#during-a-repair
         summary: '{{ $labels.namespace }}/{{ $labels.pod }} has repaired damaged data: check its disk'
       expr: max by (namespace, pod) (increase(sybline_repairs_total[1h]) > 0 or (sybline_repairs_total > 0 unless sybline_repairs_total
         offset 1h))
@@ -499,14 +499,14 @@ spec:
         severity: warning
     - alert: SyblineMessagesLost
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        runbook_url: https://git.example/sybline/docs/operations/damaged-data.md#lost-messages
         summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has messages of which no member has a good copy'
       expr: max by (namespace, sybline_io_cluster) (sybline_lost_messages) > 0
       labels:
         severity: critical
     - alert: SyblineScrubOverdue
       annotations:
-        runbook_url: https://git.example/sybline/docs/operations/monitoring.md#alerts
+        runbook_url: https://git.example/sybline/docs/operations/damaged-data.md#how-damage-is-found
         summary: '{{ $labels.namespace }}/{{ $labels.pod }} has not verified all its files for a week'
       expr: max by (namespace, pod) (sybline_scrub_age_seconds) > 7 * 86400
       for: 1h

@@ -19,7 +19,7 @@ from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 
 SLICE_BYTES: Final = 64 * limits.KIB
-_PART_COST_BYTES: Final = 256  # Even a small part takes time.
+_PART_COST_BYTES: Final = 512  # Even a small part takes time.
 _encoder = msgpack.Encoder(order="deterministic")
 
 
