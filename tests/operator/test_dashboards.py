@@ -40,7 +40,12 @@ class TwoVhosts(Machine):
         return super().vhost(0)
 
     def stream(self, _: int) -> Any:
-        return Mock(first_offset=0, readers=list)
+        return Mock(
+            first_offset=0,
+            readers=lambda: [Mock(lag=0, missed=0)],
+            measure_lags=lambda *_: [0.0],
+            pending_deletion=lambda _: None,
+        )
 
 
 def member_page() -> str:
