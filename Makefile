@@ -189,8 +189,8 @@ sim: sync  ## simulator: N=runs (default 1000), SEED=one seed to reproduce, CONF
 mutations: sync  ## switch off each safety rule and see that the simulator finds it
 	$(BIN)/python -m tests.simulation.mutations
 
-chaos: sync  ## real processes under SIGKILL, SIGSTOP and partitions, with the checker; FLEET=1: under the load of a fleet; FEATURES=1: with all delivery features; AMQP=1: over AMQP; STREAMS=1: streams; CONSERVATION=1: only with random options
-	$(BIN)/python -m tests.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(STREAMS),--streams) $(if $(CONSERVATION),--conservation) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
+chaos: sync  ## real processes under SIGKILL, SIGSTOP and partitions, with the checker; FLEET=1: under the load of a fleet; FEATURES=1: with all delivery features; AMQP=1: over AMQP; STREAMS=1: streams; CONSERVATION=1: only with random options; DAMAGES=n: only the guarantees, with n damaged files
+	$(BIN)/python -m tests.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(STREAMS),--streams) $(if $(CONSERVATION),--conservation) $(if $(DAMAGES),--damages $(DAMAGES)) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 chaos-members: sync  ## members come and go by the operator's commands while others are killed, with the checker
 	$(BIN)/python -m tests.chaos.membership $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))

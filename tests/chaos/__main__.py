@@ -1,6 +1,6 @@
 """`make chaos`: real members under SIGKILL, SIGSTOP and partitions, with the checker.
 
-    python -m tests.chaos [--fleet | --features | --amqp | --conservation | --streams] [--power-loss]
+    python -m tests.chaos [--fleet | --features | --amqp | --conservation | --streams | --damages N] [--power-loss]
         [--rounds full|quick|leaders|N] [--seed S] [--directory DIR]
 
 N is the number of kills; the other faults follow in the proportion of the full run. `leaders` kills the leader 20
@@ -11,7 +11,8 @@ three users, each with its own connection and one message at a time. With `--fea
 once and has a checker of its own; its full run has ten rounds. With `--amqp`, the clients speak AMQP, and the full run
 has 18 rounds. With `--conservation`, clients use random options under the conservation checker, for nine rounds. A run
 without any flag ends with that one. A run with power loss ends with `catch_up.py`. With `--streams`, clients publish to
-streams and read them.
+streams and read them. With `--damages`, members with small files suffer outages, stalls, hung disks and that many
+damaged files, and the README's guarantees are checked. A run without any flag begins with 40 of them.
 """
 
 import argparse
@@ -25,8 +26,10 @@ from pathlib import Path
 
 from tests.chaos import amqp_run, catch_up, conservation, features, retention
 from tests.chaos.fleet import FLEET_LOAD, FleetSize
+from tests.chaos.guarantees.run import FAULTS, QUICK_FAULTS, run_guarantees
 from tests.chaos.rounds import LEADERS, POWER, POWER_QUICK, QUICK, Plan
 from tests.chaos.run import run_chaos
+from tests.support.cluster import started_by_forks
 
 
 def plan_of(text: str, *, power_loss: bool) -> Plan:
@@ -52,6 +55,7 @@ def main() -> int:
     parser.add_argument("--amqp", action="store_true", help="a load of AMQP clients")
     parser.add_argument("--conservation", action="store_true", help="only the load with random options")
     parser.add_argument("--streams", action="store_true", help="publishers and readers of streams")
+    parser.add_argument("--damages", type=int, metavar="N", help="only the check of the guarantees, with N damages")
     parser.add_argument("--power-loss", action="store_true", help="who is killed loses its power")
     parser.add_argument("--rounds", default="full", help="full, quick, leaders or N kills")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000))
@@ -67,13 +71,18 @@ def main() -> int:
         parser.error("--conservation cannot be combined with --fleet, --features, --amqp or --power-loss")
     if arguments.streams and (has_other or arguments.conservation):
         parser.error("--streams cannot be combined with another load or --power-loss")
+    has_load = has_other or arguments.conservation or arguments.streams
+    if arguments.damages is not None and (has_load or arguments.damages < 1):
+        parser.error("--damages must be at least 1, and cannot be combined with another load or --power-loss")
     if arguments.fleet:
         plan = replace(plan, load=FLEET_LOAD, fleet=FleetSize())
     directory = arguments.directory or Path(tempfile.mkdtemp(prefix="sybline-chaos-"))
     print(f"seed {arguments.seed}, data and logs in {directory}", flush=True)
     began = time.monotonic()
-    is_good = arguments.conservation or run_chosen(arguments, plan, directory)
-    if not (has_other or arguments.streams):
+    if not has_load:
+        check_guarantees(arguments, directory / "guarantees")
+    is_good = arguments.conservation or arguments.damages or run_chosen(arguments, plan, directory)
+    if not (has_other or arguments.streams or arguments.damages):
         plan = conservation.PLAN if arguments.rounds == "full" else plan
         outcome = asyncio.run(conservation.run_conservation(directory / "conservation", plan, arguments.seed))
         print(outcome.summary())
@@ -83,6 +92,14 @@ def main() -> int:
     verdict = "clean" if is_good else "NOT CLEAN"
     print(f"{verdict}: seed {arguments.seed}, {time.monotonic() - began:.0f} s")
     return 0 if is_good else 1
+
+
+def check_guarantees(arguments: argparse.Namespace, directory: Path) -> None:
+    """Run outages and damages, and print the figures. A violation raises an error."""
+    faults, damages = (QUICK_FAULTS, 8) if arguments.rounds == "quick" else (FAULTS, 40)
+    with started_by_forks():
+        run = run_guarantees(directory.absolute(), arguments.seed, damages=arguments.damages or damages, faults=faults)
+        print(", ".join(f"{name} {count:,}" for name, count in sorted(asyncio.run(run).items())))
 
 
 def run_chosen(arguments: argparse.Namespace, plan: Plan, directory: Path) -> bool:

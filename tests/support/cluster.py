@@ -27,7 +27,7 @@ from tests.support.channels import Trust, open_channel
 from tests.support.engines import ENGINE
 from tests.support.partition import PeerNetwork
 from tests.support.ports import free_port
-from tests.support.preloaded import PROGRAM, Forked, Starter
+from tests.support.preloaded import PROGRAM, SMALL_FILES, Forked, Starter
 from tests.support.waiting import HANG_S, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -59,7 +59,7 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
 class Member:
     """One broker process, across restarts."""
 
-    starters: ClassVar[dict[str, Starter] | None] = None  # By LD_PRELOAD. Where it is set, members start by forks.
+    starters: ClassVar[dict[str, Starter] | None] = None  # Where it is set, members start by forks.
 
     id: int
     directory: Path
@@ -111,10 +111,11 @@ class Member:
         if ENGINE != "auto" and self.program == SYBLINE:  # Earlier releases reject the setting.
             environment.setdefault("SYBLINE_GRPC__ENGINE", ENGINE)
         if Member.starters is not None and self.program == PROGRAM:
-            log, shim = self.log_file.name, environment.get("LD_PRELOAD", "")
-            if shim not in Member.starters:
-                Member.starters[shim] = Starter({**_clean_environment(), "LD_PRELOAD": shim})
-            self.process = Member.starters[shim].start(["serve"], self.directory, environment, log, log)
+            shared = {name: environment.get(name, "") for name in ("LD_PRELOAD", SMALL_FILES)}
+            log, key = self.log_file.name, str(shared)
+            if key not in Member.starters:
+                Member.starters[key] = Starter({**_clean_environment(), **shared})
+            self.process = Member.starters[key].start(["serve"], self.directory, environment, log, log)
         else:
             self.process = subprocess.Popen(
                 [str(self.program), "serve"],

@@ -23,6 +23,8 @@ POLL_S: Final = 0.01
 ROOT: Final = Path(__file__).resolve().parents[2]
 PROGRAM: Final = Path(sys.executable).with_name("sybline")
 CHEAP_COST_N: Final = 2  # of scrypt: tests log in often
+SMALL_FILES: Final = "TESTS_SMALL_FILES"  # With this variable, a forked member compacts its log within seconds.
+_SEGMENT_BYTES: Final = 128 * 1024
 
 
 class Forked:
@@ -83,6 +85,15 @@ class Starter:
         self._process.communicate(timeout=60)
 
 
+def _shrink_files() -> None:
+    """Lower the sizes that are no settings. This must precede the imports that use them as defaults."""
+    limits = importlib.import_module("sybline.limits")
+    limits.SEGMENT_BYTES = limits.ABSENT_LOG_BYTES_MAX = limits.RECENT_ENTRIES_BYTES_MAX = _SEGMENT_BYTES
+    limits.LOG_MARGIN_BYTES = 2 * _SEGMENT_BYTES
+    limits.CHECKPOINT_LOG_BYTES = limits.DEAD_BYTES_MAX = 4 * _SEGMENT_BYTES
+    importlib.import_module("sybline.state_machine.streams.history").SEGMENT_RUNS = 32
+
+
 def _serve_requests(modules: Sequence[str]) -> int:
     """Fork a member for each request. In a member, return its exit status."""
     from sybline.cli.commands.serve import load_program
@@ -126,4 +137,6 @@ def _serve_requests(modules: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
+    if os.environ.get(SMALL_FILES):
+        _shrink_files()
     sys.exit(_serve_requests(sys.argv[1:]))
