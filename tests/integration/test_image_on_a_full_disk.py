@@ -5,8 +5,11 @@ from pathlib import Path
 
 import pytest
 
+import sybline
+from tests.support.admin_cli import members, run_members
 from tests.support.client import Client, logged_in
-from tests.support.cluster import Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.preloaded import SMALL_FILES
 from tests.support.small_disks import SmallDisks
 from tests.support.waiting import wait_for, wait_until
 
@@ -58,6 +61,42 @@ async def test_an_image_waits_for_room_on_a_full_disk_and_the_member_lives_on(tm
         assert cluster[3].exit_codes == [-9], "it never ended by itself"
         async with await logged_in(cluster[3].address) as client:
             assert len(await client.drain(QUEUE)) == 151
+
+
+async def test_a_follower_that_is_full_of_purged_messages_recovers_under_its_identity(tmp_path: Path) -> None:
+    with (
+        SmallDisks(tmp_path / "disks", 1, disk_bytes=3 * MIB) as disks,
+        Cluster(tmp_path / "members", settings={SMALL_FILES: "1"}) as cluster,
+    ):
+        cluster[3].environment["DATA_DIR"] = str(disks.data_dir(1))
+        if await cluster.start_and_wait() == 3:
+            await members(cluster[1].address, "transfer-leadership", "1")
+
+        async def is_stuck() -> bool:
+            cluster.start()  # A checkpoint may have taken the space of a write, which ends the member.
+            return await waits(cluster, 3)
+
+        async with sybline.connect(cluster[1].address, username=ADMIN, password=ADMIN_PASSWORD) as broker:
+            for queue in (QUEUE, "kept"):
+                await broker.create_queue(queue)
+            await broker.publish("kept", b"old")
+            for _ in range(100):
+                await broker.publish(QUEUE, bytes(50_000))
+            await wait_until(is_stuck, what="a member that waits for room", poll_s=0.2)
+            assert "only 1 of 3 voters" in (await run_members(cluster[1].address, "may-stop", "2")).out
+            await broker.purge(QUEUE)
+            for _ in range(15):  # The leader's next checkpoint finds the dead files.
+                await broker.publish(QUEUE, bytes(50_000))
+                await broker.purge(QUEUE)
+
+        def has_discarded() -> bool:
+            cluster.start()
+            return "full of outdated data" in cluster[3].log_text().rpartition("--- start")[0]
+
+        await wait_for(has_discarded, what="a restart without the dead data", poll_s=0.2)
+        await cluster.wait_serving()
+        async with await logged_in(cluster[3].address) as client:
+            assert await client.drain("kept") == [b"old"]
 
 
 async def waits(cluster: Cluster, member: int) -> bool:

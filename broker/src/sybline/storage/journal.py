@@ -677,6 +677,20 @@ class Journal(SegmentedLog):
         self.configuration_indexes = recovered.configurations
         self._free_space_for_reserve()
 
+    def discard(self) -> None:
+        """Delete the log, the checkpoint and the cold files. Term and vote stay, and the member must stop.
+
+        To the next start this is damage, and so is whatever a crash leaves of it.
+        """
+        with self.limit_sync(), self._write_lock, self._checkpoint_lock:
+            self._failed = True
+            # The messages go first, so that a start after a crash has room.
+            for name in sorted(
+                self._files.names(self._path), key=lambda each: (not each.startswith(("cold", "log")), each)
+            ):
+                self._files.remove(self._path / name)
+            self._files.sync_directory(self._path)
+
     def _free_space_for_reserve(self) -> None:
         """Remove replaced files until the next segment can be allocated, because a member without one must stop."""
         while self.is_full and self.is_removing_files:

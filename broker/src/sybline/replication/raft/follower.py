@@ -73,6 +73,8 @@ class Follower:
             return
         self._hear_leader(peer, message.term, now_s)
         divergence.check_append(core.journal, peer, message)
+        if core.journal.is_full and message.entries and not core.journal.can_store(message.entries):
+            message = self._decline_entries(message, now_s)
         reply = self._append_entries(message)
         if message.is_silent and reply.ok:
             return
@@ -80,6 +82,13 @@ class Follower:
             core.send_when_synced(peer, reply)
         else:  # respond immediately, so that a member with a slow disk does not appear dead
             core.post(peer, structs.replace(reply, match=min(reply.match, core.journal.durable)))
+
+    def _decline_entries(self, message: Append, now_s: float) -> Append:
+        """Turn an append into a heartbeat, because a write that finds no space would stop the member."""
+        if now_s >= self._no_room_until_s:
+            self._no_room_until_s = now_s + limits.INSTALL_RETRY_S
+            log.warning("entries_postponed", first=message.prev + 1, reason="the disk is full")
+        return structs.replace(message, entries=())
 
     def _hear_leader(self, peer: int, term: int, now_s: float) -> None:
         if term > self._core.term:
@@ -218,7 +227,7 @@ class Follower:
 
     @property
     def lacks_room(self) -> bool:
-        """Return whether the last attempt to receive a snapshot failed for lack of disk space."""
+        """Return whether the last attempt to receive entries or a snapshot failed for lack of disk space."""
         next_try_ended_s = self._no_room_until_s + self._core.timing.election_s
         return self._core.now_s() < next_try_ended_s
 

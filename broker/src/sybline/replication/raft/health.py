@@ -70,6 +70,7 @@ class MemberHealth:
         self._connected: set[int] = set()
         self._reports: dict[int, tuple[HealthReport, float]] = {}  # by connected peer, with the time of arrival
         self._logged: tuple[str, ...] = ()
+        self._stored_bytes = 0
         self.is_withdrawn = False
         self.integrity: Integrity | None = None  # this member's, as measured last
         self.watch(HealthProblem.DISK_STALLED, lambda: self.disk.wait_s >= limits.DISK_STALLED_S)
@@ -82,9 +83,8 @@ class MemberHealth:
     def report_of(self, member: int) -> HealthReport:
         """Return this member's own report, or a peer's latest. It is empty if the peer has sent none."""
         if member == self._core.member:
-            return HealthReport(
-                tuple(name.value for name, check in self._checks.items() if check()), self.disk.wait_s, self.integrity
-            )
+            problems = tuple(name.value for name, check in self._checks.items() if check())
+            return HealthReport(problems, self.disk.wait_s, self.integrity, self._stored_bytes)
         return self._reports[member][0] if member in self._reports else HealthReport()
 
     @property
@@ -118,6 +118,7 @@ class MemberHealth:
         """Measure, report, and withdraw or return. Call it every HEALTH_CHECK_S; a tick must follow."""
         core = self._core
         self.disk.advance(core.now_s())
+        self._stored_bytes = core.journal.bytes_total
         report = self.report_of(core.member)
         for peer in sorted(self._connected):
             self._send(peer, report)

@@ -146,6 +146,7 @@ class HealthReport(Struct, frozen=True):
     problems: tuple[str, ...] = ()  # values of `HealthProblem`, or those of a later release
     disk_wait_s: float = 0.0
     integrity: Integrity | None = None
+    stored_bytes: int = 0  # about the size of a full snapshot
 
 
 class LogReport(Struct, frozen=True):

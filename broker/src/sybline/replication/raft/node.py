@@ -556,7 +556,7 @@ class RaftNode(RaftCore):
 
     @property
     def lacks_room(self) -> bool:
-        """Return whether the last attempt to receive a snapshot failed for lack of disk space."""
+        """Return whether the last attempt to receive entries or a snapshot failed for lack of disk space."""
         return self.follower.lacks_room
 
     def peers(self) -> tuple[PeerProgress, ...]:

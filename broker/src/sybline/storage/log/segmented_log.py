@@ -165,6 +165,14 @@ class SegmentedLog(ABC):
         used = tail.length + self.pending_bytes + kept
         return not self.is_full or used <= tail.header.allocated
 
+    def can_store(self, entries: Sequence[Entry]) -> bool:
+        """Return whether entries fit into the tail and the free space, for a disk that has no room for a reserve."""
+        tail = self._index.tail
+        end = tail.length + self.pending_bytes + RECORD_BYTES + sum(map(record_bytes, entries))
+        # The write in progress may not have taken its space yet.
+        taken = max(tail.header.allocated, tail.length if self._batch is None else self._batch.offset)
+        return end <= taken or end <= taken + self._files.free_bytes(self._path)
+
     @property
     def log_bytes(self) -> int:
         """Return the size of the log, up to the last valid byte of each segment."""

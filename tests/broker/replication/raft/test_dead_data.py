@@ -1,0 +1,57 @@
+"""A full follower deletes its data only if that helps, and if nothing can be lost."""
+
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from sybline.errors import FailStop
+from sybline.membership.integrity import Integrity
+from sybline.replication.raft.full_disk import DISCARD_AFTER_CHECKS, DeadDataWatch
+from sybline.replication.raft.messages import HealthReport
+
+GB = 10**9
+SOUND, FULL = HealthReport(integrity=Integrity()), HealthReport(("disk_full",), integrity=Integrity())
+
+
+def follower(own=FULL, other=SOUND, leader_bytes=GB, own_bytes=10 * GB, commit=200, peers=(1, 2)) -> SimpleNamespace:
+    """Return member 3, which follows member 1."""
+    reports = {1: HealthReport(integrity=Integrity(), stored_bytes=leader_bytes), 2: other, 3: own}
+    return SimpleNamespace(
+        member=3,
+        leader=1,
+        voting_peers=peers,
+        is_quorum=lambda members: len(members) >= 2,
+        health=SimpleNamespace(report_of=reports.get),
+        follower=SimpleNamespace(leader_commit=commit),
+        journal=SimpleNamespace(last=100, bytes_total=own_bytes, free_bytes=lambda: 0, discard=mock.Mock()),
+    )
+
+
+def test_dead_data_is_deleted_after_a_wait() -> None:
+    watch = DeadDataWatch(node := follower())
+    for _ in range(DISCARD_AFTER_CHECKS - 1):
+        watch.check()
+    with pytest.raises(FailStop, match="start it again"):
+        watch.check()
+    node.journal.discard.assert_called_once()
+
+
+DOUBTS = {
+    "it has room": {"own": SOUND},
+    "a voter is away or older": {"other": HealthReport()},
+    "a voter is unhealthy": {"other": FULL},
+    "a voter is damaged": {"other": HealthReport(integrity=Integrity(damaged_files=1))},
+    "the quorum needs it": {"peers": (1,)},
+    "a commit may have counted it": {"commit": 100},
+    "the data is live": {"leader_bytes": 9 * GB},
+    "other files fill the disk": {"own_bytes": 10**6, "leader_bytes": 1_000},
+}
+
+
+@pytest.mark.parametrize("doubt", DOUBTS)
+def test_the_data_stays_if(doubt: str) -> None:
+    watch = DeadDataWatch(node := follower(**DOUBTS[doubt]))
+    for _ in range(2 * DISCARD_AFTER_CHECKS):
+        watch.check()
+    node.journal.discard.assert_not_called()
