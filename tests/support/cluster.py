@@ -104,6 +104,8 @@ class Member:
     def start(self) -> None:
         """Start the process; nothing is waited for."""
         assert not self.is_running, f"member {self.id} runs already"
+        if self.log_file is not None:  # It has ended by itself.
+            self.log_file.close()
         self.log_file = self.log_path.open("ab")
         self.log_file.write(f"--- start {self.starts + 1} ---\n".encode())
         self.log_file.flush()
