@@ -410,7 +410,7 @@ EXPORT int fdatasync(int file) { return synced(file, REAL(fdatasync)); }
 
 EXPORT int rename(const char *from, const char *to) {
   const char *name, *second;
-  if (!is_ours(from) && !is_ours(to)) return REAL(rename)(from, to);
+  if ((!is_ours(from) && !is_ours(to)) || !strcmp(from, to)) return REAL(rename)(from, to);
   if (fails(control->name_error, to)) return -1;
   pthread_mutex_lock(&lock);
   struct record record = {.kind = RENAME, .inode = inode_at(from), .replaced = inode_at(to)};

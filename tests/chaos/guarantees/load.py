@@ -27,9 +27,14 @@ _GARBAGE_BODY = bytes(range(1, 251)) * 100
 _REQUEUE_SHARE = 0.1
 
 
-def connect(*addresses: str) -> sybline.Broker:
-    """Return a client that outlasts every fault."""
-    return sybline.connect(*addresses, username=ADMIN, password=ADMIN_PASSWORD, timeout=3 * HANG_S)
+@contextlib.asynccontextmanager
+async def connect(*addresses: str) -> AsyncIterator[sybline.Broker]:
+    """Yield a client that outlasts every fault, but does not wait for its publishes once the run has failed."""
+    broker = await sybline.connect(*addresses, username=ADMIN, password=ADMIN_PASSWORD, timeout=3 * HANG_S)
+    try:
+        yield broker
+    finally:
+        await broker.close(timeout=5.0)
 
 
 class GuaranteeLoad(AmqpLoad):

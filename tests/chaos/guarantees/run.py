@@ -232,7 +232,7 @@ class _Rounds:
 
     # --- what members report ---
     async def _read_metrics(self) -> list[dict[str, float]]:
-        await self._cluster.wait_serving()  # It fails if a member has ended.
+        await asyncio.gather(*map(self._cluster.wait_serving, self._cluster.members))  # It fails if one has ended.
         pages = {
             (each.id, each.starts): await self._cluster.metrics(each.id) for each in self._cluster.members.values()
         }
