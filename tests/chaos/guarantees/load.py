@@ -34,7 +34,8 @@ async def connect(*addresses: str) -> AsyncIterator[sybline.Broker]:
     try:
         yield broker
     finally:
-        await broker.close(timeout=5.0)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(broker.close(), 20.0)
 
 
 class GuaranteeLoad(AmqpLoad):
