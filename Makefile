@@ -151,8 +151,8 @@ test-celery: sync .venv-tools/.synced  ## the integration suites of kombu and Ce
 test-permissions: sync  ## random permissions on all interfaces, and beside release 0.5.0; SEED=first, N=verdicts (default 10000)
 	PERMISSIONS_SEED=$(SEED) PERMISSIONS_N=$(or $(N),10000) $(BIN)/pytest -rP --timeout 3600 tests/broker/permissions/test_properties.py
 
-test-logins: sync  ## token logins with a real provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
-	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
+test-logins: sync  ## token logins with Keycloak, oidc-provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
+	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/keycloak.py tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
 
 # Ansible is large, and only the suite `management` needs it.
 test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences, queues, permissions or streams: SEED=n, N=sequences

@@ -85,6 +85,7 @@ nav:
       - console.md
       - security.md
       - login.md
+      - identity-providers.md
       - permissions.md
       - virtual-hosts.md
       - policies.md

@@ -36,7 +36,6 @@ spec:
         - namespaceSelector:
             matchLabels:
               kubernetes.io/metadata.name: keda
-
 ---
 # Source: sybline-operator/templates/deployment.yaml
 apiVersion: policy/v1
@@ -55,7 +54,6 @@ spec:
     matchLabels:
       app.kubernetes.io/name: sybline-operator
       app.kubernetes.io/instance: sybline-operator
-
 ---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: v1
@@ -469,6 +467,32 @@ spec:
                     type: string
                     maxLength: 512
                     pattern: ^[!-~]+$
+                  extraAudiences:
+                    description: Further values that count like audience.
+                    type: array
+                    items:
+                      type: string
+                      maxLength: 512
+                      pattern: ^[^, ]+$
+                    maxItems: 64
+                  audienceClaim:
+                    description: Claim that must contain an audience. Defaults to aud.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  subjectClaims:
+                    description: Claims that identify a client; the first that a token has counts. Defaults to sub and client_id.
+                    type: array
+                    items:
+                      type: string
+                      maxLength: 512
+                      pattern: ^[^, ]+$
+                    maxItems: 8
+                  jwksUrl:
+                    description: HTTPS address of the provider's public keys, in place of discovery.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
                   jwksSecretRef:
                     description: Secret with the provider's public keys, in place of discovery.
                     type: object
@@ -501,6 +525,10 @@ spec:
                         default: ca.crt
                         minLength: 1
                         maxLength: 253
+                  scopePermissions:
+                    description: Whether scopes give permissions. Otherwise only groups and bound users do.
+                    type: boolean
+                    default: true
                   scopePrefix:
                     description: Prefix of the scopes, or none. Defaults to the audience and a dot.
                     type: string
@@ -1046,7 +1074,7 @@ spec:
                     minLength: 1
                     maxLength: 253
                   clientAuth:
-                    description: With Required, every client needs a certificate of the same CA.
+                    description: With Required, every client needs a certificate of the same CA, or of clientCASecretRef.
                     type: string
                     enum: [Required, None]
                     default: None
@@ -1055,6 +1083,23 @@ spec:
                       CA can then choose a user. By default, a certificate is no login.
                     type: string
                     enum: [CommonName, DistinguishedName, DNS, Email, URI]
+                  clientCASecretRef:
+                    description: Secret with the CAs that sign the certificates of clients. Only those can then log in by
+                      clientLogin.
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Name of the Secret.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      key:
+                        description: Key of the CAs in the Secret.
+                        type: string
+                        default: ca.crt
+                        minLength: 1
+                        maxLength: 253
                   extraNames:
                     description: Additional host names or addresses, without ports, at which clients reach the Service.
                     type: array
@@ -1419,6 +1464,23 @@ spec:
                         type: string
                         enum: [Access, ID]
                         default: Access
+                      issuer:
+                        description: URL of the provider, as in its discovery document. Defaults to spec.oidc.issuer.
+                        type: string
+                        maxLength: 512
+                        pattern: ^[!-~]+$
+                      parameters:
+                        description: Further parameters of the authorization request, such as audience.
+                        type: object
+                        additionalProperties:
+                          type: string
+                          maxLength: 512
+                        maxProperties: 16
+                      proxyUrl:
+                        description: HTTP proxy through which the console reaches the provider, such as http://proxy:3128.
+                        type: string
+                        pattern: ^http://[!-~]+$
+                        maxLength: 512
                   ingress:
                     description: An Ingress for browsers outside of the cluster.
                     type: object
@@ -3991,7 +4053,6 @@ spec:
             : self.metadata.name)'
           message: it cannot be renamed; create another resource
         required: [spec]
-
 ---
 # Source: sybline-operator/templates/access.yaml
 # Users who may view or edit a namespace may also view or edit its Sybline resources.
@@ -4037,7 +4098,6 @@ rules:
   - apiGroups: [sybline.io]
     resources: [syblinevhosts, syblineexchanges, syblinebindings, syblinepolicies]
     verbs: [create, update, patch, delete, deletecollection]
-
 ---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4174,7 +4234,6 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sybline-operator-lease}
 subjects:
   - {kind: ServiceAccount, name: sybline-operator, namespace: "sybline-system"}
-
 ---
 # Source: sybline-operator/templates/network.yaml
 apiVersion: v1

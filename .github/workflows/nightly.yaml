@@ -22,6 +22,8 @@ jobs:
           - test-amqp ONLY=management
           - test-amqp ONLY=migration
           - test-celery
+          - test-logins
+          - test-permissions
           - fuzz-amqp fuzz-grpc SECONDS=1200
           - sim N=5000 JOBS=4
           - mutations

@@ -14,6 +14,7 @@ from tests.operator.planning.test_restarts import NOON, running, wish
 from tests.operator.test_spec_amqp import ON, objects
 
 OIDC = {"issuer": "https://login.example", "audience": "mq", "caSecretRef": {"name": "company"}}
+CLIENT_CA = {"clientCASecretRef": {"name": "clients"}}
 
 
 def test_members_get_the_settings_and_the_files_that_these_name() -> None:
@@ -42,6 +43,23 @@ def test_the_console_gets_the_provider_and_its_client_secret() -> None:
     assert pod["volumes"][-1]["secret"]["items"] == [{"key": "client-secret", "path": "value"}]
 
 
+def test_a_provider_with_two_issuers_and_a_ca_for_clients_reach_the_pods() -> None:
+    oidc = {"issuer": "http://adfs.example/trust", "audience": "mq", "jwksUrl": "https://adfs.example/keys"}
+    oidc |= {"extraAudiences": ["a", "b"], "audienceClaim": "cid", "subjectClaims": ["upn"], "scopePermissions": False}
+    client = {"clientId": "c", "issuer": "https://adfs.example", "parameters": {"a": "b"}, "proxyUrl": "http://p:1"}
+    desired = wanted(oidc=oidc, tls=CLIENT_CA | {"clientLogin": "URI"}, console={**ON, "oidc": client})
+    pod = objects(desired)[0]["spec"]
+    given = {each["name"]: each["value"] for each in pod["containers"][0]["env"][3:]}
+    settings = load_settings(None, given, {"development": "true", "tls.enabled": "true"}).settings
+    expected = {"extra_audiences": "a,b", "audience_claim": "cid", "subject_claims": "upn", "scope_permissions": False}
+    assert expected.items() <= dict(settings.oidc).items()
+    [[ca]] = (each["projected"]["sources"] for each in pod["volumes"] if each["name"] == "login")
+    assert (ca["secret"]["name"], ca["secret"]["items"][0]["path"]) == ("clients", settings.tls.login_ca_file.name)
+    [container] = console.deployment(desired)["spec"]["template"]["spec"]["containers"]
+    assert {"--oidc-issuer=https://adfs.example", "--oidc-parameter=a=b"} <= {*container["args"]}
+    assert {"name": "https_proxy", "value": "http://p:1"} in container["env"]
+
+
 @pytest.mark.parametrize(
     ("spec", "text"),
     [
@@ -49,6 +67,9 @@ def test_the_console_gets_the_provider_and_its_client_secret() -> None:
         ({"serviceAccounts": {**ON, "audience": "https://kubernetes.default.svc"}}, "spec.serviceAccounts.audience"),
         ({"tls": {"mode": "Disabled", "clientLogin": "DNS"}}, "spec.tls.clientLogin"),
         ({"console": {"oidc": {"clientId": "console"}}}, "spec.console.oidc needs"),
+        ({"oidc": OIDC, "console": {"oidc": {"clientId": "c", "parameters": {"state": "1"}}}}, "chooses state"),
+        ({"oidc": OIDC | {"jwksUrl": "http://login.example"}}, "spec.oidc.jwksUrl"),
+        ({"tls": CLIENT_CA}, "spec.tls.clientCASecretRef needs"),
     ],
 )
 def test_a_spec_that_cannot_work_is_rejected(spec: Json, text: str) -> None:

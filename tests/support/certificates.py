@@ -183,7 +183,8 @@ def client_context(
 
 
 def _name(common_name: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+    """`a,CN=b` stands for two common names."""
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, each) for each in common_name.split(",CN=")[::-1]])
 
 
 def _host_name(host: str) -> x509.GeneralName:

@@ -24,8 +24,8 @@ ALL_SCOPES = "sybline.configure:*/* sybline.write:*/* sybline.read:*/* sybline.t
 class Issuer:
     """Use it as a context."""
 
-    def __init__(self, directory: Path) -> None:
-        authority = Authority()
+    def __init__(self, directory: Path, authority: Authority | None = None) -> None:
+        authority = authority or Authority()
         files = write_material(directory, authority.issue(identity=""), authority)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(files.certificate, files.key)

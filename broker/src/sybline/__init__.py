@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from sybline.client.errors import PermissionDeniedError as PermissionDeniedError
     from sybline.client.errors import PublishError as PublishError
     from sybline.client.errors import RequestTimeoutError as RequestTimeoutError
+    from sybline.client.errors import TokenExpiredError as TokenExpiredError
     from sybline.client.errors import UnavailableError as UnavailableError
     from sybline.client.exchanges import Binding as Binding
     from sybline.client.exchanges import ExchangeInfo as ExchangeInfo
@@ -48,7 +49,7 @@ _MODULES = {
         "consumer": "Consumer",
         "delivery": "DeadLetter Death",
         "errors": "AccessError AckError AuthenticationError BatchPublishError BrokerError ClosedError "
-        "PermissionDeniedError PublishError RequestTimeoutError UnavailableError",
+        "PermissionDeniedError PublishError RequestTimeoutError TokenExpiredError UnavailableError",
         "exchanges": "Binding ExchangeInfo",
         "headers": "Headers",
         "message": "Confirmation Message",

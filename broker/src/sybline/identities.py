@@ -8,6 +8,19 @@ CERTIFICATES: Final = "x509"  # The issuer of the names in client certificates.
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 # Login metadata that asks for a login by certificate. Without it, a proxy such as the console would lend its own.
 CERTIFICATE_LOGIN_KEY: Final = "syb-certificate-login"
+# The console sets these parameters of an authorization request itself, or relies on their defaults.
+RESERVED_PARAMETERS: Final = frozenset(
+    {
+        "client_id",
+        "code_challenge",
+        "code_challenge_method",
+        "redirect_uri",
+        "response_mode",
+        "response_type",
+        "scope",
+        "state",
+    }
+)
 _JWT: Final = re.compile(r"\s*e[wy][\w-]{10,}\.[\w-]+\.[\w-]*\s*", re.ASCII)
 
 

@@ -398,6 +398,32 @@ spec:
                     type: string
                     maxLength: 512
                     pattern: ^[!-~]+$
+                  extraAudiences:
+                    description: Further values that count like audience.
+                    type: array
+                    items:
+                      type: string
+                      maxLength: 512
+                      pattern: ^[^, ]+$
+                    maxItems: 64
+                  audienceClaim:
+                    description: Claim that must contain an audience. Defaults to aud.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
+                  subjectClaims:
+                    description: Claims that identify a client; the first that a token has counts. Defaults to sub and client_id.
+                    type: array
+                    items:
+                      type: string
+                      maxLength: 512
+                      pattern: ^[^, ]+$
+                    maxItems: 8
+                  jwksUrl:
+                    description: HTTPS address of the provider's public keys, in place of discovery.
+                    type: string
+                    maxLength: 512
+                    pattern: ^[!-~]+$
                   jwksSecretRef:
                     description: Secret with the provider's public keys, in place of discovery.
                     type: object
@@ -430,6 +456,10 @@ spec:
                         default: ca.crt
                         minLength: 1
                         maxLength: 253
+                  scopePermissions:
+                    description: Whether scopes give permissions. Otherwise only groups and bound users do.
+                    type: boolean
+                    default: true
                   scopePrefix:
                     description: Prefix of the scopes, or none. Defaults to the audience and a dot.
                     type: string
@@ -975,7 +1005,7 @@ spec:
                     minLength: 1
                     maxLength: 253
                   clientAuth:
-                    description: With Required, every client needs a certificate of the same CA.
+                    description: With Required, every client needs a certificate of the same CA, or of clientCASecretRef.
                     type: string
                     enum: [Required, None]
                     default: None
@@ -984,6 +1014,23 @@ spec:
                       CA can then choose a user. By default, a certificate is no login.
                     type: string
                     enum: [CommonName, DistinguishedName, DNS, Email, URI]
+                  clientCASecretRef:
+                    description: Secret with the CAs that sign the certificates of clients. Only those can then log in by
+                      clientLogin.
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Name of the Secret.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      key:
+                        description: Key of the CAs in the Secret.
+                        type: string
+                        default: ca.crt
+                        minLength: 1
+                        maxLength: 253
                   extraNames:
                     description: Additional host names or addresses, without ports, at which clients reach the Service.
                     type: array
@@ -1348,6 +1395,23 @@ spec:
                         type: string
                         enum: [Access, ID]
                         default: Access
+                      issuer:
+                        description: URL of the provider, as in its discovery document. Defaults to spec.oidc.issuer.
+                        type: string
+                        maxLength: 512
+                        pattern: ^[!-~]+$
+                      parameters:
+                        description: Further parameters of the authorization request, such as audience.
+                        type: object
+                        additionalProperties:
+                          type: string
+                          maxLength: 512
+                        maxProperties: 16
+                      proxyUrl:
+                        description: HTTP proxy through which the console reaches the provider, such as http://proxy:3128.
+                        type: string
+                        pattern: ^http://[!-~]+$
+                        maxLength: 512
                   ingress:
                     description: An Ingress for browsers outside of the cluster.
                     type: object

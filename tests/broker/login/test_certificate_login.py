@@ -126,3 +126,30 @@ async def test_a_certificate_login_ends_with_its_certificate_or_its_user(
         with pytest.raises(AMQPConnectionError, match="ACCESS_REFUSED"):
             await asyncio.to_thread(pika.BlockingConnection, parameters)
         assert await run(shop, "whoami") == 1
+
+
+async def test_only_a_certificate_of_the_login_ca_with_one_common_name_logs_in(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shared, clients = Authority(), Authority()
+    write_material(tmp_path / "tls", own := shared.issue(common_name="member"), shared)
+    (login_ca := tmp_path / "clients.pem").write_bytes(clients.pem)
+    tls = {"enabled": "true", "directory": tmp_path / "tls", "peer_identity": IDENTITY, "login_ca_file": login_ca}
+    tls |= {"client_auth": "required", "client_login": "common_name"}
+    settings = {f"SYBLINE_TLS__{key.upper()}": str(value) for key, value in tls.items()}
+    monkeypatch.delenv("SYB_PASSWORD", raising=False)
+
+    async def log_in(authority: Authority, name: str, password: str = "") -> None:
+        files = write_material(tmp_path / "client", authority.issue(identity="", common_name=name), shared)
+        pair = files.certificate, files.key
+        async with sybline.connect(cluster[1].address, password=password, ca=files.ca, certificate=pair):
+            pass
+
+    trust = Trust(shared.pem, own.certificate, own.key)
+    with Cluster(tmp_path / "cluster", members=1, settings=settings, trust=trust) as cluster:
+        await cluster.start_and_wait()
+        await log_in(clients, ADMIN)
+        await log_in(shared, "operator", ADMIN_PASSWORD)
+        for authority, name in ((shared, ADMIN), (clients, f"intern,CN={ADMIN}"), (clients, f"{ADMIN},CN=Users")):
+            with pytest.raises(sybline.AuthenticationError):
+                await log_in(authority, name)

@@ -146,6 +146,28 @@ async def test_the_python_client_keeps_its_messages_through_a_rotation(
             await broker.publish("q", b"z")
 
 
+async def test_a_consumer_waits_for_a_late_token_and_ends_with_one_that_has_no_group(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(login, "TOKEN_POLL_S", 0.02)
+    monkeypatch.setattr(login, "SystemClock", lambda: site.api.clock)
+    (path := tmp_path / "token").write_text(site.provider.token(2))
+    async with sybline.connect(site.api.address, token_file=path) as broker, broker.consume("q") as consumer:
+        await broker.publish("q", b"x")
+        await (await receive(consumer)).ack()
+        site.api.log.advance(3)
+        await wait_for(lambda: site.api.metrics.failed_logins > 1, what="the consumer retries")
+        with pytest.raises(kombu.Connection("sybline://localhost").recoverable_connection_errors, match="has expired"):
+            await broker.queue_info("q")
+        path.write_text(site.provider.token())
+        await broker.publish("q", b"y")
+        assert (await receive(consumer)).body == b"y"
+        path.write_text(site.provider.token(scope="openid"))
+        with pytest.raises(sybline.AuthenticationError):
+            await receive(consumer)
+        assert site.counts()[1] == 0
+
+
 async def test_celery_reads_the_token_file_again(site: Site, tmp_path: Path) -> None:
     (path := tmp_path / "token").write_text(site.provider.token(2))
     connection = kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)})

@@ -66,7 +66,12 @@ async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credentia
         username, password = _read_password(method)
         if gate.identities.is_token(password):
             return await gate.identities.verify_token(call, password)
-        return await gate.passwords.authenticate(call, username, password)
+        try:
+            return await gate.passwords.authenticate(call, username, password)
+        except CallError as error:
+            if error.code == "UNAUTHENTICATED":
+                gate.identities.report_password(call, username, password)
+            raise
     except CallError as error:
         if error.code == "UNAVAILABLE":
             raise

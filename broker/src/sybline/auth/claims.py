@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote
 
 from sybline import limits
+from sybline.auth.https import show
 from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
 from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, list_widest_expressions
 from sybline.state_machine.commands import Expressions, Scope
@@ -14,6 +15,7 @@ from sybline.state_machine.names import TOKEN_ACCOUNT_PREFIX
 from sybline.state_machine.patterns.matcher import compile_pattern
 
 _SPECIAL: Final = re.compile(r"(\*+|\{[^{}*]+\})")
+_SHOWN_VALUES_MAX: Final = 30
 _SCOPE_CHARACTERS_MAX: Final = 2 * limits.JWT_BYTES_MAX  # Of all scopes, after their variables are replaced.
 
 
@@ -40,6 +42,7 @@ class ClaimedPermissions(NamedTuple):
     roles: tuple[RoleMapping, ...]
     used: tuple[str, ...]  # The scopes that have an effect, as the token has them.
     ignored: tuple[str, ...]  # The scopes and the values of the roles claim that have none.
+    comparison: str  # What the token has and what was expected, for the log.
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +54,7 @@ class ClaimRules:
     username_claim: str
     roles_claim: str
     roles: Sequence[RoleMapping]
+    uses_scopes: bool
 
     def read(self, claims: Mapping[str, Any], subject: str) -> ClaimedPermissions:
         """Return what a token allows, or raise LoginRejectedError if that exceeds a limit."""
@@ -68,7 +72,25 @@ class ClaimRules:
             roles,
             tuple(text for text, found in parsed.items() if found),
             (*(text for text, found in parsed.items() if not found), *(each for each in groups if each not in mapped)),
+            self._compare(claims, [*groups], [*parsed]),
         )
+
+    def _compare(self, claims: Mapping[str, Any], groups: Sequence[str], scopes: Sequence[str]) -> str:
+        mapped = _show_some([*dict.fromkeys(each.value for each in self.roles)])
+        wanted = (
+            f"oidc.scope_prefix is {self.scope_prefix!a}" if self.uses_scopes else "oidc.scope_permissions is false"
+        )
+        parts = [
+            f"its claim {self.roles_claim} has {_show_some(groups)}, and oidc.roles maps {mapped}",
+            f"its scopes are {_show_some(scopes)}, and {wanted}",
+        ]
+        if not groups:
+            parts.append(f"its claims are {_show_some([*claims])}")
+        if self.uses_scopes and "scp" in claims and not self.scopes_claim:
+            parts.append("to read the scopes in scp, set oidc.scopes_claim")
+        if not groups and ("_claim_names" in claims or "hasgroups" in claims):
+            parts.append("the provider has left out the groups, because there are too many (group overage)")
+        return "; ".join(parts)
 
     def _name_account(self, claims: Mapping[str, Any], subject: str) -> str:
         name = subject if self.username_claim == "sub" else next(_find_texts(claims, self.username_claim), None)
@@ -80,7 +102,7 @@ class ClaimRules:
     def _parse(self, text: str, claims: Mapping[str, Any]) -> Scope | str | None:
         """Return a scope, a tag, or None for a scope that is malformed or meant for another service."""
         kind, _, rest = text.removeprefix(self.scope_prefix).partition(":")
-        if not text.startswith(self.scope_prefix) or not rest:
+        if not (self.uses_scopes and text.startswith(self.scope_prefix) and rest):
             return None
         if kind == "tag":
             return rest
@@ -88,6 +110,11 @@ class ClaimRules:
             return None
         vhost, name, *key = (_translate(each, claims) for each in parts)
         return Scope(kind, vhost, name, key[0] if key else NO_KEY)
+
+
+def _show_some(values: Sequence[str]) -> str:
+    rest = len(values) - _SHOWN_VALUES_MAX
+    return f"[{', '.join(map(show, values[:_SHOWN_VALUES_MAX]))}{f' and {rest} more' if rest > 0 else ''}]"
 
 
 def account_named(name: str) -> str:
@@ -127,11 +154,11 @@ def _translate(pattern: str, claims: Mapping[str, Any]) -> str:
 
 def _check_cost(scopes: Sequence[Scope]) -> None:
     """Apply joins these scopes for any virtual host, and every result must be within the limits of expressions."""
-    longest = fill_in_vhost(scopes, "v" * limits.VHOST_NAME_BYTES_MAX)
+    longest = fill_in_vhost(scopes, vhost := "v" * limits.VHOST_NAME_BYTES_MAX)
     if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:
         raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters with their variables replaced")
-    names, keys = list_widest_expressions(longest)
     try:
+        names, keys = list_widest_expressions(scopes, vhost)
         for each in names:
             compile_pattern(each)
         for each in keys:

@@ -1,14 +1,17 @@
 """Reads the identity from a client certificate that the TLS handshake has verified."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from sybline.auth.claims import LoginRejectedError, check_name
+from sybline.auth.https import show
 from sybline.identities import CERTIFICATES
 from sybline.state_machine.commands import ClientIdentity, VerifiedLogin
+from sybline.tls.files import Pem
 from sybline.tls.signing import names_of
 
 _OPENSSL_NAMES: Final = {x509.NameOID.EMAIL_ADDRESS: "emailAddress", x509.NameOID.SERIAL_NUMBER: "serialNumber"}
@@ -25,7 +28,7 @@ class CertificateReader:
 
     name_from: str
     peer_identities: Sequence[str]
-    own_certificates: Callable[[], Iterable[bytes]]  # Returns the current ones of this member, as PEM.
+    own_files: Callable[[], Sequence[Pem]]  # Returns the current ones of this member.
 
     def read(self, pem: bytes) -> VerifiedLogin:
         """Return the login of a certificate, or raise LoginRejectedError."""
@@ -36,8 +39,17 @@ class CertificateReader:
             raise LoginRejectedError(f"the certificate cannot be parsed: {error}") from error
         if not names:
             raise LoginRejectedError(f"the certificate has no {self.name_from}")
+        if (
+            self.name_from == "common_name" and len({*names}) > 1
+        ):  # Any one of them may be a container's, such as Users.
+            advice = "set tls.client_login to distinguished_name"
+            raise LoginRejectedError(f"the certificate has several common names, {show(names)}; {advice}")
+        files = self.own_files()
+        signers = [ca for each in files if each.login for ca in x509.load_pem_x509_certificates(each.login)]
+        if signers and not any(_is_signed_by(certificate, each) for each in signers):
+            raise LoginRejectedError(f"no CA in tls.login_ca_file has signed the certificate of {show(names[0])}")
         # A member's certificate for clients need not have the URI of members.
-        own = (_list_names(x509.load_pem_x509_certificate(each), self.name_from) for each in self.own_certificates())
+        own = (_list_names(x509.load_pem_x509_certificate(each.certificate), self.name_from) for each in files)
         if any(uri in self.peer_identities or uri.startswith("sybline:") for uri in uris) or any(
             names[0] in each for each in own
         ):
@@ -46,6 +58,14 @@ class CertificateReader:
         return VerifiedLogin(
             ClientIdentity(CERTIFICATES, names[0]), int(certificate.not_valid_after_utc.timestamp() * 1000)
         )
+
+
+def _is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
 
 
 def _list_names(certificate: x509.Certificate, kind: str) -> list[str]:

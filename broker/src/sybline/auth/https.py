@@ -2,10 +2,11 @@
 
 import asyncio
 import json
+import re
 import ssl
 import threading
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from http.client import HTTPException
 from pathlib import Path
@@ -18,6 +19,9 @@ REQUEST_S: Final = 5.0
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _RESPONSE_BYTES_MAX: Final = limits.MIB
 _SHOWN_CHARACTERS_MAX: Final = 200
+_DESCRIPTION_CHARACTERS_MAX: Final = 600
+_SECRET_FIELDS: Final = ("code", "code_verifier", "refresh_token")
+_JWT_START: Final = re.compile(r"eyJ[\w.-]+")
 
 
 class ProviderError(Exception):
@@ -27,6 +31,15 @@ class ProviderError(Exception):
 def show(value: object) -> str:
     """Return a value that a client or a provider has sent, shortened and escaped for a log."""
     return ascii(value)[:_SHOWN_CHARACTERS_MAX]
+
+
+def describe_error(response: Mapping[str, Any], secrets: Iterable[str] = ()) -> str:
+    """Return a provider's error (RFC 6749, 5.2). Its description may quote the request, so secrets are removed."""
+    text = str(response.get("error_description") or "")
+    for each in filter(None, secrets):
+        text = text.replace(each, "[hidden]")
+    text = _JWT_START.sub("[hidden]", text)[:_DESCRIPTION_CHARACTERS_MAX]
+    return show(response.get("error")) + (f": {text!a}" if text else "")
 
 
 def parse_object(raw: bytes, source: object) -> dict[str, Any]:
@@ -43,10 +56,11 @@ def parse_object(raw: bytes, source: object) -> dict[str, Any]:
 class HttpsClient:
     """Every method raises ProviderError."""
 
-    def __init__(self, ca_file: Path | None, *, uses_proxy: bool = True) -> None:
+    def __init__(self, ca_file: Path | None, *, uses_proxy: bool = True, secrets: Sequence[str] = ()) -> None:
         """Without `ca_file`, the system's CAs are trusted. The file is read for each request, so it may change."""
         self._ca_file = ca_file
         self._uses_proxy = uses_proxy
+        self._secrets = secrets  # No error may repeat them.
 
     async def discover(self, issuer: str) -> dict[str, Any]:
         """Return the discovery document of an issuer."""
@@ -80,7 +94,9 @@ class HttpsClient:
     def _send(self, url: str, authorization: str, form: Mapping[str, str] | None) -> bytes:
         opener = urllib.request.OpenerDirector()  # It knows neither redirects nor other schemes.
         opener.add_handler(urllib.request.ProxyHandler(None if self._uses_proxy else {}))
-        opener.add_handler(urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self._ca_file)))
+        context = ssl.create_default_context(cafile=self._ca_file)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # An intermediate CA may be trusted alone.
+        opener.add_handler(urllib.request.HTTPSHandler(context=context))
         # There is no `Accept`, because Kubernetes rejects `application/json` for its keys.
         opener.addheaders = [("User-Agent", "Sybline"), *([("Authorization", authorization)] if authorization else [])]
         with opener.open(url, None if form is None else urlencode(form).encode(), REQUEST_S) as response:
@@ -89,7 +105,12 @@ class HttpsClient:
             raise ProviderError(f"the response exceeds {_RESPONSE_BYTES_MAX} bytes")
         if response.status != 200:
             status = f"HTTP status {response.status}"
-            raise ProviderError(
-                status if form is None else f"{status}, {show(parse_object(body, status).get('error'))}"
+            if form is None:
+                raise ProviderError(status)
+            secrets = (
+                *self._secrets,
+                authorization.partition(" ")[2],
+                *(form.get(each, "") for each in _SECRET_FIELDS),
             )
+            raise ProviderError(f"{status}, {describe_error(parse_object(body, status), secrets)}")
         return body

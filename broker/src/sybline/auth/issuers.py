@@ -33,8 +33,10 @@ class TrustedIssuer:
     """A trusted issuer."""
 
     keys: KeyCache
-    audience: str
+    audiences: Sequence[str]  # A token must have one of them.
     rules: ClaimRules | None = None  # With None, its subjects must be bound to users.
+    audience_claim: str = "aud"
+    subject_claims: Sequence[str] = ("sub", "client_id")
     outlives_token: bool = False  # An AMQP connection stays open after its token has expired.
 
 
@@ -75,6 +77,8 @@ class TokenVerifier:
         if header.get("alg") not in ALGORITHMS:
             raise LoginRejectedError(f"the algorithm {show(header.get('alg'))} is none of {', '.join(ALGORITHMS)}")
         issuer = self._select(claims)
+        if issuer.keys.issuers and claims.get("iss") not in issuer.keys.issuers:  # Kubernetes may have a new URL.
+            await issuer.keys.refresh_on_demand()
         try:
             _check_signature(token, header, issuer.keys)
         except LoginRejectedError:  # The issuer may have a new key.
@@ -89,7 +93,7 @@ class TokenVerifier:
         own = next((each for each in self.issuers if each.keys.name == named != KUBERNETES), None)
         if str(claims.get("sub")).startswith(SERVICE_ACCOUNT_PREFIX):
             for each in self.issuers:
-                if each.keys.name == KUBERNETES and (own is None or each.keys.issuer == named):
+                if each.keys.name == KUBERNETES and (own is None or named in each.keys.issuers):
                     return each
         if own is None:
             trusted = ", ".join(each.keys.name for each in self.issuers)
@@ -97,16 +101,18 @@ class TokenVerifier:
         return own
 
     def _read_claims(self, claims: Mapping[str, Any], issuer: TrustedIssuer) -> VerifiedToken:
-        if claims.get("iss") != issuer.keys.issuer:
+        if claims.get("iss") not in issuer.keys.issuers:
             raise LoginRejectedError(f"the issuer {show(claims.get('iss'))} is not {show(issuer.keys.issuer)}")
-        if (claim := "sub" if "sub" in claims else "client_id") not in claims:
-            raise LoginRejectedError("the token has neither sub nor client_id")
+        if (claim := next((each for each in issuer.subject_claims if each in claims), None)) is None:
+            expected = f"{'neither' if issuer.subject_claims[1:] else 'no'} {' nor '.join(issuer.subject_claims)}"
+            raise LoginRejectedError(f"the token has {expected}, but {show([*claims])}; see oidc.subject_claims")
         if not isinstance(subject := claims[claim], str):
             raise LoginRejectedError(f"{claim} must be a string, not {show(subject)}")
         check_name(subject, claim)
-        about, audience = f"the token of {show(subject)}", claims.get("aud")
-        if issuer.audience not in (audience if isinstance(audience, list) else [audience]):
-            raise LoginRejectedError(f"{about} has the audience {show(audience)}, not {show(issuer.audience)}")
+        about, audience = f"the token of {show(subject)}", claims.get(issuer.audience_claim)
+        if not any(each in issuer.audiences for each in (audience if isinstance(audience, list) else [audience])):
+            expected = f"{' or '.join(map(show, issuer.audiences))}, in the claim {issuer.audience_claim}"
+            raise LoginRejectedError(f"{about} has the audience {show(audience)}, not {expected}")
         expires_at_ms = _read_time_ms(claims.get("exp"), f"{about} has no valid exp")
         valid_from_ms = _read_time_ms(claims.get("nbf", 0), f"{about} has an invalid nbf")
         if valid_from_ms > self._clock.wall_ms() + _SKEW_MS:

@@ -19,6 +19,7 @@ log = structlog.get_logger(__name__)
 REFRESH_S: Final = 60.0  # A withdrawn key is accepted for this long.
 RETRY_S: Final = 5.0  # The pause after a failure, and between two refreshes that tokens cause.
 _LOGIN_WAIT_S: Final = 3.0
+_ISSUER_NAMES_MAX: Final = 3
 _RSA_BITS_MIN: Final = 2_048
 _RSA_ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512")
 _CURVE_ALGORITHMS: Final = {"secp256r1": "ES256", "secp384r1": "ES384", "secp521r1": "ES512"}
@@ -64,9 +65,9 @@ async def read_key_file(issuer: str, path: Path) -> tuple[str, Mapping[str, Any]
     return issuer, parse_object(await asyncio.to_thread(read_file, path), path)
 
 
-async def discover_keys(issuer: str, client: HttpsClient) -> tuple[str, Mapping[str, Any]]:
-    """Fetch the keys that the discovery document of an issuer names."""
-    return issuer, await client.request((await client.discover(issuer)).get("jwks_uri"))
+async def fetch_keys(issuer: str, url: str, client: HttpsClient) -> tuple[str, Mapping[str, Any]]:
+    """Fetch the keys at a URL, or else those that the discovery document of an issuer names."""
+    return issuer, await client.request(url or (await client.discover(issuer)).get("jwks_uri"))
 
 
 async def fetch_kubernetes_keys(
@@ -92,6 +93,7 @@ class KeyCache:
     def __init__(self, name: str, source: KeySource, clock: Clock, *, refresh_s: float = REFRESH_S) -> None:
         self.name = name  # The issuer as a `ClientIdentity` has it.
         self.issuer = ""  # The issuer as tokens have it. It is empty until the source has responded.
+        self.issuers: tuple[str, ...] = ()  # That and its former names, whose tokens Kubernetes still accepts.
         self.keys: tuple[SigningKey, ...] = ()  # The same object for as long as the keys are the same.
         self.problem = "the keys have not been fetched yet"  # It is empty after a success.
         self._source, self._clock, self._refresh_s = source, clock, refresh_s
@@ -123,6 +125,7 @@ class KeyCache:
             loaded = await self._source()
             if is_new := loaded != self._loaded:
                 self.issuer, self.keys, self._loaded = loaded[0], parse_keys(loaded[1]), loaded
+                self.issuers = tuple(dict.fromkeys((self.issuer, *self.issuers)))[:_ISSUER_NAMES_MAX]
             if not self.keys:
                 raise ProviderError("the key set has no usable public key")
         except (ProviderError, TlsFileError) as error:

@@ -18,7 +18,7 @@ from sybline.client import environment
 from sybline.client.access import Access, Certificates, choose_login, load_certificates
 from sybline.client.blocking import BlockingBroker
 from sybline.client.environment import read_token_path
-from sybline.client.errors import BrokerError, ClosedError, UnavailableError
+from sybline.client.errors import BrokerError, ClosedError, TokenExpiredError, UnavailableError
 from sybline.util.durations import to_seconds
 
 TIMEOUT_S: Final = 20.0  # The timeout of a call. It is long enough for a leader election.
@@ -41,7 +41,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
     implements = virtual.Transport.implements.extend(
         asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
     )
-    connection_errors = recoverable_connection_errors = (UnavailableError, ClosedError, OSError)
+    connection_errors = recoverable_connection_errors = (UnavailableError, TokenExpiredError, ClosedError, OSError)
     channel_errors = (BrokerError, ChannelError, InconsistencyError)
     recoverable_channel_errors = ()
 

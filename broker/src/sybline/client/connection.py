@@ -11,7 +11,15 @@ import grpc
 
 from sybline.client import channels
 from sybline.client.access import Access
-from sybline.client.errors import BrokerError, UnavailableError, from_rpc, is_outcome_unknown, is_retryable, read_reason
+from sybline.client.errors import (
+    BrokerError,
+    TokenExpiredError,
+    UnavailableError,
+    from_rpc,
+    is_outcome_unknown,
+    is_retryable,
+    read_reason,
+)
 from sybline.client.login import Login
 from sybline.client.login import Metadata as Metadata
 from sybline.client.loop_bound import LoopBound
@@ -336,6 +344,9 @@ class Connection(LoopBound):
         channel = self.members.get().channel
         try:
             await step()
+        except TokenExpiredError:
+            self.is_login_rejected = True
+            raise
         except grpc.aio.AioRpcError as error:
             if not is_retryable(error):
                 self.is_login_rejected = True

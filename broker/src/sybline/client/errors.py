@@ -88,6 +88,10 @@ class AuthenticationError(AccessError):
     """The user name or the password is wrong."""
 
 
+class TokenExpiredError(AuthenticationError):
+    """The token file has not been renewed in time. Running consumers and Celery workers wait for that."""
+
+
 class PermissionDeniedError(AccessError):
     """The user lacks the permission for the call."""
 

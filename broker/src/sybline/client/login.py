@@ -2,15 +2,17 @@
 
 import asyncio
 import base64
+import json
 from collections.abc import Callable
 from typing import Final
 
 import grpc
 
 from sybline.client.access import Access, read_token_file
-from sybline.client.errors import AuthenticationError, is_retryable, read_reason
+from sybline.client.errors import AuthenticationError, TokenExpiredError, is_retryable, read_reason
 from sybline.client.members import Member, Members
 from sybline.client.status import log
+from sybline.clock import SystemClock
 from sybline.identities import CERTIFICATE_LOGIN_KEY
 from sybline.v1 import mq_pb2
 
@@ -19,6 +21,7 @@ Metadata = tuple[tuple[str, str], ...]
 _IN_LOG: Final = ("syb-session-in-log", "true")
 TOKEN_POLL_S: Final = 1.0  # How often a token file is read.
 _RENEWAL_S: Final = 5.0  # The timeout of a renewal, and the pause after a rejected one.
+_CLOCK_SKEW_S: Final = 30  # A member's clock may be ahead by this much.
 _TOKEN_KEY: Final = "syb-token"  # noqa: S105 - a header, not a secret
 _SESSION_KEYS: Final = ("username", _TOKEN_KEY)  # In the response headers of a login.
 
@@ -31,7 +34,7 @@ class Login:
         self.metadata: Metadata | None = None  # None until the next login.
         self.last_session: Metadata = ()  # The response headers of the last login.
         self.lock = asyncio.Lock()  # Concurrent calls share one login.
-        self._read_jwt = self._accepted_jwt = ""
+        self._read_jwt = self._accepted_jwt = self._expired_jwt = ""
         self._following: asyncio.Task[None] | None = None
 
     async def log_in(self, members: Members, left_s: Callable[[], float]) -> None:
@@ -45,7 +48,12 @@ class Login:
             self.metadata = _bearer(access.token)
             return
         if access.token_file is not None:
-            await self._use_token_file(member, left_s())
+            try:
+                await self._use_token_file(member, left_s())
+            except grpc.aio.AioRpcError as error:
+                if read_reason(error) == "INVALID_LOGIN" and self._has_expired():
+                    raise self._report_expiry() from error
+                raise
             if self._following is None and not members.is_closed:
                 self._following = asyncio.create_task(self._follow_token_file(members))
             return
@@ -66,6 +74,22 @@ class Login:
             if not self._read_jwt:
                 raise AuthenticationError(str(error), "INVALID_LOGIN") from error
         return self._read_jwt
+
+    def _has_expired(self) -> bool:
+        """A member does not say why it rejects a token, so this reads the token's own claim."""
+        skew_s = _CLOCK_SKEW_S if self._read_jwt == self._accepted_jwt else 0
+        try:
+            claims = json.loads(base64.urlsafe_b64decode(self._read_jwt.split(".")[1] + "=="))
+            return bool(claims["exp"] <= SystemClock().wall_ms() / 1000 + skew_s)
+        except (ValueError, LookupError, TypeError):  # Then it was rejected for its form.
+            return False
+
+    def _report_expiry(self) -> TokenExpiredError:
+        text = f"the token in {self.access.token_file} was not accepted, because it has expired"
+        if self._accepted_jwt and self._expired_jwt != self._read_jwt:
+            self._expired_jwt = self._read_jwt
+            log.warning("%s; consumers wait for a new one", text)
+        return TokenExpiredError(text, "INVALID_LOGIN")
 
     async def _use_token_file(self, member: Member, timeout_s: float) -> None:
         token = self._read_token_file()

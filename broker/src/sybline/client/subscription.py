@@ -17,7 +17,7 @@ import grpc
 from sybline.client.connection import Connection, SessionChannel
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
-from sybline.client.errors import BrokerError, UnavailableError, from_rpc
+from sybline.client.errors import BrokerError, TokenExpiredError, UnavailableError, from_rpc
 from sybline.client.handlers import Backoff
 from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
@@ -260,7 +260,7 @@ class Subscription:
         """
         try:
             session = await self._connection.session(self.timeout)
-        except UnavailableError:
+        except (UnavailableError, TokenExpiredError):
             if not self._has_served:
                 raise
             return  # Once a consumer has connected, it outlasts any outage.

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from sybline.clock import Clock
 from sybline.config.settings import OidcSection, ServiceAccountsSection, Settings
-from sybline.config.values import split_role_mappings
+from sybline.config.values import split_claim_texts, split_role_mappings
 from sybline.identities import KUBERNETES
 from sybline.tls.files import TlsFileError, read_file
 
@@ -38,7 +38,7 @@ def _load_provider(oidc: OidcSection, clock: Clock) -> "TrustedIssuer":
     if oidc.ca_file is not None:
         parse_certificates(read_file(oidc.ca_file), oidc.ca_file)
     if (path := oidc.jwks_file) is None:
-        source = partial(signing_keys.discover_keys, oidc.issuer, https.HttpsClient(oidc.ca_file))
+        source = partial(signing_keys.fetch_keys, oidc.issuer, oidc.jwks_url, https.HttpsClient(oidc.ca_file))
         keys = signing_keys.KeyCache(oidc.issuer, source, clock)
     else:
         try:
@@ -49,8 +49,11 @@ def _load_provider(oidc: OidcSection, clock: Clock) -> "TrustedIssuer":
         keys = signing_keys.KeyCache(oidc.issuer, source, clock, refresh_s=signing_keys.RETRY_S)
     prefix = "" if oidc.scope_prefix == "none" else oidc.scope_prefix or f"{oidc.audience}."
     roles = [claims.RoleMapping(*each) for each in split_role_mappings(oidc.roles)]
-    rules = claims.ClaimRules(prefix, oidc.scopes_claim, oidc.username_claim, oidc.roles_claim, roles)
-    return issuers.TrustedIssuer(keys, oidc.audience, rules)
+    rules = claims.ClaimRules(
+        prefix, oidc.scopes_claim, oidc.username_claim, oidc.roles_claim, roles, oidc.scope_permissions
+    )
+    audiences, subject_claims = split_claim_texts(oidc.extra_audiences), split_claim_texts(oidc.subject_claims)
+    return issuers.TrustedIssuer(keys, (oidc.audience, *audiences), rules, oidc.audience_claim, subject_claims)
 
 
 def _load_kubernetes(section: ServiceAccountsSection, clock: Clock) -> "TrustedIssuer":
@@ -60,7 +63,7 @@ def _load_kubernetes(section: ServiceAccountsSection, clock: Clock) -> "TrustedI
     token_file, audience = section.directory / "token", section.audience
     source = partial(signing_keys.fetch_kubernetes_keys, section.api_url, client, token_file, audience)
     keys = signing_keys.KeyCache(KUBERNETES, source, clock)
-    return issuers.TrustedIssuer(keys, audience, outlives_token=section.outlive_token)
+    return issuers.TrustedIssuer(keys, (audience,), outlives_token=section.outlive_token)
 
 
 def build_certificate_reader(settings: Settings, tls: "MemberTls | None") -> "CertificateReader | None":
@@ -70,5 +73,5 @@ def build_certificate_reader(settings: Settings, tls: "MemberTls | None") -> "Ce
     from sybline.auth.client_certificates import CertificateReader
 
     return CertificateReader(
-        settings.tls.client_login, tls.peer_identities, lambda: [each.material.pem.certificate for each in tls.stores]
+        settings.tls.client_login, tls.peer_identities, lambda: [each.material.pem for each in tls.stores]
     )

@@ -274,11 +274,26 @@ class OidcSection(Section):
     audience: values.ClaimText = Field(
         default="", description="Value that the claim `aud` must contain. Required with `oidc.issuer`."
     )
+    extra_audiences: values.ClaimTexts = Field(
+        default="", description="Further values that count like `oidc.audience`, such as the console's client ID."
+    )
+    audience_claim: values.ClaimText = Field(
+        default="aud", description="Claim that must contain an audience, such as `client_id` for Cognito."
+    )
+    subject_claims: values.ClaimTexts = Field(
+        default="sub,client_id", description="Claims that identify a client. The first one that a token has counts."
+    )
+    jwks_url: values.ClaimText = Field(
+        default="", description="HTTPS address of the provider's public keys, in place of discovery."
+    )
     jwks_file: values.OptionalFile = Field(
         default=None, description="File with the provider's public keys, in place of discovery. It is reloaded."
     )
     ca_file: values.OptionalFile = Field(
         default=None, description="CA bundle that verifies the provider. Defaults to the system CAs."
+    )
+    scope_permissions: values.Flag = Field(
+        default=True, description="Whether scopes give permissions and tags. Otherwise only groups and bound users do."
     )
     scope_prefix: values.ClaimText = Field(
         default="",
@@ -339,6 +354,10 @@ class TlsSection(Section):
     )
     client_ca_file: values.OptionalFile = Field(
         default=None, description="CA bundle that verifies client certificates. Defaults to `tls.ca_file`."
+    )
+    login_ca_file: values.OptionalFile = Field(
+        default=None,
+        description="Further CAs for clients. If set, only a certificate that one of them has signed can log in.",
     )
     peer_ca_file: values.OptionalFile = Field(
         default=None, description="CA bundle that verifies other members. Defaults to `tls.ca_file`."

@@ -18,6 +18,7 @@ def client_files(tls: TlsSection) -> TlsFiles:
         key=tls.key_file or tls.directory / KEY_NAME,
         ca=ca,
         trusted=tls.client_ca_file or ca,
+        login=tls.login_ca_file,
     )
 
 

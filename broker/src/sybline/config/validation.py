@@ -170,23 +170,38 @@ def _check_logins(settings: Settings, name_of: Names) -> Iterator[Problem]:
         why = "without it, the tokens for any other service would be valid here"
         yield Problem(missing("oidc.audience", why), frozenset({issuer, "oidc.audience"}))
     if oidc.issuer in (KUBERNETES, CERTIFICATES) or (
-        oidc.issuer and not (oidc.jwks_file or _is_https_url(oidc.issuer))
+        oidc.issuer and not (oidc.jwks_file or oidc.jwks_url or _is_https_url(oidc.issuer))
     ):
         yield Problem(
             f"{name_of(issuer)}: {show(oidc.issuer)} is not allowed; "
-            "allowed: an https URL, or any URL with oidc.jwks_file",
-            frozenset({issuer, "oidc.jwks_file"}),
+            "allowed: an https URL, or any URL with oidc.jwks_file or oidc.jwks_url",
+            frozenset({issuer, "oidc.jwks_file", "oidc.jwks_url"}),
         )
+    if oidc.jwks_url and (oidc.jwks_file or not _is_https_url(oidc.jwks_url)):
+        yield Problem(
+            f"{name_of('oidc.jwks_url')}: {show(oidc.jwks_url)} is not allowed; "
+            "allowed: an https URL, unless the keys come from a file",
+            frozenset({"oidc.jwks_url", "oidc.jwks_file"}),
+        )
+    for key in ("oidc.audience_claim", "oidc.subject_claims"):
+        if not value_of(settings, key):
+            yield Problem(missing(key, "every token needs an audience and a subject"), frozenset({key}))
+    for key in () if oidc.scope_permissions else ("oidc.scope_prefix", "oidc.scopes_claim"):
+        if value_of(settings, key):
+            text = f"{name_of(key)}: has no effect while {name_of('oidc.scope_permissions')} is false"
+            yield Problem(text, frozenset({key, "oidc.scope_permissions"}))
     if "kubernetes.default" in settings.service_accounts.audience:
         yield Problem(
             f"{name_of(audience)}: that of the API server is not allowed; allowed: a dedicated one, such as sybline",
             frozenset({audience}),
         )
-    if settings.tls.client_login != "none" and (not settings.tls.enabled or settings.tls.client_auth == "none"):
-        yield Problem(
-            f"{name_of(login)}: needs tls.enabled, and tls.client_auth optional or required",
-            frozenset({login, "tls.enabled", "tls.client_auth"}),
-        )
+    tls = settings.tls
+    for key, is_set in ((login, tls.client_login != "none"), ("tls.login_ca_file", tls.login_ca_file is not None)):
+        if is_set and (not tls.enabled or tls.client_auth == "none"):
+            yield Problem(
+                f"{name_of(key)}: needs tls.enabled, and tls.client_auth optional or required",
+                frozenset({key, "tls.enabled", "tls.client_auth"}),
+            )
 
 
 def _is_https_url(text: str) -> bool:

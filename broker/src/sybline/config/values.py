@@ -159,6 +159,11 @@ def _check_redis_addresses(text: str) -> str:
     return text
 
 
+def split_claim_texts(text: str) -> tuple[str, ...]:
+    """Return the values of a valid `ClaimTexts`."""
+    return tuple(text.replace(",", " ").split())
+
+
 def split_role_mappings(text: str) -> list[tuple[str, str, str]]:
     """Return the value, the role and the virtual host of each `VALUE=ROLE[@VHOST]`. Parts may be percent-encoded.
 
@@ -382,6 +387,11 @@ ClaimText: TypeAlias = Annotated[
     str,
     StringConstraints(max_length=limits.SUBJECT_BYTES_MAX, pattern=r"^[!-~]*$"),
     Allowed(f"up to {limits.SUBJECT_BYTES_MAX} printable ASCII characters without spaces"),
+]
+ClaimTexts: TypeAlias = Annotated[
+    str,
+    StringConstraints(pattern=r"^([!-+\--~]+( *, *[!-+\--~]+)*)?$"),
+    Allowed("values of printable ASCII without spaces, separated by commas"),
 ]
 HttpsUrl: TypeAlias = Annotated[str, StringConstraints(pattern=r"^https://[!-~]+$"), Allowed("an https URL")]
 RoleMappings: TypeAlias = Annotated[

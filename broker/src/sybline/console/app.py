@@ -46,6 +46,7 @@ from sybline.rest.json_messages import message_to_json, read_message
 from sybline.rest.operations import Operation, build_routes
 from sybline.service.errors import CallError, Word
 from sybline.service.validation import invalid
+from sybline.util.rate_limited_warnings import RateLimitedWarnings
 from sybline.v1 import accounts_pb2, mq_pb2
 from sybline.v1 import queues_pb2 as pb
 
@@ -134,7 +135,7 @@ class Console:
             exception_handlers={
                 grpc.aio.AioRpcError: _rpc_error,
                 CallError: _malformed,
-                ProviderError: report_provider_error,
+                ProviderError: partial(report_provider_error, RateLimitedWarnings()),
                 HTTPException: _no_route,
             },
             routes=[

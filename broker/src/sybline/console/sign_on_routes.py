@@ -16,6 +16,7 @@ from sybline.console.browser import BASE_HEADER, SessionCookie, read_small_body
 from sybline.console.gateway import Gateway
 from sybline.console.single_sign_on import SingleSignOn, Tokens
 from sybline.service.validation import invalid
+from sybline.util.rate_limited_warnings import RateLimitedWarnings
 
 REFRESH_SUFFIX: Final = "-refresh"  # Of the name of a cookie.
 _VERIFIER_SUFFIX: Final = "-verifier"
@@ -67,6 +68,7 @@ def _read_base(request: Request) -> str:
     return base
 
 
-async def report_provider_error(_: Request, error: Exception) -> Response:
-    """Return the response for a ProviderError."""
+async def report_provider_error(warnings: RateLimitedWarnings, request: Request, error: Exception) -> Response:
+    """Log a ProviderError, and return the response for it."""
+    warnings.warn("sign_on_failed", address=request.client.host if request.client else "", reason=str(error))
     return JSONResponse({"message": f"Single sign-on failed: {error}", "reason": "SINGLE_SIGN_ON"}, status_code=400)

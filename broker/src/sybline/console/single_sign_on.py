@@ -8,16 +8,18 @@ import base64
 import hashlib
 import hmac
 import math
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote_plus, urlencode
 
-from sybline.auth.https import HttpsClient, ProviderError, show
+from sybline.auth.https import HttpsClient, ProviderError, describe_error
 from sybline.clock import Clock
 from sybline.identities import is_jwt
 
+_GRANTING: Final = re.compile(r"tag:.|(configure|write|read):.+/")
 _DISCOVERY_S: Final = 300.0
 _REQUESTS_MAX: Final = 16  # Anyone can cause a request to the provider.
 
@@ -32,6 +34,16 @@ class SignOnOptions:
     scopes: tuple[str, ...] = ()
     token: str = "access"  # noqa: S105 - or "id"
     ca_file: Path | None = None
+    parameters: tuple[tuple[str, str], ...] = ()  # Of the authorization request.
+
+    @property
+    def scope(self) -> str:
+        return " ".join(dict.fromkeys(("openid", *self.scopes)))
+
+    @property
+    def granting_scopes(self) -> list[str]:
+        """Return the scopes that have the form of a permission. Only the members know their prefix."""
+        return [each for each in self.scope.split() if _GRANTING.search(each)]
 
 
 class Tokens(NamedTuple):
@@ -48,7 +60,7 @@ class SingleSignOn:
 
     def __init__(self, options: SignOnOptions, clock: Clock) -> None:
         self._options, self._clock = options, clock
-        self._client = HttpsClient(options.ca_file)
+        self._client = HttpsClient(options.ca_file, secrets=(options.client_secret,))
         self._discovered: Mapping[str, Any] = {}
         self._discovered_s = -math.inf
         self._slots = asyncio.Semaphore(_REQUESTS_MAX)
@@ -59,13 +71,13 @@ class SingleSignOn:
             "response_type": "code",
             "client_id": self._options.client_id,
             "redirect_uri": redirect_uri,
-            "scope": " ".join(dict.fromkeys(("openid", *self._options.scopes))),
+            "scope": self._options.scope,
             "state": _digest(f"state {verifier}"),
             "code_challenge": _digest(verifier),
             "code_challenge_method": "S256",
         }
         endpoint = await self._find_endpoint("authorization_endpoint")
-        return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query)}"
+        return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode([*query.items(), *self._options.parameters])}"
 
     async def redeem(self, redirect_uri: str, verifier: str, returned: Mapping[str, str]) -> Tokens:
         """Return the tokens for the query with which the provider has sent the browser back."""
@@ -74,14 +86,21 @@ class SingleSignOn:
         ):
             raise ProviderError("this browser has not begun the login, or did so too long ago; try again")
         if "code" not in returned:
-            raise ProviderError(f"the provider says {show(returned.get('error_description') or returned.get('error'))}")
+            raise ProviderError(f"the provider says {describe_error(returned)}")
         return await self._request_tokens(
             grant_type="authorization_code", code=returned["code"], redirect_uri=redirect_uri, code_verifier=verifier
         )
 
     async def refresh(self, refresh_token: str) -> Tokens:
         """Return newer tokens."""
-        return await self._request_tokens(grant_type="refresh_token", refresh_token=refresh_token)
+        form = {"grant_type": "refresh_token", "refresh_token": refresh_token}
+        if self._options.scopes:  # Entra ID needs them again.
+            try:
+                return await self._request_tokens(**form, scope=self._options.scope)
+            except ProviderError as error:
+                if "'invalid_scope'" not in str(error):  # A provider that has granted fewer says so (RFC 6749, 6).
+                    raise
+        return await self._request_tokens(**form)
 
     async def _request_tokens(self, **form: str) -> Tokens:
         options, authorization = self._options, ""

@@ -15,7 +15,15 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import CallError, call_error
-from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, TokenPermissions, VerifiedLogin
+from sybline.state_machine.commands import (
+    Caller,
+    CloseSession,
+    ConnectionInfo,
+    OpenIdentitySession,
+    TokenPermissions,
+    VerifiedLogin,
+)
+from sybline.state_machine.read_accounts import NO_PERMISSION
 from sybline.state_machine.replies import Reason, Rejected, SessionOpened
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
 
@@ -32,6 +40,7 @@ class Proof(NamedTuple):
 
     login: VerifiedLogin
     outlives_token: bool = False  # See `TrustedIssuer`.
+    comparison: str = ""  # See `ClaimedPermissions`.
 
 
 class IdentityLogins:
@@ -71,7 +80,13 @@ class IdentityLogins:
         if token.claimed is not None and token.claimed.roles:
             for each in self.list_missing(token.claimed):  # `config check` cannot know which roles will exist.
                 self._mapping_warnings.warn("role_mapping_ignored", address=call.source(), reason=f"oidc.roles: {each}")
-        return await self._admit(call, Proof(self.describe(token), token.issuer.outlives_token))
+        return await self._admit(call, Proof(self.describe(token), token.issuer.outlives_token, self.compare(token)))
+
+    def compare(self, token: "VerifiedToken") -> str:
+        """Return what a token has and what was expected, if its claims count. This raises nothing."""
+        if (claimed := token.claimed) is None or self._machine().is_bound(token.identity):
+            return ""
+        return "; ".join((claimed.comparison, *(self.list_missing(claimed) if claimed.roles else ())))
 
     def list_missing(self, claimed: ClaimedPermissions) -> Iterator[str]:
         """Yield the groups of a token whose role or virtual host does not exist. This raises nothing."""
@@ -127,10 +142,21 @@ class IdentityLogins:
 
     async def open_session(self, call: Call, proof: Proof, token_hash: bytes, resume_token_hash: bytes) -> Caller:
         """Open a session with a token, or renew the one that has the older token (J-4)."""
-        await self._admit(call, proof, needs_permissions=True)  # For a connection, its virtual host decides that.
+        try:
+            await self._admit(call, proof, needs_permissions=True)  # For a connection, its virtual host decides that.
+        except CallError:
+            await self._end_outdated(call, proof, resume_token_hash)
+            raise
         token_ms, left_ms = self._api_context.settings.token_ms(), self._left_ms(proof)
         command = OpenIdentitySession(proof.login, left_ms, token_hash, new_consumer(), token_ms, resume_token_hash)
         return await self._propose(call, proof, command)
+
+    async def _end_outdated(self, call: Call, proof: Proof, token_hash: bytes) -> None:
+        """End the session that a token without permissions was to renew, which would otherwise keep its old ones."""
+        caller = self._machine().caller_of(token_hash, None)
+        login = None if caller is None else self._machine().login_of(caller.consumer)
+        if caller is not None and login is not None and login.identity == proof.login.identity:
+            await self._log.propose(CloseSession(caller), deadline_s=call.remaining_s())
 
     def build_connect(self, proof: Proof, info: ConnectionInfo, vhost: int, consumer: bytes) -> OpenIdentitySession:
         """Return the command that opens the session of a connection, whose id acts as its token."""
@@ -166,7 +192,20 @@ class IdentityLogins:
         if rejected.reason not in (Reason.INVALID_LOGIN, Reason.VHOST_NOT_FOUND):
             return rejection_error(rejected)
         identity, why = proof.login.identity, rejected.subject or "it has no scope or role in the virtual host"
+        if proof.comparison and (rejected == NO_PERMISSION or not rejected.subject):
+            why += f": {proof.comparison}"
         return self._reject(call, LoginRejectedError(f"{identity.subject!a} of {identity.issuer}: {why}"))
+
+    def report_password(self, call: Call, username: str, secret: str) -> None:
+        """Log a rejected password that may have been meant as a token. This raises nothing."""
+        scheme, _, rest = secret.strip().partition(" ")
+        if scheme.lower() == "bearer" and self.is_token(rest):
+            why = 'the password is a JWT with "Bearer " in front; send the token alone'
+        elif self._api_context.tokens is not None and self._machine().credential(username) is None:
+            why = "there is no such user, and the password is no JWT; an opaque token cannot be verified"
+        else:
+            return
+        self._warnings.warn("login_rejected", address=call.source(), reason=why)
 
     def _reject(self, call: Call, error: LoginRejectedError) -> CallError:
         self._warnings.warn("login_rejected", address=call.source(), reason=str(error))

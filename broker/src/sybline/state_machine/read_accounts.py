@@ -11,7 +11,7 @@ from sybline.state_machine.accounts.listing import ListedRole, ListedSession
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.accounts.users import User
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, Owner, PasswordHash, VerifiedLogin
+from sybline.state_machine.commands import Caller, ClientIdentity, Owner, PasswordHash, VerifiedLogin
 from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import Connect, Privilege
@@ -90,6 +90,10 @@ class AccountReads:
         """Return the caller of a session, in the virtual host of its connection, or None if it has ended."""
         session = self._state.sessions.get(consumer)
         return None if session is None else Caller(session.user, consumer).in_vhost(session.vhost)
+
+    def is_bound(self, identity: ClientIdentity) -> bool:
+        """Return whether an identity logs in as a stored user."""
+        return self._state.accounts.bound_user(identity) is not None
 
     def check_login(self, login: VerifiedLogin, *, needs_permissions: bool = False) -> Rejected | None:
         """Return a rejection unless an identity could log in now."""

@@ -57,6 +57,7 @@ class TlsFiles:
     key: Path
     ca: Path  # The CAs that issued the certificate.
     trusted: Path  # The CAs that verify the other side.
+    login: Path | None = None  # Further ones, which alone may sign the certificates that log in.
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,7 @@ class Pem:
     key: bytes = field(repr=False)
     ca: bytes
     trusted: bytes
+    login: bytes = b""
 
 
 def read_files(files: TlsFiles) -> Pem:
@@ -76,11 +78,12 @@ def read_files(files: TlsFiles) -> Pem:
         TlsFileError: files cannot be read, or are too large; the text names them all.
     """
     contents, refusals = {}, Refusals()
-    for path in dict.fromkeys((files.certificate, files.key, files.ca, files.trusted)):
+    for path in dict.fromkeys((files.certificate, files.key, files.ca, files.trusted, files.login or files.ca)):
         with refusals:
             contents[path] = read_file(path)
     refusals.check()
-    return Pem(contents[files.certificate], contents[files.key], contents[files.ca], contents[files.trusted])
+    login = b"" if files.login is None else contents[files.login]
+    return Pem(contents[files.certificate], contents[files.key], contents[files.ca], contents[files.trusted], login)
 
 
 def read_file(path: Path) -> bytes:

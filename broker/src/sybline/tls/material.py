@@ -66,7 +66,10 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
         own = parse_certificates(pem.ca, files.ca)
     with refusals:
         trusted = parse_certificates(pem.trusted, files.trusted)
+    with refusals:
+        login = () if files.login is None else parse_certificates(pem.login, files.login)
     refusals.check()
+    accepted = (*trusted, *login)
     leaf = chain[0]
     info = describe(leaf, files.certificate)
     with refusals:
@@ -79,9 +82,9 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
     with refusals:
         _check_identity(info, files, usage)
     refusals.check()
-    parsed = Pem(encode_certificates(chain), key, encode_certificates(own), encode_certificates(trusted))
+    parsed = Pem(encode_certificates(chain), key, *map(encode_certificates, (own, accepted, login)))
     try:
-        listening = _listen(parsed, trusted, usage)
+        listening = _listen(parsed, accepted, usage)
         dialling = _dial(parsed, trusted, usage)
     except (ssl.SSLError, OSError) as error:
         raise TlsFileError(f"{files.certificate}: cannot be loaded: {_reason(error)}") from error
@@ -89,7 +92,7 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
         _test_handshake(parsed, own, usage)
     except (ssl.SSLError, OSError) as error:
         raise TlsFileError(f"{files.certificate}: not accepted with the CA of {files.ca}: {_reason(error)}") from error
-    return Material(parsed, listening, dialling, info, tuple(describe(each, files.trusted) for each in trusted))
+    return Material(parsed, listening, dialling, info, tuple(describe(each, files.trusted) for each in accepted))
 
 
 def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> None:

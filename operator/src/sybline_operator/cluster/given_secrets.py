@@ -66,7 +66,7 @@ def _why_unusable(setting: str, found: Mapping[str, bytes]) -> str:
             read_secret_text(found[setting])
         elif setting == "jwks_file":
             msgspec.json.decode(found[setting], type=_KeySet)
-        elif setting == "ca_file":
+        elif setting in ("ca_file", "login_ca_file"):
             parse_certificates(found[setting], Path(setting))
         elif setting == "key_file" and "cert_file" in found:
             load_pair(context, found["cert_file"], found["key_file"] + b"\n")

@@ -71,6 +71,7 @@ def _container(wanted: Wanted) -> Json:
             *_sign_on_arguments(wanted),
             *(["--https"] if spec.console.ingress.https or spec.console.ingress.tls_secret_name else []),
         ],
+        **_proxy_environment(wanted),
         "ports": [{"name": "http", "containerPort": PORT, "protocol": "TCP"}],
         "resources": spec.console.resources or wanted.default_resources(_DEFAULT_REQUESTS),
         "startupProbe": _STARTUP_PROBE,
@@ -83,12 +84,20 @@ def _container(wanted: Wanted) -> Json:
     }
 
 
+def _proxy_environment(wanted: Wanted) -> Json:
+    if (client := wanted.spec.console.oidc) is None or not client.proxy_url:
+        return {}
+    variables = {"https_proxy": client.proxy_url, "no_proxy": wanted.names.client_host}
+    return {"env": [{"name": name, "value": value} for name, value in variables.items()]}
+
+
 def _sign_on_arguments(wanted: Wanted) -> Iterator[str]:
     provider, client = wanted.spec.oidc, wanted.spec.console.oidc
     if provider is not None and client is not None:
-        yield from (f"--oidc-issuer={provider.issuer}", f"--oidc-client-id={client.client_id}")
+        yield from (f"--oidc-issuer={client.issuer or provider.issuer}", f"--oidc-client-id={client.client_id}")
         yield f"--oidc-token={client.token.lower()}"
         yield from (f"--oidc-scope={each}" for each in client.scopes)
+        yield from (f"--oidc-parameter={name}={value}" for name, value in sorted(client.parameters.items()))
         yield from (f"--{name}={_MOUNTED}/{name}/value" for name in _sign_on_files(wanted))
 
 

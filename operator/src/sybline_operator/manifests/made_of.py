@@ -56,6 +56,8 @@ def made_of(wanted: Wanted, settings: Json) -> MadeOf:
         extras["sessions"] = spec.sessions.model_dump(exclude_defaults=True)
     if spec.logins:
         extras["logins"] = [spec.logins, spec.oidc and spec.oidc.model_dump(exclude_defaults=True)]
+    if spec.tls.client_ca_secret_ref is not None:
+        extras["clientCA"] = spec.tls.client_ca_secret_ref.model_dump()
     definitions = "" if spec.definitions is None else digest([spec.definitions.model_dump(), wanted.definitions])
     written = {
         "image": spec.image,

@@ -37,7 +37,7 @@ from sybline_operator.names import (
     TEMPLATE_ANNOTATION,
     Names,
 )
-from sybline_operator.resource.logins import LOGIN_DIRECTORY, LOGIN_VOLUME, oidc_values
+from sybline_operator.resource.logins import LOGIN_DIRECTORY, LOGIN_VOLUME
 from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.pod_rules import BROKER
 from sybline_operator.resource.sessions import REDIS_DIRECTORY, REDIS_VOLUME, SecretValue, redis_values
@@ -347,7 +347,7 @@ def _given_volumes(wanted: Wanted) -> Iterator[tuple[str, Json]]:
     spec = wanted.spec
     if spec.tls.enabled:
         yield TLS_DIRECTORY, {"name": "tls", "secret": {"secretName": wanted.names.tls_secret, "defaultMode": 0o440}}
-    login = list(map(_secret_source, oidc_values(spec.oidc)))
+    login = list(map(_secret_source, spec.login_values))
     if spec.service_accounts.enabled:  # Every ServiceAccount may read the public keys, so members need no RBAC.
         login += [
             {"serviceAccountToken": {"path": "token", "expirationSeconds": 3600}},

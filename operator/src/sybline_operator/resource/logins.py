@@ -11,6 +11,7 @@ from sybline_operator.resource.sessions import CaRef, SecretValue
 LOGIN_VOLUME: Final = "login"
 LOGIN_DIRECTORY: Final = f"/etc/sybline/{LOGIN_VOLUME}"
 ClaimText = Annotated[str, Schema(max_length=512, pattern="^[!-~]+$")]
+ListedText = Annotated[str, Schema(max_length=512, pattern="^[^, ]+$")]
 
 
 class JwksRef(SecretKeyRef):
@@ -43,8 +44,17 @@ class Oidc(Part):
 
     issuer: ClaimText = field("URL of the provider, exactly as in the claim iss.")
     audience: ClaimText = field("Value that the claim aud must contain.")
+    extra_audiences: list[ListedText] = field("Further values that count like audience.", [], max_items=64)
+    audience_claim: ClaimText = field("Claim that must contain an audience. Defaults to aud.", "")
+    subject_claims: list[ListedText] = field(
+        "Claims that identify a client; the first that a token has counts. Defaults to sub and client_id.",
+        [],
+        max_items=8,
+    )
+    jwks_url: ClaimText = field("HTTPS address of the provider's public keys, in place of discovery.", "")
     jwks_secret_ref: JwksRef | None = field("Secret with the provider's public keys, in place of discovery.", None)
     ca_secret_ref: CaRef | None = field("Secret with the CAs of the provider. Defaults to those of the image.", None)
+    scope_permissions: bool = field("Whether scopes give permissions. Otherwise only groups and bound users do.", True)
     scope_prefix: ClaimText = field("Prefix of the scopes, or none. Defaults to the audience and a dot.", "")
     scopes_claim: ClaimText = field("A claim with further scopes, besides scope.", "")
     username_claim: ClaimText = field("Claim that names a client in listings. Defaults to sub.", "")
@@ -71,6 +81,16 @@ class ConsoleOidc(Part):
     client_secret_ref: ClientSecretRef | None = field("Secret with the client secret. A public client has none.", None)
     scopes: list[ClaimText] = field("Scopes to request besides openid.", [], max_items=64)
     token: Literal["Access", "ID"] = field("Which token the console logs in with.", "Access")
+    issuer: ClaimText = field("URL of the provider, as in its discovery document. Defaults to spec.oidc.issuer.", "")
+    parameters: dict[str, Annotated[str, Schema(max_length=512)]] = field(
+        "Further parameters of the authorization request, such as audience.", {}, max_properties=16
+    )
+    proxy_url: str = field(
+        "HTTP proxy through which the console reaches the provider, such as http://proxy:3128.",
+        "",
+        pattern="^http://[!-~]+$",
+        max_length=512,
+    )
 
 
 def oidc_values(oidc: Oidc | None) -> Iterator[SecretValue]:
@@ -85,7 +105,12 @@ def login_settings(oidc: Oidc | None, accounts: ServiceAccounts) -> dict[str, st
     """Return the broker's settings, by "section.key"."""
     settings = {f"oidc.{value.setting}": f"{LOGIN_DIRECTORY}/{value.file}" for value in oidc_values(oidc)}
     if oidc is not None:
-        texts = {**dict(oidc), "roles": ",".join(each.text for each in oidc.roles)}
+        texts = dict(oidc) | {
+            "roles": ",".join(each.text for each in oidc.roles),
+            "extra_audiences": ",".join(oidc.extra_audiences),
+            "subject_claims": ",".join(oidc.subject_claims),
+            "scope_permissions": "" if oidc.scope_permissions else "false",  # Earlier releases reject the setting.
+        }
         settings |= {f"oidc.{key}": text for key, text in texts.items() if isinstance(text, str) and text}
     if accounts.enabled:
         settings["service_accounts.audience"] = accounts.audience

@@ -12,11 +12,12 @@ from pydantic import ValidationError
 from pydantic.alias_generators import to_camel
 
 from sybline.config import ConfigError, check_tree
+from sybline.identities import RESERVED_PARAMETERS
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_more
 from sybline_operator.names import Names
 from sybline_operator.resource import pod_rules
-from sybline_operator.resource.logins import LOGIN_VOLUME, oidc_values
+from sybline_operator.resource.logins import LOGIN_VOLUME
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.services import Service
 from sybline_operator.resource.sessions import REDIS_VOLUME, redis_values, with_sessions
@@ -103,16 +104,26 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
 
 
 def _check_logins(spec: ClusterSpec) -> Iterator[str]:
+    tls, client = spec.tls, spec.console.oidc
     is_https = spec.oidc is not None and spec.oidc.issuer.startswith("https://")
-    if spec.oidc is not None and not is_https and spec.oidc.jwks_secret_ref is None:
-        yield "spec.oidc.issuer must be an https URL, unless spec.oidc.jwksSecretRef has the keys"
+    if spec.oidc is not None and not is_https and not (spec.oidc.jwks_secret_ref or spec.oidc.jwks_url):
+        yield "spec.oidc.issuer must be an https URL, unless spec.oidc.jwksSecretRef or jwksUrl has the keys"
+    elif tls.client_ca and not (tls.enabled and (tls.client_login or tls.client_auth == "Required")):
+        yield "spec.tls.clientCASecretRef needs TLS, and either spec.tls.clientLogin or clientAuth: Required"
     elif spec.logins:
         try:
             check_tree({"development": True, "tls.enabled": spec.tls.enabled, **spec.logins}, under="spec")
         except ConfigError as error:
             yield from (re.sub(r"spec\.[\w.]+", lambda key: _to_field(key[0]), each) for each in error.problems)
-    if spec.console.oidc is not None and not is_https:
-        yield "spec.console.oidc needs an https URL in spec.oidc.issuer"
+    if client is None:
+        return
+    if spec.oidc is None or not (client.issuer or spec.oidc.issuer).startswith("https://"):
+        yield "spec.console.oidc needs spec.oidc, and an https URL in its own issuer or else in spec.oidc.issuer"
+    for name, value in client.parameters.items():
+        if name in RESERVED_PARAMETERS:
+            yield f"spec.console.oidc.parameters: the console chooses {name} itself"
+        elif not (re.fullmatch(r"[\w.-]+", name) and value.strip()):
+            yield f"spec.console.oidc.parameters: {name!a} must be a plain name, and have a value"
 
 
 def _to_field(setting: str) -> str:
@@ -146,7 +157,7 @@ def check_references(spec: ClusterSpec, names: Names) -> None:
     named = [("spec.tls.secretName", spec.tls.secret_name)]
     if spec.definitions is not None:
         named.append(("spec.definitions.secretName", spec.definitions.secret_name))
-    named += [(value.field, value.secret) for value in (*redis_values(spec.sessions), *oidc_values(spec.oidc))]
+    named += [(value.field, value.secret) for value in (*redis_values(spec.sessions), *spec.login_values)]
     if spec.console.oidc is not None and spec.console.oidc.client_secret_ref is not None:
         named.append(("spec.console.oidc.clientSecretRef", spec.console.oidc.client_secret_ref.name))
     problems += [

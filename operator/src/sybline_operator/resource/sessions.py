@@ -122,7 +122,7 @@ class SecretValue:
     field: str  # The spec field that names it.
     secret: str
     key: str
-    setting: str = ""  # The key in the section `redis` or `oidc` that gets the file's path.
+    setting: str = ""  # The key in the section `redis`, `oidc` or `tls` that gets the file's path.
     is_pem: bool = False
 
     @property

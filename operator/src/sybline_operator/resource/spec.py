@@ -11,12 +11,19 @@ from sybline.addresses import default_amqp_port, default_management_port
 from sybline_operator.json_object import Json
 from sybline_operator.names import AMQP_PORT_NAME, MANAGEMENT_PORT_NAME
 from sybline_operator.resource.backup import Backup, Bootstrap, JobTemplate
-from sybline_operator.resource.logins import ConsoleOidc, Oidc, ServiceAccounts, login_settings, oidc_values
+from sybline_operator.resource.logins import (
+    LOGIN_DIRECTORY,
+    ConsoleOidc,
+    Oidc,
+    ServiceAccounts,
+    login_settings,
+    oidc_values,
+)
 from sybline_operator.resource.metadata import CommonMetadata, Entries, PodMetadata, UserEntries
 from sybline_operator.resource.part import DnsLabel, Duration, Name, ObjectName, Part, Positive, SecretKeyRef, TimeZone
 from sybline_operator.resource.schema import Rule, Schema, field
 from sybline_operator.resource.services import ExternalService, Service
-from sybline_operator.resource.sessions import SecretValue, Sessions, redis_values
+from sybline_operator.resource.sessions import CaRef, SecretValue, Sessions, redis_values
 from sybline_operator.resource.shapes import Container, Peer, PullSecret, Resources, Variable, Volume
 
 DEFINITIONS_VOLUME: Final = "definitions"
@@ -208,12 +215,17 @@ class Tls(Part):
         "",
     )
     client_auth: Literal["Required", "None"] = field(
-        "With Required, every client needs a certificate of the same CA.", "None"
+        "With Required, every client needs a certificate of the same CA, or of clientCASecretRef.", "None"
     )
     client_login: Literal["CommonName", "DistinguishedName", "DNS", "Email", "URI"] | None = field(
         "The name in a client certificate that logs in as a user. Whoever gets a certificate of the CA can then "
         "choose a user. By default, a certificate is no login.",
         None,
+    )
+    client_ca_secret_ref: CaRef | None = field(
+        "Secret with the CAs that sign the certificates of clients. Only those can then log in by clientLogin.",
+        None,
+        alias="clientCASecretRef",
     )
     extra_names: list[HostOrAddress] = field(
         "Additional host names or addresses, without ports, at which clients reach the Service.", [], max_items=32
@@ -252,6 +264,12 @@ class Tls(Part):
     @property
     def enabled(self) -> bool:
         return self.mode != "Disabled"
+
+    @property
+    def client_ca(self) -> SecretValue | None:
+        if (ca := self.client_ca_secret_ref) is None:
+            return None
+        return SecretValue("spec.tls.clientCASecretRef", ca.name, ca.key, "login_ca_file", is_pem=True)
 
 
 class Window(Part):
@@ -514,7 +532,14 @@ class ClusterSpec(Part):
         if self.tls.client_login:
             settings["tls.client_login"] = to_snake(self.tls.client_login)
             settings["tls.client_auth"] = "required" if self.tls.client_auth == "Required" else "optional"
+        if (ca := self.tls.client_ca) is not None:
+            settings[f"tls.{ca.setting}"] = f"{LOGIN_DIRECTORY}/{ca.file}"
         return settings
+
+    @property
+    def login_values(self) -> list[SecretValue]:
+        """Return the values that members mount for those settings."""
+        return [*oidc_values(self.oidc), *filter(None, [self.tls.client_ca])]
 
     @property
     def optional_ports(self) -> dict[str, int]:
@@ -531,4 +556,4 @@ def needed_values(spec: ClusterSpec) -> Iterator[SecretValue]:
     if (pepper := spec.pepper_secret_ref) is not None:
         yield SecretValue("spec.pepperSecretRef", pepper.name, pepper.key)
     yield from redis_values(spec.sessions)
-    yield from oidc_values(spec.oidc)
+    yield from spec.login_values

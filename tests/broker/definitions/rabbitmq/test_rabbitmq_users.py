@@ -48,3 +48,15 @@ def test_no_hash_is_imported_during_an_upgrade() -> None:
     user, reason = import_user(replace(EMPTY, state_version=3), password_hash=text(32))
     assert "password_hash" not in user
     assert "earlier release" in reason
+
+
+def test_a_certificate_user_is_bound_to_a_user_of_its_own() -> None:
+    names = ("CN=shop,O=Acme", "CN=shop/O=Acme")
+    permissions = [{"user": each, "configure": "", "write": ".*", "read": ""} for each in names]
+    export = {"users": [{"name": each, "password_hash": ""} for each in names], "permissions": permissions}
+    wanted, reasons = imported(export, current := replace(EMPTY, state_version=5))
+    [(name, user)] = wanted.users.items()
+    assert (name, user["identities"], user["permissions"]["write"]) == ("CN=shop_O=Acme", {"x509": [names[0]]}, ".*")
+    assert "is taken" in reasons[f"user {names[1]}"]
+    assert [*imported(export, replace(current, users=wanted.users))[0].users] == [name]
+    assert imported(export, replace(current, users={name: {"roles": []}}))[0].users == {}

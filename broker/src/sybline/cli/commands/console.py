@@ -9,12 +9,17 @@ from sybline.cli.arguments import add_command
 from sybline.cli.connection import UsageError, add_server_arguments, load_secret, load_servers
 from sybline.cli.runner import run_client
 from sybline.client.access import Access, load_certificates
+from sybline.identities import RESERVED_PARAMETERS
 from sybline.util.text import trim, trim_path
 
 if TYPE_CHECKING:
     from sybline.console.single_sign_on import SignOnOptions
 
 DEFAULT_LISTEN: Final = "localhost:8080"
+_GRANTING_SCOPE: Final = (
+    "sybline: warning: --oidc-scope {} grants permissions, and a provider may give it to everyone who signs on; "
+    "map groups with the members' oidc.roles instead, and set oidc.scope_permissions to false"
+)
 _EXAMPLES: Final = """\
 examples:
   sybline console                                             for the cluster of `sybline dev`
@@ -52,7 +57,7 @@ def add_to(commands: Any) -> None:
 
 
 def _add_sign_on_arguments(group: Any) -> None:
-    group.add_argument("--oidc-issuer", type=trim, metavar="URL", help="the provider, as in the members' oidc.issuer")
+    group.add_argument("--oidc-issuer", type=trim, metavar="URL", help="the provider, as in its discovery document")
     group.add_argument("--oidc-client-id", type=trim, metavar="ID", help="the console's client at the provider")
     group.add_argument(
         "--oidc-client-secret-file", type=trim_path, metavar="FILE", help="file with its secret, unless it is public"
@@ -62,6 +67,13 @@ def _add_sign_on_arguments(group: Any) -> None:
     )
     group.add_argument(
         "--oidc-token", type=trim, choices=("access", "id"), help="the token to log in with (default: access)"
+    )
+    group.add_argument(
+        "--oidc-parameter",
+        type=_parameter,
+        action="append",
+        metavar="NAME=VALUE",
+        help="further parameter of the authorization request, such as audience=sybline; repeatable",
     )
     group.add_argument("--oidc-ca", type=trim_path, metavar="FILE", help="CAs of the provider (default: the system's)")
 
@@ -82,7 +94,19 @@ def _load_sign_on(arguments: argparse.Namespace) -> "SignOnOptions | None":
         raise UsageError(str(error)) from error
     secret = load_secret(arguments.oidc_client_secret_file) if arguments.oidc_client_secret_file else ""
     scopes, token = tuple(arguments.oidc_scope or ()), arguments.oidc_token or "access"
-    return SignOnOptions(arguments.oidc_issuer, arguments.oidc_client_id, secret, scopes, token, arguments.oidc_ca)
+    parameters = tuple(arguments.oidc_parameter or ())
+    return SignOnOptions(
+        arguments.oidc_issuer, arguments.oidc_client_id, secret, scopes, token, arguments.oidc_ca, parameters
+    )
+
+
+def _parameter(text: str) -> tuple[str, str]:
+    name, _, value = map(trim, text.partition("="))
+    if not (name and value):
+        raise argparse.ArgumentTypeError(f"{text!a} is not NAME=VALUE")
+    if name in RESERVED_PARAMETERS:
+        raise argparse.ArgumentTypeError(f"the console chooses {name} itself")
+    return name, value
 
 
 def _address(text: str) -> str:
@@ -105,8 +129,12 @@ def run(arguments: argparse.Namespace) -> int:
 def _serve(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.signals import Stopped, run_until_stopped
     from sybline.console.serving import serve
+    from sybline.telemetry.logging import configure_logging
 
-    sign_on = _load_sign_on(arguments)
+    if (sign_on := _load_sign_on(arguments)) is not None:
+        configure_logging(level="warning", member=None, stream=sys.stderr)
+        for scope in sign_on.granting_scopes:
+            print(_GRANTING_SCOPE.format(scope), file=sys.stderr, flush=True)
     try:
         run_until_stopped(
             serve(

@@ -31,15 +31,33 @@ export async function parse(response) {
   throw Object.assign(new Error(message), { status });
 }
 
+const USED = `used ${BASE}`;
+const IDLE_MS = 1_800_000; // A session with a password ends after this time, by default.
 let refreshing = null;
+let refreshProblem = "";
+
+/** Note that a person is at the console. All tabs share one login. */
+export const noteUse = () => localStorage.setItem(USED, Date.now());
+
+/** Return for how long nobody has used any tab. */
+export const idleMs = () => Date.now() - Number(localStorage.getItem(USED));
+
+async function refresh() {
+  refreshProblem = "";
+  if (idleMs() < IDLE_MS) return (await parse(await send("sso-refresh", { method: "POST" }))).is_logged_in;
+  await send("logout", { method: "POST" }); // This drops the refresh token.
+  throw new Error("The session has ended, because the console was not used for 30 minutes.");
+}
 
 /** Log in again with the provider's refresh token, and return whether that has worked. */
 function refreshLogin() {
   if (!user.has_sso) return false;
-  const refresh = async () => (await parse(await send("sso-refresh", { method: "POST" }))).is_logged_in;
   // A provider may revoke a refresh token that is used twice, so tabs take turns. Plain HTTP has no locks.
   refreshing ??= (navigator.locks?.request(ME, refresh) ?? refresh())
-    .catch(() => false)
+    .catch((error) => {
+      refreshProblem = error.message;
+      return false;
+    })
     .finally(() => {
       refreshing = null;
     });
@@ -85,6 +103,7 @@ async function loadUser() {
   // Without a leader, no member can identify the user. The cached response still decides which pages to show.
   user = { ...NOBODY, ...JSON.parse(localStorage.getItem(ME)) };
   verdicts = new Map();
+  if (user.username) refreshProblem = "";
   return user.username;
 }
 
@@ -122,7 +141,7 @@ export const isCurrentVhost = (vhost) => (namedVhost() ? vhost.name === namedVho
 export const hasSingleSignOn = () => Boolean(user.has_sso);
 
 /** Return why this browser cannot log in; "" if it can. */
-export const loginProblem = () => user.problem;
+export const loginProblem = () => user.problem || refreshProblem;
 
 /** Forget the user, but not the cluster. */
 export const forget = () => localStorage.setItem(ME, JSON.stringify({ ...NOBODY, cluster: user.cluster }));

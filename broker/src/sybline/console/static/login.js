@@ -35,7 +35,7 @@ export async function finishSignOn() {
 export function loginPage(main, done) {
   const user = h("input", { name: "user", autocomplete: "username", required: true });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
-  const problem = h("p.warn", { role: "alert" }, loginProblem() || signOnProblem);
+  const problem = h("p.warn", { role: "alert" }, signOnProblem || loginProblem());
   signOnProblem = "";
   async function logIn(event) {
     event.preventDefault();

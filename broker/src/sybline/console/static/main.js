@@ -1,6 +1,18 @@
 // The frame around every page: navigation, shortcuts, theme, login and routing.
 import { go, link, namedObject, namedPage, namedVhost, pathIn } from "./address.js";
-import { canAny, clusterName, forget, hasVhost, identify, knownVhosts, loadVerdicts, renew, send } from "./api.js";
+import {
+  canAny,
+  clusterName,
+  forget,
+  hasVhost,
+  identify,
+  idleMs,
+  knownVhosts,
+  loadVerdicts,
+  noteUse,
+  renew,
+  send,
+} from "./api.js";
 import { connectionsPage } from "./connections.js";
 import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
@@ -39,7 +51,6 @@ const nav = document.getElementById("nav");
 const cluster = document.getElementById("cluster");
 let leave = () => {};
 let shownVhost = namedVhost();
-let used = Date.now();
 
 const root = document.documentElement.dataset;
 root.theme = localStorage.getItem("theme") ?? ""; // "" follows the system.
@@ -164,12 +175,10 @@ document.addEventListener("keydown", (event) => {
   }
   if (event.key === "d") flipTheme();
 });
-for (const what of ["pointerdown", "keydown"])
-  addEventListener(what, () => {
-    used = Date.now();
-  });
+noteUse();
+for (const what of ["pointerdown", "keydown"]) addEventListener(what, noteUse);
 setInterval(() => {
-  if (Date.now() - used < RENEW_MS) renew();
+  if (idleMs() < RENEW_MS) renew();
 }, RENEW_MS);
 addEventListener("popstate", show);
 addEventListener("moved", async () => {

@@ -6,6 +6,7 @@ A new user gets the password in its password file or in the export, or else Rabb
 gets a random password that nobody learns.
 """
 
+import re
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -32,6 +33,7 @@ from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.topology import RabbitTopology
 from sybline.definitions.rules import check_rules
 from sybline.exchange_kinds import PREDECLARED
+from sybline.identities import CERTIFICATES
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import escape_name
 from sybline.state_machine.accounts.roles import ROOT
@@ -40,6 +42,8 @@ from sybline.state_machine.commands import Expressions, Permission
 
 _VERSION_4_TAGS: Final = (MONITORING, "management")  # A user with a role may use the management API.
 _ACCESS_KEYS: Final = ("roles", "permissions", "topic_permissions")
+_SUBJECT: Final = re.compile(r"[A-Za-z]+=.*[, /]")  # Such as CN=shop,O=Acme.
+_NOT_IN_NAMES: Final = re.compile(r"[^\w.=@+-]", re.ASCII)
 _NEVER_MATCHES: Final = "(?!)"
 _CANNOT_LOG_IN: Final = "so it cannot log in yet; set a password with `sybline users set-password NAME`"
 
@@ -103,15 +107,33 @@ class RabbitAccounts:
             for each in vhost.export.permissions:
                 self._permissions.setdefault(each.user, {})[name] = each
         named = (*self._permissions, *self._topics)
-        for name, user in sorted(
-            ({name: RabbitUser(name=name) for name in named} | {each.name: each for each in users}).items()
-        ):
+        self._exported = {name: RabbitUser(name=name) for name in named} | {each.name: each for each in users}
+        for name, user in sorted(self._exported.items()):
             try:
-                self._add(user)
+                if self._evaluates and _SUBJECT.match(name) and not (user.password or user.password_hash):
+                    self._add_subject(user)
+                else:
+                    self._add(user)
             except InvalidDefinitions as error:
                 self.omissions.append(Omission(f"user {name}", str(error)))
 
-    def _add(self, user: RabbitUser) -> None:
+    def _add_subject(self, user: RabbitUser) -> None:
+        """Add a user whose name is a certificate's subject. No user can have that name, so it is bound to another."""
+        subject, users = user.name, self._current.users
+        bound = [name for name, each in users.items() if subject in each.get("identities", {}).get(CERTIFICATES, ())]
+        name = bound[0] if bound else _NOT_IN_NAMES.sub("_", subject)
+        if name in self._exported or name in self.users or (name in users and not bound):
+            advice = "add another, and bind the certificate with `sybline users set-identities --certificate-name`"
+            raise InvalidDefinitions(f"its user would be {name}, which is taken; {advice}")
+        identities = {"identities": {CERTIFICATES: [subject]}}
+        check_rules("it needs another name", Definitions({}, {}, {name: identities}, {}))
+        self._permissions[name], self._topics[name] = self._permissions.get(subject, {}), self._topics.get(subject, {})
+        self._add(RabbitUser(name=name, tags=user.tags, limits=user.limits), needs_password=False)
+        if not bound:
+            self.users[name] |= identities
+            self._note(subject, "", f"its certificate is bound to the user {name}; set tls.client_login to use it")
+
+    def _add(self, user: RabbitUser, *, needs_password: bool = True) -> None:
         name, has, tags = user.name, self._current.users.get(user.name), split_tags(user.tags)
         permissions, earlier = self._permissions.get(name, {}), self._find_earlier(name)
         topics = self._topics.get(name, {}) if self._evaluates else {}
@@ -126,9 +148,9 @@ class RabbitAccounts:
             access = self._convert_access(name, key) if self._evaluates else self._translate_access(name, key)
             (self.assignments[key] if key else self.users)[name] = access
         password = self._passwords.get(name)
-        if has is None:
+        if has is None and needs_password:
             notes += self._add_password(user, password or user.password or "")
-        elif password or not (earlier or has.get("tags")):
+        elif has is not None and (password or not (earlier or has.get("tags"))):
             notes.append("it exists and keeps its password; change that with `sybline users set-password NAME`")
         notes += self._add_tags(name, (has or {}).get("tags", []), tags)
         if has is None and self._evaluates and not (permissions or topics or tags):
@@ -171,6 +193,8 @@ class RabbitAccounts:
         is_renamed = vhost.export.name not in ("", key or self._current.default_vhost)
         for each in self._topics.get(name, {}).get(key, ()):
             topic = {"write": each.write, "read": each.read}
+            if each.user != name:
+                topic = {side: value.replace("{username}", escape_name(each.user)) for side, value in topic.items()}
             if is_renamed:  # Clients keep their routing keys.
                 topic = {
                     side: value.replace("{vhost}", escape_name(vhost.export.name)) for side, value in topic.items()

@@ -5,6 +5,7 @@ from typing import Final
 
 from sybline.state_machine.accounts.expressions import EVERYTHING, NOTHING, escape_name, matches
 from sybline.state_machine.commands import Expressions, Scope, TopicExpressions
+from sybline.state_machine.patterns.matcher import compile_pattern
 
 VHOST_VARIABLE: Final = "{vhost}"
 NO_KEY: Final = "x^"  # It matches nothing. As in RabbitMQ, a scope without a key allows none on a topic exchange.
@@ -41,12 +42,30 @@ def join_names(scopes: Sequence[Scope]) -> Expressions:
     )
 
 
-def list_widest_expressions(scopes: Sequence[Scope]) -> tuple[list[str], list[str]]:
-    """Return expressions for names and for keys that cost at least as much as any that these scopes can lead to."""
+def list_widest_expressions(scopes: Sequence[Scope], vhost: str) -> tuple[list[str], list[str]]:
+    """Return the costliest expressions for names and for keys that scopes can lead to in a virtual host of this length.
+
+    Raises:
+        ValueError: one key alone is too complex.
+    """
     groups = [[each for each in scopes if each.access == access] for access in Expressions.__struct_fields__]
-    names = [_join(each.name for each in group if each.name != EVERYTHING) for group in groups]
-    keys = [_join(each.key for each in group if each.key != EVERYTHING) for group in groups]
-    return [*names, _join(each.vhost for each in scopes if each.vhost != EVERYTHING)], keys
+    names = [_join(each.name for each in fill_in_vhost(group, vhost) if each.name != EVERYTHING) for group in groups]
+    vhosts = _join(each.vhost for each in fill_in_vhost(scopes, vhost) if each.vhost != EVERYTHING)
+    return [*names, vhosts], [_join(_find_heaviest_keys(group, vhost)) for group in groups]
+
+
+def _find_heaviest_keys(scopes: Sequence[Scope], vhost: str) -> Iterable[str]:
+    """Two scopes can apply to one exchange only if the literal prefix of one name begins that of the other."""
+    weights: dict[str, dict[str, int]] = {}  # By prefix and key.
+    for scope, filled in zip(scopes, fill_in_vhost(scopes, vhost), strict=True):
+        if scope.key != EVERYTHING:
+            prefix = scope.name.partition(EVERYTHING)[0].partition(VHOST_VARIABLE)[0]
+            weights.setdefault(prefix, {})[filled.key] = compile_pattern(filled.key).weight + 1
+    joined = (
+        {key: weight for other in filter(prefix.startswith, weights) for key, weight in weights[other].items()}
+        for prefix in weights
+    )
+    return max(joined, key=lambda keys: sum(keys.values()), default={})
 
 
 class ScopedTopics:
