@@ -412,3 +412,24 @@ def test_members_that_all_start_with_another_damaged_page_of_a_stream_index_keep
     for member in scene.members:
         assert [member.body(each, SIZE) for each in member.stream_positions("s")] == list(scene.retained.values())
         assert (member.installs, member.findings()) == (0, [])
+
+
+@pytest.mark.parametrize("kind", ["log", "root"])
+def test_a_member_starts_with_an_unreadable_sector(kind, monkeypatch):
+    monkeypatch.setattr("sybline.storage.cold.salvage._BLOCK_BYTES", 512)
+    scene = Scene()
+    member, read = scene.followers[0], SimulatedFile.read_at
+    path, at = scene.place(member, kind)
+    inode = member.disk.open(path)._node
+
+    def fail(file, offset, size):
+        if file._node is inode and offset <= at < offset + size:
+            raise OSError(errno.EIO, "Input/output error")
+        return read(file, offset, size)
+
+    monkeypatch.setattr(SimulatedFile, "read_at", fail)
+    member.stop()
+    member.start(OnDamage.RECOVER)
+    assert member.node.recovery.is_recovering
+    scene.until(lambda: not member.node.recovery.is_recovering)
+    scene.require_everything()

@@ -3,7 +3,7 @@
 import contextlib
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -55,13 +55,14 @@ def merge_entries(files: ReadableFiles, intact: ColdFile | None, fetched: Mappin
 
 
 class TolerantFiles(ReadableFiles):
-    """Files whose unreadable blocks read as zeros. Reads are buffered, because each makes a thread wait for the GIL."""
+    """Files whose unreadable blocks read as damaged ones. Reads are buffered, because each waits for the GIL."""
 
     def __init__(self, files: ReadableFiles) -> None:
         self._files = files
+        self.unreadable: set[Path] = set()  # The files that have such blocks.
 
     def open(self, path: Path) -> ReadableFile:
-        return _TolerantFile(self._files.open(path))
+        return _TolerantFile(self._files.open(path), lambda: self.unreadable.add(path))
 
     def exists(self, path: Path) -> bool:
         return self._files.exists(path)
@@ -71,8 +72,9 @@ class TolerantFiles(ReadableFiles):
 
 
 class _TolerantFile(ReadableFile):
-    def __init__(self, file: ReadableFile) -> None:
+    def __init__(self, file: ReadableFile, on_unreadable: Callable[[], None]) -> None:
         self._file = file
+        self._on_unreadable = on_unreadable
         self._start, self._window = 0, b""
 
     def size(self) -> int:
@@ -91,7 +93,8 @@ class _TolerantFile(ReadableFile):
             if error.errno not in DAMAGE_ERRORS:
                 raise
         if size <= _BLOCK_BYTES:
-            return bytes(size)
+            self._on_unreadable()
+            return b"\xff" * size  # Zeros would look like the end of the log.
         blocks = range(offset, min(offset + size, self.size()), _BLOCK_BYTES)
         return b"".join(self._read(at, _BLOCK_BYTES) for at in blocks)
 

@@ -21,8 +21,9 @@ from sybline.storage.checkpoints.checkpoint import (
 from sybline.storage.checkpoints.checkpoint_store import LoadState, usable_checkpoint
 from sybline.storage.cold.cold_file import ColdFile
 from sybline.storage.cold.opening import open_tier
+from sybline.storage.cold.salvage import TolerantFiles
 from sybline.storage.errors import CorruptData, ForeignData
-from sybline.storage.files import Files, ReadableFile
+from sybline.storage.files import Files, ReadableFile, ReadableFiles
 from sybline.storage.generation import sort_names
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
@@ -90,6 +91,7 @@ class Remains:
             OSError: the disk failed.
         """
         self._files, self._owner = files, owner
+        self.readable = TolerantFiles(files)
         self.path = path
         self.names = sort_names(path, files.names(path) if files.exists(path) else [])
         self.root = NO_CHECKPOINT  # if its root file is intact
@@ -105,12 +107,17 @@ class Remains:
         self.first_segment = self.checkpoint.needed[-1][0] if self.checkpoint.index else 1
         for sequence in self.names.segments:
             if sequence >= self.first_segment:
-                with contextlib.closing(files.open(path / segment_name(sequence))) as file:
+                with contextlib.closing(self.readable.open(path / segment_name(sequence))) as file:
                     self._read_segment(file, sequence)
         self._cold = self._open_cold()
         is_short = max(self.names.segments, default=0) < last_segment
         if is_short or (self.end is LogEnd.INTACT and (self._previous or NO_ENTRY).log_index < self.committed):
             self.end = LogEnd.LOST
+
+    @property
+    def _source(self) -> ReadableFiles:
+        """Return the files. Their buffer is worth its cost only if a read may reach into an unreadable block."""
+        return self.readable if self.readable.unreadable else self._files
 
     @property
     def runs(self) -> list[EntryRun]:
@@ -123,7 +130,7 @@ class Remains:
             CorruptData, OSError: a record was damaged after it was found.
         """
         following = wanted.first
-        with contextlib.closing(SegmentReader(self._files)) as reader:
+        with contextlib.closing(SegmentReader(self._source)) as reader:
             for stored in sorted(
                 (each for each in self.stored if each.term == wanted.term), key=lambda each: each.first
             ):
@@ -133,7 +140,7 @@ class Remains:
 
     def copies(self, index: int) -> Iterator[Entry]:
         """Yield the intact entries with this index, the last one written first. They may lack dead bodies."""
-        with contextlib.closing(SegmentReader(self._files)) as reader:
+        with contextlib.closing(SegmentReader(self._source)) as reader:
             files: list[StoredRun | ColdFile] = [*self._cold, *reversed(self.stored)]
             for file in files:
                 with contextlib.suppress(CorruptData):  # That is no copy, and nothing here is ever repaired.
@@ -163,14 +170,14 @@ class Remains:
         if not self.committed:
             return
         try:
-            self.root, _ = load_root(self._files, self.path / checkpoint_name(self.committed), self._owner)
+            self.root, _ = load_root(self.readable, self.path / checkpoint_name(self.committed), self._owner)
         except ForeignData:
             raise
         except CorruptData:
             return
         with contextlib.suppress(CorruptData):
             self.checkpoint, _ = usable_checkpoint(
-                self._files, self.path, self._owner, self.names.checkpoints, load_state
+                self._source, self.path, self._owner, self.names.checkpoints, load_state
             )
 
     def _read_header(self, file: ReadableFile, sequence: int) -> SegmentHeader | None:
@@ -214,7 +221,7 @@ class Remains:
         if (header is None or size < header.allocated) and not is_padded:
             self.end = LogEnd.LOST
         elif last_write is not LastWrite.COMPLETE and self.end is LogEnd.INTACT:
-            self.end = LogEnd.UNCERTAIN
+            self.end = LogEnd.DAMAGED if path in self.readable.unreadable else LogEnd.UNCERTAIN
 
     def _ends_with(self, entry: EntryId) -> None:
         self._previous, self.end = entry, LogEnd.INTACT

@@ -18,7 +18,7 @@ from sybline.membership.configuration import decode_configuration
 from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root
 from sybline.storage.checkpoints.checkpoint_store import LoadState
 from sybline.storage.data_directory import Contents, Current, DataDirectory, check_vote, verify_contents
-from sybline.storage.errors import CorruptData, ForeignData
+from sybline.storage.errors import DAMAGE_ERRORS, CorruptData, ForeignData
 from sybline.storage.files import remove_tree
 from sybline.storage.generation import list_generation, recover_generation
 from sybline.storage.log.log_index import EntryId
@@ -119,6 +119,15 @@ class Startup:
             if not self._vote.cluster_uid:  # Until the cluster has formed, even committed entries can be replaced.
                 raise
             self._rebuild(error, *read_remains(self._place, self._load_state))
+            return verify_contents(self._place, self._load_state)
+        except OSError as error:
+            if error.errno not in DAMAGE_ERRORS or not self._vote.cluster_uid:
+                raise
+            current, remains = read_remains(self._place, self._load_state)
+            if not (remains.readable.unreadable and remains.stored):  # The fault has passed, or is not one of sectors.
+                raise
+            damage = CorruptData(min(remains.readable.unreadable), 0, f"a block cannot be read: {error.strerror}")
+            self._rebuild(damage, current, remains)
             return verify_contents(self._place, self._load_state)
         return self._check_last_write(contents)
 
