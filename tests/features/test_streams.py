@@ -81,18 +81,17 @@ async def test_a_named_reader_gets_a_nacked_message_again(broker: Broker) -> Non
     assert (again.offset, again.failures) == (0, 1)
 
 
-async def test_a_replaced_reader_is_fenced(broker: Broker) -> None:
-    await fill(broker, 1)
-    async with broker.consume("s", start="first", reader="r") as old:
+async def test_a_replaced_reader_stands_by_and_takes_over_when_the_other_ends(broker: Broker) -> None:
+    await fill(broker, 2)
+    async with broker.consume("s", start="first", reader="r", prefetch=1) as old:
         stale = await anext(old)
         async with broker.consume("s", reader="r") as new:
-            assert (await anext(new)).offset == 0
-        with pytest.raises(BrokerError):
-            await stale.ack()
-        with pytest.raises(BrokerError, match="replaced by another instance"):
-            await anext(old)
-    async with broker.consume("s", reader="r") as third:
-        assert (await anext(third)).offset == 0
+            first = await anext(new)
+            with pytest.raises(BrokerError):
+                await stale.ack()
+            await first.ack()
+            assert (first.offset, await old.receive(0)) == (0, None)
+        assert (await anext(old)).offset == 1
 
 
 @pytest.mark.parametrize(("unfiltered", "offsets"), [(False, [1, 4]), (True, [1, 2, 4])])

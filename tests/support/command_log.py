@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, KINDS
-from sybline.state_machine import versions
+from sybline.state_machine import lineage, versions
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
@@ -73,6 +73,7 @@ from sybline.state_machine.commands import (
     PutVhost,
     RaiseVersion,
     Redrive,
+    ReleaseReader,
     ReleaseUser,
     RemoveBinding,
     Renew,
@@ -85,6 +86,7 @@ from sybline.state_machine.commands import (
     ReplayedMessage,
     ResetAccess,
     ResetReader,
+    ResumeConsumer,
     RouteDeadLetters,
     Scope,
     SetClaim,
@@ -221,6 +223,14 @@ class CommandLog:
             (
                 OpenReader(*named, "r", holder, offset),
                 StoreOffset(*named, "r", holder, offset),
+                *(
+                    (
+                        OpenReader(*named, "r", holder, offset, is_renewed=True, replaces=b"1"),
+                        ReleaseReader(stream.number, "r", holder, 0),
+                    )
+                    if self._machine.version >= ReleaseReader.since
+                    else ()
+                ),
                 ResetReader(*named, "r", offset),
                 DeleteReader(*named, "r"),
                 Replay(*named, rng.choice(QUEUES), offset, tuple(found)),
@@ -340,6 +350,8 @@ class CommandLog:
             if self._machine.version >= 4 and rng.random() < 0.5:
                 renew = replace(renew, end_key=rng.randint(1, len(self.log)) * limits.BATCH_MESSAGES_MAX)
             return rng.choice((renew, renew, AnnounceConsumers(PROCESS, rng.choice(QUEUES), 2)))
+        if self._machine.version >= ResumeConsumer.since and rng.random() < 0.1:
+            return self._resume()
         for _ in range(rng.randint(2, 6)):
             login, queue = self._caller(), rng.choice("ab")
             holder = self._stream_of(login)
@@ -352,6 +364,13 @@ class CommandLog:
             others = self._subscription(login, holder, queue), self._checkout(), self._answer()
             commands += rng.choices((lease, ack, close, *others), (6, 6, 1, 3, 1, 1))
         return ConsumerBatch(tuple(commands))
+
+    def _resume(self) -> AnyCommand:
+        login, queue = self._caller(), self._rng.choice("ab")
+        former = self._stream_of(login).consumer
+        held = [each.position for each in self._machine.peek(queue, 0, former)] if self._has(queue) else []
+        holder = Caller(login.user, lineage.successor(former, self._rng.randint(1, 3)) + PROCESS)
+        return ResumeConsumer(holder, queue, login.consumer, former, ranges_of(held[::2]), LEASE_MS)
 
     def _stream_of(self, login: Caller) -> Caller:
         return Caller(login.user, b"%d%-7s" % (self._rng.randint(0, 2), login.user.encode()[-7:]) + PROCESS)

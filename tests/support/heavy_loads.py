@@ -318,6 +318,8 @@ def small_commands_in_a_large_cluster(log, size):
             c.Purge(root, "q"),
             c.OpenReader(*stream, "r", b"holder", 0),
             c.StoreOffset(*stream, "r", b"holder", 1),
+            c.ReleaseReader(stream[2], "r", b"holder", 0),
+            c.ResumeConsumer(c.Caller(root.principal, b"resumed"), "q", root.consumer, b"former", (), 1_000),
             c.ResetReader(*stream, "r", 0),
             c.DeleteReader(*stream, "r"),
             c.Replay(*stream, "q", 0, ()),

@@ -371,6 +371,10 @@ class Model:
         removed = len(ready) - len(kept)
         ready[:] = kept
         parked = self.queues[name].parked
+        if self.version >= 6:
+            for messages in (parked, self.queues[name].delayed):
+                removed += sum(message.id in ids for message in messages)
+                messages[:] = [message for message in messages if message.id not in ids]
         while self.version >= 4 and parked and parked[0].id in ids:
             del parked[0]
             removed += 1

@@ -45,7 +45,7 @@ async def test_a_reader_at_the_tail_gets_new_messages_and_the_deletion(amqp: Amq
     assert (await channel.receive()).name == "basic.cancel"
 
 
-async def test_a_named_reader_resumes_and_its_predecessor_is_fenced(amqp: Amqp) -> None:
+async def test_a_named_reader_resumes_and_its_predecessor_stands_by_until_it_ends(amqp: Amqp) -> None:
     arguments, channels = {OFFSET: "first", "x-stream-reader": "r"}, []
     for offset in (0, 1, 1):
         channels.append(channel := await open_stream(amqp, *[{}] * (len(channels) < 2)))
@@ -54,8 +54,15 @@ async def test_a_named_reader_resumes_and_its_predecessor_is_fenced(amqp: Amqp) 
         if not offset:
             channel.send("basic.ack", delivery_tag=1)
             await channel.close()
-    channels[1].send("basic.ack", delivery_tag=1)
-    assert (await channels[1].receive())["reply_code"] == 406
+    _, old, new = channels
+    old.send("basic.ack", delivery_tag=1)
+    await open_stream(amqp, {})
+    assert (await new.receive()).properties["headers"] == {OFFSET: 2}
+    await old.call("basic.qos", prefetch_count=10)
+    assert not old.inbox
+    new.send("basic.ack", delivery_tag=1)
+    await new.close()
+    assert (await old.receive()).properties["headers"] == {OFFSET: 2}
 
 
 @pytest.mark.parametrize(

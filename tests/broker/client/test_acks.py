@@ -7,7 +7,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import limits
-from sybline.client import consume_stream, consumer
+from sybline.client import consume_stream, consumer, subscription
 from sybline.delivery.consumer import LEASE_MS
 from tests.broker.client.relay import Relay
 from tests.support.api_server import Api
@@ -43,8 +43,9 @@ async def test_an_ack_after_the_end_of_the_lease_raises_and_is_logged(
 
 
 async def test_an_ack_on_a_broken_stream_says_whether_it_may_be_stored(
-    relay: Relay, caplog: pytest.LogCaptureFixture
+    relay: Relay, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)
     async with relay.connect() as broker, broker.consume("q", prefetch=2) as messages:
         await broker.publish_many("q", [b"1", b"2"])
         sent, unsent = await anext(messages), await anext(messages)
@@ -116,6 +117,7 @@ async def test_keepalives_flow_while_a_message_is_in_work_and_reveal_a_silent_me
 ) -> None:
     monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 0.01)
     monkeypatch.setattr(consume_stream, "SILENT_KEEPALIVES_MAX", 10**9)
+    monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)
     async with relay.connect() as broker, broker.consume("q", prefetch=2) as messages:
         await broker.publish_many("q", [b"1", b"2"])
         first, second = await anext(messages), await anext(messages)
@@ -132,6 +134,7 @@ async def test_a_member_that_never_responds_to_keepalives_keeps_its_stream(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Members of 0.2.0 do not know the field."""
+    monkeypatch.setattr(subscription, "RESUMABLE_KEY", "unknown")
     request = consume_stream.pb.ConsumeRequest
 
     class OldMessages:

@@ -296,7 +296,10 @@ async def test_buffered_messages_are_requeued_when_a_consumer_closes(api: Api, b
     assert (stats.ready, stats.leased) == (2, 0)
 
 
-async def test_a_stored_ack_outlives_the_stream(api: Api, broker: sybline.Broker) -> None:
+async def test_a_stored_ack_outlives_the_stream(
+    api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)
     for _ in range(2):
         await broker.publish("q", b"x")
     async with broker.consume("q") as consumer:
@@ -323,7 +326,10 @@ async def test_an_ack_after_the_lease_has_expired_does_not_count_as_stored(api: 
             assert (late.is_lost, in_time.is_lost) == (True, False)
 
 
-async def test_a_consumer_moves_on_when_its_member_stops_and_gets_no_message_twice(api: Api) -> None:
+async def test_a_consumer_that_cannot_resume_moves_on_when_its_member_stops(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(subscription, "RESUMABLE_KEY", "unknown")
     other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
     async with asyncio.timeout(2 * WAIT_S), connect(api, f"127.0.0.1:{other.port}") as broker:

@@ -226,3 +226,9 @@ def test_a_spec_that_cannot_be_carried_out_is_refused_by_name(spec: dict[str, An
 )
 def test_a_pod_is_told_by_its_exact_name(pod: str, ordinal: int | None) -> None:
     assert NAMES.ordinal(pod) == ordinal
+
+
+@pytest.mark.parametrize(("drain_s", "grace_s"), [(0, 40), (20, 40), (900, 920)])
+def test_the_grace_period_covers_the_drain_of_amqp(drain_s: int, grace_s: int) -> None:
+    pod = workload.pod_template(wanted(config={"amqp": {"drain_s": drain_s}}))["spec"]
+    assert pod["terminationGracePeriodSeconds"] == grace_s

@@ -65,7 +65,8 @@ class ChannelConsumers:
         self._context.queue_watchers.setdefault((consumer.key, owner.queue_number), set()).add(watcher)
         if self._client.machine().queue_number(consumer.key) != owner.queue_number:  # It was deleted meanwhile.
             consumer.drain()
-        if self.is_stopped:  # The method was in the backlog of a closing channel.
+        # The method may have been in the backlog of a closing channel.
+        if self.is_stopped or (self._context.is_draining and not owner.no_ack):
             consumer.stop_leasing()
         if consumer.is_poller:
             self.pollers[consumer.queue] = owner
@@ -292,6 +293,17 @@ class ChannelConsumers:
         self._context.gate.consumers.close(owner.consumer, partial(resolve, closed), is_broken=is_broken)
         self._notify()
         return closed
+
+    def drain(self) -> None:
+        """Lease nothing more that needs an ack. Other consumers go on, because a job may be waiting for a reply."""
+        for owner in self._open:
+            if not owner.no_ack:
+                owner.consumer.stop_leasing()
+
+    @property
+    def holds_messages(self) -> bool:
+        """Return whether closing the channel would requeue a message."""
+        return bool(self.tags.unacked) or any(each.consumer.used_credit and not each.no_ack for each in self._open)
 
     def stop(self) -> None:
         """Send nothing more, because the channel is closing."""

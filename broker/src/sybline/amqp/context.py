@@ -47,6 +47,7 @@ class AmqpContext:
         self.channels = VhostCounts("channels", self.machine)
         self.needs_certificate = needs_certificate
         self.ack_timeout_s = ack_timeout_s or math.inf
+        self.is_draining = False  # This member stops, and delivers nothing new that needs an ack.
         self.is_cut_off = False  # This member has had no leader for AMQP_LEADERLESS_S_MAX.
         self.errors = Counter[int]()  # Closed channels and connections, by reply code.
         self.unroutable = 0

@@ -98,7 +98,9 @@ class ReceivingMethods:
             options = read_options(subject, method, self._consumers.prefetch)
             owner = self._new_consumer(queue, tag, no_ack=False, timeout_ms=timeout_ms)
             on_change = partial(self._consumers.on_change, owner)
-            owner.consumer = await self._context.streams.open(client.login, queue, options, on_change)
+            owner.consumer = await self._context.streams.open(
+                client.login, queue, options, on_change, may_stand_by=True
+            )
             return owner
         with checking_arguments(subject):
             arguments.check_queue_consumer(method.arguments)
@@ -168,6 +170,8 @@ class ReceivingMethods:
         self._check_access(queue)
         if (rejected := client.machine().check_fetch(client.login.key(queue), client.login.consumer)) is not None:
             raise client.error(rejected)
+        if self._context.is_draining and not method.no_ack:
+            return methods.BasicGetEmpty("")
         while client.machine().has_work(client.login.key(queue), b"", self._context.api_context.log.now_ms()):
             owner = self._find_poller(queue)
             deliveries = await owner.consumer.fetch()

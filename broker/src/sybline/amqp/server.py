@@ -23,6 +23,7 @@ from sybline.util.acceptor import CLIENT_BACKLOG, Acceptor, listen
 
 log = structlog.get_logger(__name__)
 
+_DRAIN_POLL_S: Final = 0.1
 _TICK_S: Final = 0.5
 _LOGIN_S_MIN: Final = 2.0  # In a burst, new connections wait in the backlog until the oldest has had this long.
 
@@ -78,6 +79,34 @@ class AmqpServer:
         elif self._listener is not None:
             self._listener.close()
 
+    async def wait_for_acks(self, within_s: float) -> None:
+        """Deliver nothing new, and close each connection once it holds no message. AMQP cannot resume (C-6)."""
+        self.stop_listening()
+        self._context.is_draining = True
+        for connection in self._connections:
+            for channel in connection.channels.values():
+                channel.consumers.drain()
+        if not (busy := self._close_idle()):
+            return
+        log.info("amqp_drain_started", connections=busy, timeout_s=within_s)
+        try:
+            async with asyncio.timeout(within_s):
+                while busy:
+                    await asyncio.sleep(_DRAIN_POLL_S)
+                    busy = self._close_idle()
+        except TimeoutError:
+            log.warning("amqp_drain_timed_out", connections=busy, advice="their jobs run again; raise amqp.drain_s")
+
+    def _close_idle(self) -> int:
+        """Return how many connections stay open."""
+        busy = 0
+        for connection in self._connections:
+            if any(each.consumers.holds_messages for each in connection.channels.values()):
+                busy += 1
+            else:
+                _ask_to_leave(connection)
+        return busy
+
     async def drain(self, within_s: float) -> None:
         """Confirm what is stored, and ask every client to connect to another member (C-6)."""
         self.stop_listening()
@@ -89,7 +118,7 @@ class AmqpServer:
         while self._logging_in:
             self._drop_oldest_login()
         for connection in self._connections:
-            connection.fail(AmqpError(ReplyCode.CONNECTION_FORCED, "this member stops; connect again"), NO_METHOD)
+            _ask_to_leave(connection)
         if ended:
             await asyncio.wait(ended, timeout=within_s)
 
@@ -167,6 +196,10 @@ class AmqpServer:
             if machine.queue_number(queue) != number:
                 for watcher in watchers:
                     asyncio.get_running_loop().call_soon(watcher)
+
+
+def _ask_to_leave(connection: AmqpConnection) -> None:
+    connection.fail(AmqpError(ReplyCode.CONNECTION_FORCED, "this member stops; connect again"), NO_METHOD)
 
 
 def _close_if_cancelled(accepted: socket.socket, attaching: "asyncio.Task[None]") -> None:

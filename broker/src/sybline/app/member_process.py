@@ -217,15 +217,13 @@ class MemberProcess:
         forward_s = 0.0 if status.removed else self._settings.grpc.drain_s
         ends_s = self._clock.monotonic_s() + forward_s + limits.CALLS_END_S_MAX
         forwarding = asyncio.create_task(asyncio.sleep(forward_s))
-        if self._is_started and status.role == "leader":
-            moved = await self._member.transfer_leadership(deadline_s=limits.HAND_OVER_S_MAX)
-            log.info("leadership_handed_over", done=moved)
+        await self._transfer_leadership()
         await forwarding
         failing = asyncio.create_task(self._member.fail_calls_without_leader()) if self._is_started else None
         self._http.close_api_ports()
         await self._api.services.directory.withdraw()
         left_s = max(0.0, ends_s - self._clock.monotonic_s())
-        amqp = () if self._amqp is None else (self._amqp.drain(left_s),)
+        amqp = () if self._amqp is None else (self._drain_amqp(),)
         await asyncio.gather(self._http.rest.requests.drain(left_s), self._api.drain(left_s), *amqp)
         if failing is not None:
             failing.cancel()
@@ -241,6 +239,20 @@ class MemberProcess:
             await self._stored_sessions.close()
         self._hasher.close()
         log.info("member_stopped", member=self._member.status().member)
+
+    async def _transfer_leadership(self) -> None:
+        if self._is_started and self._member.status().role == "leader":
+            moved = await self._member.transfer_leadership(deadline_s=limits.HAND_OVER_S_MAX)
+            log.info("leadership_handed_over", done=moved)
+
+    async def _drain_amqp(self) -> None:
+        assert self._amqp is not None
+        drain_s = 0.0 if self._member.status().removed else self._settings.amqp.drain_s
+        ends_s = self._clock.monotonic_s() + limits.CALLS_END_S_MAX + max(0.0, drain_s - limits.AMQP_DRAIN_S_DEFAULT)
+        await self._amqp.wait_for_acks(drain_s)
+        await self._amqp.drain(max(0.0, ends_s - self._clock.monotonic_s()))
+        if drain_s > limits.AMQP_DRAIN_S_DEFAULT:  # It may have won an election during a long drain.
+            await self._transfer_leadership()
 
     # --- parts ---
     def _build_hasher(self, earlier_peppers: tuple[str, ...]) -> PasswordHasher:
@@ -283,6 +295,7 @@ class MemberProcess:
     def _watch_parts(self) -> None:
         """Register the parts whose state the metrics report."""
         self._metrics.watch(self._member)
+        self._metrics.watch_resumes(lambda: self._api.services.gate.consumers.resumes)
         self._metrics.watch_consumers(self._api.services.directory.count_local)
         if self._tls is not None:
             self._metrics.watch_tls(self._tls.stores)

@@ -67,6 +67,7 @@ class Lease:
     def check_before_start(self, *, may_requeue: bool) -> bool:
         """Return whether enough of an unacked task's lease is left to start it. If not, its queue delivers it again."""
         wait_s_max = limits.LEASE_S_MAX if self.subscription.has_attempt_limit else WAIT_S_MAX
+        self.message._wait_for_resume()
         if self.is_lost or (may_requeue and clock.monotonic_s() - self.since_s > wait_s_max):
             self.settle(BlockingMessage.nack)
             return False

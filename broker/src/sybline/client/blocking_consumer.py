@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from queue import Empty
 from types import TracebackType
-from typing import TypeAlias
+from typing import Final, TypeAlias
 from weakref import finalize
 
 from sybline.client import handlers
@@ -24,6 +24,7 @@ from sybline.client.publish_options import Duration
 from sybline.client.timeouts import check_timeout
 
 _Arrivals: TypeAlias = ThreadQueue[Message | BaseException | None]  # None marks the end.
+RESUME_POLL_S: Final = 0.02
 
 
 class BlockingMessage(Delivered):
@@ -44,8 +45,13 @@ class BlockingMessage(Delivered):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the message may be redelivered, because its RPC ended or its lease expired before the ack."""
+        """Whether the message may be redelivered, because its consumer lost the lease before the ack."""
         return self._message.is_lost
+
+    def _wait_for_resume(self) -> None:
+        """Return once `is_lost` is certain again after a broken RPC, which for a queue takes at most `SUSPENDED_S`."""
+        while self._message._is_in_doubt:
+            time.sleep(RESUME_POLL_S)
 
     @property
     def offset(self) -> int | None:
@@ -178,6 +184,11 @@ class BlockingConsumer:
         """Return the next message, or None at the deadline. Raise StopIteration once the consumer has ended."""
         self._loop.check()
         while not self._is_stopped:
+            if self._consumer.subscription.is_suspended:  # Other consumers may have the buffered messages by now.
+                if time.monotonic() >= ends_s:
+                    return None
+                time.sleep(RESUME_POLL_S)
+                continue
             wait_s = WAKE_S
             if self._messages.empty():
                 self._loop.call(self._consumer.subscription.on_starved)

@@ -1,22 +1,27 @@
 """The client's side of one consume stream: it sends acks, credit and keepalives, and tracks which acks are stored.
 
-Here "ack" also covers nacks and rejects, which travel the same way.
+Here "ack" also covers nacks and rejects, which travel the same way. A stream whose RPC breaks is suspended
+until another one resumes it. Its messages then find that successor through `locate`.
 """
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Callable, Mapping
-from itertools import pairwise
+from collections.abc import Callable
 from typing import Any, Final
 
 from sybline import limits
 from sybline.client.errors import AckError, UnavailableError
+from sybline.client.holdings import Acks, Failures, write_ranges
 from sybline.client.publisher import Publisher
 from sybline.client.status import log
 from sybline.v1 import streams_pb2 as pb
 
 # Consecutive ones without a response. A 32 MiB message on a slow link may take that long.
 SILENT_KEEPALIVES_MAX: Final = 12
+# A consumer with messages leaves a member that is this late with a response, while their leases have time left.
+KEEPALIVE_RESPONSE_S: Final = 3.0
+_ATTEMPTS_MAX: Final = 32_767  # Of the wire contract.
+_FIRST_ACKS: Final = 2  # The request that repeats the acks of the stream before.
 
 
 class ConsumeStream:
@@ -59,13 +64,26 @@ class ConsumeStream:
         # Requests with an ack after its lease expired, and whether all their acks were late.
         self.late: dict[int, bool] = {}
         self._late_messages = 0
-        self._unconfirmed: deque[tuple[int, int]] = deque()  # Request number, and how many acks it carries.
+        self._unconfirmed: deque[Acks] = deque()
         self._has_stored = asyncio.Event()  # Set whenever acks are stored, and at the end.
         self._keepalive: asyncio.TimerHandle | None = None
         self._is_keepalive_due = False
+        self._awaited = 0  # The last request that the program has waited for.
         self._is_answer_awaited = False  # The program waits for acks to be stored, and the member is not told yet.
-        self._silent_keepalives = 0
+        self._silent_keepalives = self._responses = 0
         self._responds_to_keepalives = False  # members of 0.2.0 do not
+        self.on_silence: Callable[[], None] | None = None  # Called when the response to a keepalive is late.
+        # Resuming:
+        self.session = b""  # It is empty if the stream cannot be resumed.
+        self.held: set[int] = set()  # The messages whose acks are not sent yet.
+        self.failures: Failures | None = None  # Those of a named reader.
+        self.is_suspended = False  # Its RPC has ended, and it is not known yet which messages it keeps.
+        self.is_paused = False  # It sends nothing while a resume is in flight.
+        self.successor: ConsumeStream | None = None
+        self._moved: dict[int, int] = {}  # The messages that the successor has, each with the request of its ack, or 0.
+        self._inherited: set[int] = set()  # The messages of earlier streams that the program has not acked.
+        self._attempts = 0
+        self._is_replaced = False
 
     @property
     def unsent(self) -> int:
@@ -75,7 +93,7 @@ class ConsumeStream:
     @property
     def unconfirmed(self) -> int:
         """The number of acks that are not known to be stored, whether sent or not."""
-        return self.unsent + sum(messages for _, messages in self._unconfirmed)
+        return self.unsent + sum(each.messages for each in self._unconfirmed)
 
     @property
     def in_progress(self) -> int:
@@ -92,6 +110,8 @@ class ConsumeStream:
         while True:
             await self.has_pending.wait()
             self.has_pending.clear()
+            if self.is_paused:
+                continue
             lists, delays_ms = (self.done, self.returned, self.rejected), self.delays_ms
             self.done, self.returned, self.rejected = map(_take_duplicates, lists)
             self.delays_ms = {}
@@ -104,15 +124,15 @@ class ConsumeStream:
             self._acked_messages += messages
             if self.is_ending.is_set():
                 pass_credit_on()
-            is_last = self._closing.is_set() or (self.is_ending.is_set() and not self.unacked)
+            is_last = self._closing.is_set() or self._is_replaced or (self.is_ending.is_set() and not self.unacked)
             takes_more = not (is_last or self.is_ending.is_set())
             credit = max(0, self.prefetch - (self.granted - self._acked_messages)) if takes_more else 0
             if messages or credit or is_keepalive or is_awaited:
                 self.requests += 1
                 self.granted += credit
                 if messages:
-                    self._unconfirmed.append((self.requests, messages))
-                done, returned, rejected = (_ranges(ids, delays_ms) for ids in lists)
+                    self._note_sent(Acks(self.requests, lists, delays_ms))
+                done, returned, rejected = (write_ranges(ids, delays_ms) for ids in lists)
                 request = pb.ConsumeRequest(
                     credit=credit, done=done, returned=returned, rejected=rejected, keepalive=is_keepalive
                 )
@@ -126,6 +146,86 @@ class ConsumeStream:
                 await call.done_writing()
                 return
 
+    def _note_sent(self, acks: Acks) -> None:
+        self._unconfirmed.append(acks)
+        self.held.difference_update(*acks.lists)
+        if self.failures is not None:
+            self.failures.note(acks)
+
+    # --- resuming ---
+    def begin_resume(self, next_offset: int) -> pb.Resume:
+        """Return the request that moves this stream's messages to another. It sends nothing until `unpause`."""
+        self.is_paused = True
+        self._attempts = self._attempts % _ATTEMPTS_MAX + 1
+        resume = pb.Resume(session=self.session, attempt=self._attempts)
+        if self.failures is None:
+            held = self.held.union(*(ids for each in self._unconfirmed for ids in each.lists))
+        else:
+            held, resume.next_offset = self.held, next_offset
+            resume.failed.extend(self.failures.write())
+        resume.held.CopyFrom(write_ranges(list(held), {}))
+        return resume
+
+    def unpause(self) -> None:
+        """Send acks again, because a resume has its outcome."""
+        self.is_paused = False
+        self.has_pending.set()
+
+    def hand_over(self, successor: "ConsumeStream", kept: set[int]) -> None:
+        """Pass the messages that a resume has kept to its stream, with their acks that are not stored."""
+        if self.failures is not None:  # The resume itself has stored the acks that were sent.
+            self.failures.keep(kept)
+            successor.failures, self.stored_requests = self.failures, self.requests
+            self._unconfirmed.clear()
+        moved = dict.fromkeys(kept & self.held, 0)
+        self.unacked -= len(moved)
+        unsent = Acks(self.requests + 1, (self.done, self.returned, self.rejected), self.delays_ms)
+        for acks in (unsent, *reversed(self._unconfirmed)):
+            for ids, into in zip(acks.lists, (successor.done, successor.returned, successor.rejected), strict=True):
+                # A message that came again after a nack is leased for its later delivery.
+                again = [id_ for id_ in ids if id_ in kept and (acks is unsent or id_ not in moved)]
+                into.extend(again)
+                moved.update(dict.fromkeys(again, acks.request))
+                successor.delays_ms.update({id_: acks.delays_ms[id_] for id_ in again if id_ in acks.delays_ms})
+                acks.messages -= len(again)
+        self.done, self.returned, self.rejected = ([id_ for id_ in ids if id_ not in kept] for ids in unsent.lists)
+        successor.held, successor._inherited = set(moved), {id_ for id_, request in moved.items() if not request}
+        successor.unacked = successor.granted = len(successor._inherited) + successor.unsent
+        if self.failures is None and len(moved) < len(kept):  # A silent member has delivered a nacked one again.
+            successor.is_ending.set()  # The next resume requeues it.
+        successor.has_groups = self.has_groups
+        self._moved, self.successor = moved, successor
+        self._has_stored.set()
+
+    def locate(self, id_: int, request: int) -> "tuple[ConsumeStream, int]":
+        """Return the stream that has a message now, and the request with its ack there. Any thread may call this."""
+        stream = self
+        while stream.successor is not None and stream._moved.get(id_) == request:
+            stream, request = stream.successor, request and _FIRST_ACKS
+        return stream, request
+
+    def claim(self, id_: int, body_bytes: int) -> "ConsumeStream":
+        """Return the stream that takes the ack of one of this stream's messages."""
+        stream, _ = self.locate(id_, 0)
+        if stream is not self:
+            stream.acked_bytes -= body_bytes  # The message has used none of its credit.
+            if id_ not in stream._inherited:  # It was delivered twice, and was counted once.
+                stream.unacked, stream.granted = stream.unacked + 1, stream.granted + 1
+            stream._inherited.discard(id_)
+        return stream
+
+    def close(self) -> None:
+        """Half-close the RPC of a stream that was replaced. The messages that it still has are lost."""
+        self._is_replaced = True
+        self.unpause()
+
+    def suspend(self) -> None:
+        """Mark the RPC as ended, but not the stream, which may be resumed."""
+        self.is_suspended = True
+        if self._keepalive is not None:
+            self._keepalive.cancel()
+
+    # --- responses ---
     def _schedule_keepalive(self, call: Any) -> None:
         self._keepalive = asyncio.get_running_loop().call_later(limits.STREAM_KEEPALIVE_S, self._keep_alive, call)
 
@@ -137,27 +237,34 @@ class ConsumeStream:
         self._is_keepalive_due = True
         self.has_pending.set()
         self._schedule_keepalive(call)
+        if self.held and self.session and self.failures is None:
+            asyncio.get_running_loop().call_later(KEEPALIVE_RESPONSE_S, self._check_response, self._responses)
+
+    def _check_response(self, responses: int) -> None:
+        if self._responses == responses and self.on_silence is not None and not self.is_ending.is_set():
+            self.on_silence()
 
     def note_response(self, response: pb.ConsumeResponse) -> None:
         """Record which acks the member has stored. It reports how many were too late, but not which."""
         self._silent_keepalives = 0
+        self._responses += 1
         if not response.answered:
             self._responds_to_keepalives |= not (response.ids or response.ending)
             return
         confirmed = []
-        while self._unconfirmed and self._unconfirmed[0][0] <= response.answered:
+        while self._unconfirmed and self._unconfirmed[0].request <= response.answered:
             confirmed.append(self._unconfirmed.popleft())
         if (late := response.answered_too_late - self._late_messages) > 0:
             self._late_messages += late
-            are_all_late = late >= sum(messages for _, messages in confirmed)
-            self.late.update((request, are_all_late) for request, _ in confirmed)
+            are_all_late = late >= sum(each.messages for each in confirmed)
+            self.late.update((each.request, are_all_late) for each in confirmed)
             log.warning("queue %r: the lease of %d messages expired before their ack or nack", self.queue, late)
-        self.stored_requests = response.answered
+        self.stored_requests = max(self.stored_requests, response.answered)
         self._has_stored.set()
 
     def end(self) -> None:
         """Mark the stream as ended, and log the redeliveries that this causes."""
-        self.is_over = True
+        self.is_over, self.is_suspended = True, False
         self._has_stored.set()
         if self._keepalive is not None:
             self._keepalive.cancel()
@@ -166,33 +273,44 @@ class ConsumeStream:
             text = "queue %r: the RPC ended with %d unacked messages and %d unconfirmed acks; expect redeliveries"
             log.warning(text, self.queue, in_progress, self.unconfirmed)
 
-    async def wait_until_stored(self, request: int, timeout_s: float) -> None:
-        """Wait until the acks of a request are stored.
+    async def wait_until_stored(self, id_: int, request: int, timeout_s: float) -> None:
+        """Wait until the ack of a message is stored, on this stream or on one that resumes it.
 
         Raises:
-            AckError: they came too late, or the stream ended first.
+            AckError: it came too late, or the stream ended first.
             UnavailableError: the timeout passed first.
         """
-        if self.stored_requests < request:
-            self._is_answer_awaited = True
-            self.has_pending.set()
+        stream, request = self.locate(id_, request)
         try:
             async with asyncio.timeout(timeout_s):
-                while self.stored_requests < request and not self.is_over:
-                    self._has_stored.clear()
-                    await self._has_stored.wait()
+                while stream.stored_requests < request and not stream.is_over:
+                    await stream.wait_for_confirm(request)
+                    stream, request = stream.locate(id_, request)
         except TimeoutError:
+            if stream.is_suspended:
+                raise _not_stored("the streaming RPC ended first", "STREAM_ENDED", is_certain=False) from None
             text = f"no member confirmed the ack within {timeout_s:g} s; whether it is stored is unknown"
             raise UnavailableError(text, "OUTCOME_UNKNOWN", outcome_unknown=True) from None
-        if request in self.late:
-            raise _not_stored("a lease had expired", "LEASE_EXPIRED", is_certain=self.late[request])
-        if self.stored_requests < request and self.redelivers:
-            raise _not_stored("the streaming RPC ended first", "STREAM_ENDED", is_certain=request > self.requests)
+        if request in stream.late:
+            raise _not_stored("a lease had expired", "LEASE_EXPIRED", is_certain=stream.late[request])
+        if stream.stored_requests < request and stream.redelivers:
+            raise _not_stored("the streaming RPC ended first", "STREAM_ENDED", is_certain=request > stream.requests)
 
-    async def flush(self, timeout_s: float) -> None:
-        """Wait until all acks so far are stored, or raise as `wait_until_stored` does."""
-        if self.unconfirmed:
-            await self.wait_until_stored(self.requests + 1 if self.unsent else self._unconfirmed[-1][0], timeout_s)
+    async def wait_for_confirm(self, request: int) -> None:
+        """Ask for the confirm of a request, and return after any confirm, a resume, or the end."""
+        if request > self._awaited:
+            self._awaited, self._is_answer_awaited = request, True
+            self.has_pending.set()
+        self._has_stored.clear()
+        await self._has_stored.wait()
+
+    async def flush(self) -> None:
+        """Wait until all acks so far are stored or have failed. The caller sets a timeout."""
+        request = self.requests + 1 if self.unsent else self.requests
+        while self.unconfirmed and self.stored_requests < request and not self.is_over:
+            await self.wait_for_confirm(request)
+        if self.successor is not None:
+            await self.successor.flush()
 
 
 def _not_stored(why: str, reason: str, *, is_certain: bool) -> AckError:
@@ -212,17 +330,3 @@ def _take_duplicates(ids: list[int]) -> list[int]:
     counts = Counter(ids)
     ids[:] = counts
     return list((counts - Counter(ids)).elements())
-
-
-def _ranges(ids: list[int], delays_ms: Mapping[int, int]) -> pb.MessageRanges:
-    """Encode message ids as ranges. Messages with different delays go into different ranges."""
-    ids.sort()
-    starts = [
-        at
-        for at, (before, number) in enumerate(pairwise(ids), 1)
-        if number - before != 1 or (delays_ms and delays_ms.get(before) != delays_ms.get(number))
-    ]
-    bounds = (0, *starts, len(ids)) if ids else ()
-    return pb.MessageRanges(
-        ids=[ids[start] for start in bounds[:-1]], counts=[end - start for start, end in pairwise(bounds)]
-    )

@@ -72,7 +72,11 @@ class Consumer:
         while True:
             while subscription.messages:
                 message = subscription.messages.popleft()
-                if not (message._stream.is_over and message._stream.redelivers):  # otherwise it is lost
+                stream = message._stream if message._stream.successor is None else message._locate()[0]
+                if stream.is_suspended:  # Another consumer may have it by now.
+                    subscription.messages.appendleft(message)
+                    break
+                if not (stream.is_over and stream.redelivers):  # otherwise it is lost
                     message._consumer = self
                     return message
             subscription.begin()

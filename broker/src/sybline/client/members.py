@@ -1,7 +1,10 @@
 """The channels to the members of a cluster, and which of them is in use. Any member serves every call."""
 
+import asyncio
 import random
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 import grpc
@@ -20,6 +23,7 @@ from sybline.v1 import (
 )
 
 OpenChannel = Callable[[str, Access], Any]  # Takes an address, and returns a channel like grpc.aio.Channel.
+RETIRED_S: Final = 60.0  # A channel that was replaced stays open this long for its calls.
 _STUBS: Final[dict[str, Callable[[grpc.aio.Channel], object]]] = {
     "Accounts": accounts_pb2_grpc.AccountsStub,
     "Admin": admin_pb2_grpc.AdminStub,
@@ -54,6 +58,8 @@ class Members:
         self.current = 0 if is_in_order else random.randrange(len(self.addresses))
         self.opened: dict[str, Member] = {}
         self.is_closed = False
+        self._retired: dict[grpc.aio.Channel, asyncio.Task[None]] = {}
+        self._streams = Counter[grpc.aio.Channel]()
         self._access = access
         self._open_channel = open_channel or channels.open_channel
 
@@ -81,11 +87,38 @@ class Members:
         if member is not None and left is member.channel:
             self.use_next()
 
+    def retire(self, channel: grpc.aio.Channel) -> None:
+        """Use a new connection for further calls to this channel's member. Its calls in flight go on."""
+        for address in [address for address, member in self.opened.items() if member.channel is channel]:
+            del self.opened[address]
+            self._retired[channel] = asyncio.create_task(self._close_later(channel))
+
+    async def _close_later(self, channel: grpc.aio.Channel) -> None:
+        await asyncio.sleep(RETIRED_S)
+        while self._streams[channel]:  # noqa: ASYNC110 - nobody waits for this
+            await asyncio.sleep(RETIRED_S)
+        await channel.close()
+        del self._retired[channel]
+
+    @contextmanager
+    def using(self, channel: grpc.aio.Channel) -> Iterator[None]:
+        """Keep a channel open for a consume stream, even if it is retired."""
+        self._streams[channel] += 1
+        try:
+            yield
+        finally:
+            self._streams -= Counter((channel,))
+
     def use_next(self) -> None:
         """Use the next member from now on, if several are known."""
         self.current = (self.current + 1) % len(self.addresses)
 
     async def close_channels(self) -> None:
         """Close all channels, which ends their calls."""
+        while self._retired:
+            channel, closing = self._retired.popitem()
+            closing.cancel()
+            await asyncio.gather(closing, return_exceptions=True)
+            await channel.close()
         while self.opened:
             await self.opened.popitem()[1].channel.close()

@@ -56,9 +56,20 @@ class Message(Delivered):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the message may be redelivered, because its RPC ended or its lease expired before the ack."""
-        stream = self._stream
-        return self._request in stream.late or (stream.is_over and stream.redelivers and not self._is_stored())
+        """Whether the message may be redelivered, because its consumer lost the lease before the ack."""
+        if not (self._stream.is_over or self._stream.late or self._stream.successor):
+            return False
+        is_over = self._locate()[0].is_over  # First, because the loop's thread may resume and end it meanwhile.
+        stream, request = self._locate()
+        return request in stream.late or (is_over and stream.is_over and stream.redelivers and not self._is_stored())
+
+    def _locate(self) -> tuple[ConsumeStream, int]:
+        return self._stream.locate(self.id, self._request)
+
+    @property
+    def _is_in_doubt(self) -> bool:
+        """Whether its RPC has broken, and a resume has yet to tell whether it is lost."""
+        return self._locate()[0].is_suspended
 
     @property
     def offset(self) -> int | None:
@@ -67,7 +78,8 @@ class Message(Delivered):
 
     def _is_stored(self) -> bool:
         """Return whether a member has confirmed the ack, nack or reject."""
-        return 0 < self._request <= self._stream.stored_requests and self._request not in self._stream.late
+        stream, request = self._locate()
+        return 0 < request <= stream.stored_requests and request not in stream.late
 
     def ack(self, *, timeout: float | None = None) -> Confirmation:
         """Acknowledge the message, which removes it from its queue.
@@ -122,6 +134,10 @@ class Message(Delivered):
         confirmation._timeout = None if timeout is None else check_timeout(timeout)
         if not self._request:
             stream = self._stream
+            if stream.successor is not None:
+                kind = "done" if ids is stream.done else "returned" if ids is stream.returned else "rejected"
+                stream = self._stream = stream.claim(self.id, len(self.body))
+                ids = getattr(stream, kind)
             self._consumer = None
             self._request = stream.requests + 1
             stream.acked_bytes += len(self.body)
@@ -134,7 +150,7 @@ class Message(Delivered):
         return confirmation
 
     async def _wait_until_stored(self, timeout: float | None) -> None:
-        await self._stream.wait_until_stored(self._request, wait_limit_s(timeout, self._stream.timeout))
+        await self._stream.wait_until_stored(self.id, self._request, wait_limit_s(timeout, self._stream.timeout))
 
     async def __aenter__(self) -> "Message":
         return self
@@ -161,7 +177,7 @@ class Message(Delivered):
             asyncio.get_running_loop().call_later(INTERRUPTED_S, self._nack_unless_requeued)
 
     def _nack_unless_requeued(self) -> None:
-        if not self._stream.is_over:
+        if not self._locate()[0].is_over:
             self._settle(self._stream.returned)
 
 

@@ -45,6 +45,11 @@ class StreamCursor:
         """Whether it has options of a stream, and no member has fixed its first offset yet."""
         return self._next is None and bool(self._options.ListFields())
 
+    @property
+    def next_offset(self) -> int:
+        """The offset behind the last received message."""
+        return self._next or 0
+
     def next_options(self) -> pb.StreamOptions | None:
         """Return the options of the next call."""
         if self._next is not None:

@@ -1,8 +1,8 @@
 """The consume streams of one consumer: members push messages, and acks go back in batches.
 
-A message belongs to the stream that delivered it. When a member drains a stream, the consumer opens another one for
-further messages, and acks the old ones on their own stream. When a stream breaks, every message without a stored ack is
-redelivered; see `Message.is_lost`.
+When a member drains a stream, falls silent or fails, the consumer opens another one, which resumes it and takes over
+its messages (T-12). Members before state version 6 cannot do that. There, messages are acked on their drained stream,
+and those of a broken one are redelivered; see `Message.is_lost`.
 """
 
 import asyncio
@@ -17,21 +17,26 @@ import grpc
 from sybline.client.connection import Connection, SessionChannel
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
-from sybline.client.errors import BrokerError, TokenExpiredError, UnavailableError, from_rpc
+from sybline.client.errors import UnavailableError, from_rpc
 from sybline.client.handlers import Backoff
+from sybline.client.holdings import Failures, read_ranges
 from sybline.client.message import Message
 from sybline.client.prefetch import Prefetch
 from sybline.client.publisher import Publisher
 from sybline.client.retries import PAUSE_S
+from sybline.client.status import log
 from sybline.client.stream_cursor import StreamCursor
 from sybline.client.streams import run_duplex
 from sybline.client.timeouts import wait_limit_s
+from sybline.identities import RESUMABLE_KEY
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
 _PATH: Final = "/sybline.v1.Streams/Consume"
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 _CLOSE_S: Final = 10.0
+SUSPENDED_S: Final = 30.0  # How long the messages of a broken RPC wait for a resume. An outage pauses their leases.
+_RESUME_S: Final = 30.0  # The timeout of one attempt, behind the member's own deadlines.
 _TURNS_MAX: Final = 8  # Event loop iterations. gRPC needs about four to finish one write and start the next.
 
 
@@ -67,6 +72,9 @@ class Subscription:
         self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()
         self._streams: dict[ConsumeStream, asyncio.Task[None]] = {}
+        self._resumable: ConsumeStream | None = None  # What the next stream resumes.
+        self.is_suspended = False  # That stream's RPC has ended.
+        self._is_standby = False
         self._has_served = False
         self._error: BaseException | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -162,9 +170,10 @@ class Subscription:
 
     async def flush(self) -> None:
         """Wait until all acks so far are stored. The streams log those that fail."""
-        for stream in list(self._streams):
-            with suppress(BrokerError):
-                await stream.flush(self._close_s())
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._close_s()):
+                for stream in filter(None, (self._resumable, *self._streams)):
+                    await stream.flush()
 
     def _close_s(self) -> float:
         return min(_CLOSE_S, wait_limit_s(None, self.timeout))
@@ -189,6 +198,8 @@ class Subscription:
         self._closing.set()
         self.messages.clear()  # Their streams end now, so they could not be acked.
         self._wakeup.set()
+        if (former := self._resumable) is not None and former.unconfirmed and (former.is_suspended or former.is_paused):
+            await self.flush()  # Only the next stream can send these acks.
         tasks = [*self._streams.values(), *filter(None, (self._task,))]
         if self._task is not None:
             self._task.cancel()
@@ -201,6 +212,7 @@ class Subscription:
             for task in late:
                 task.cancel()
             await asyncio.gather(*late, return_exceptions=True)
+        self._give_up(self._resumable)
 
     # --- streams ---
     async def _run(self) -> None:
@@ -210,7 +222,7 @@ class Subscription:
             BrokerError: A new stream would fail too.
         """
         clock, pause_s = asyncio.get_running_loop().time, PAUSE_S[0]
-        while True:
+        while not self._closing.is_set() or self.is_suspended:
             began_s = clock()
             stream = ConsumeStream(
                 self.queue,
@@ -228,7 +240,8 @@ class Subscription:
             finally:
                 ending.cancel()
             if stream.is_ending.is_set():
-                if self.cursor.is_named:  # The next call fences this one, and repeats what is unacked by then.
+                # A call that cannot resume this one fences it, and repeats what is unacked by then.
+                if self.cursor.is_named and not stream.session:
                     await asyncio.wait((serving,), timeout=_CLOSE_S)
                 pause_s = PAUSE_S[0]
                 continue
@@ -250,6 +263,7 @@ class Subscription:
             self._closing.set()  # by `close`, or by the end of the event loop
         else:
             self._error = task.exception()
+            self._give_up(self._resumable)
         self._wakeup.set()
 
     async def _serve(self, stream: ConsumeStream) -> None:
@@ -260,7 +274,7 @@ class Subscription:
         """
         try:
             session = await self._connection.session(self.timeout)
-        except (UnavailableError, TokenExpiredError):
+        except UnavailableError:
             if not self._has_served:
                 raise
             return  # Once a consumer has connected, it outlasts any outage.
@@ -268,8 +282,14 @@ class Subscription:
             _PATH,
             request_serializer=pb.ConsumeRequest.SerializeToString,
         )
-        call = open_stream(metadata=session.metadata)
+        call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true")))
         stream.is_open = self._has_served = True
+        stream.on_silence = partial(self._leave_silent_member, stream, session)
+        if (former := self._resumable) is not None:
+            stream.granted, stream.is_paused = 0, True
+            asyncio.get_running_loop().call_later(
+                _RESUME_S, lambda: stream.is_paused and not stream.session and call.cancel()
+            )
         first = pb.ConsumeRequest(
             queue=self.queue,
             credit=stream.granted,
@@ -277,21 +297,85 @@ class Subscription:
             subscription=self._name,
             priority=self._priority,
             stream=self.cursor.next_options(),
+            resume=None if former is None else former.begin_resume(self.cursor.next_offset),
         )
         try:
-            await run_duplex(
-                call, self._read(call, stream, session), stream.send_acks(call, first, self._apply_prefetch)
-            )
+            with self._connection.members.using(session.channel):
+                reading = self._read(call, stream, session, former)
+                await run_duplex(call, reading, stream.send_acks(call, first, self._apply_prefetch))
         except grpc.aio.AioRpcError as error:
-            # After a reset, the reader continues at the new offset. Otherwise the next call fails at once.
-            if stream.missed is None or from_rpc(error).reason != "READER_FENCED":
-                self._connection.recover(session, error)
+            self._recover(stream, session, error)
         finally:
-            stream.end()
+            stream.on_silence = None
+            if former is not None and not stream.session:
+                former.unpause()
+            self._on_rpc_ended(stream)
 
-    async def _read(self, call: Any, stream: ConsumeStream, session: SessionChannel) -> None:
+    def _recover(self, stream: ConsumeStream, session: SessionChannel, error: grpc.aio.AioRpcError) -> None:
+        reason = from_rpc(error).reason
+        if reason == "READER_IN_USE":
+            self._give_up(self._resumable)
+            if not self._is_standby:
+                log.warning("stream %r: another instance has this reader's name; waiting until it ends", self.queue)
+            self._is_standby = True
+            self._connection.status.note_success()
+        # The next call tells whether a fenced reader was reset, replaced or deleted. A resume fences a drained stream.
+        elif not (stream.is_ending.is_set() or (stream.missed is not None and reason == "READER_FENCED")):
+            self._connection.recover(session, error)
+
+    def _on_rpc_ended(self, stream: ConsumeStream) -> None:
+        if stream is not self._resumable:
+            stream.end()
+            return
+        stream.suspend()
+        self.is_suspended = True
+        if self._closing.is_set() and not stream.is_paused:
+            self._give_up(stream)
+        elif not self.cursor.is_named:  # A reader has no leases that could expire.
+            asyncio.get_running_loop().call_later(SUSPENDED_S, self._give_up, stream)
+
+    def _give_up(self, stream: ConsumeStream | None) -> None:
+        """Resume a stream no more. Its messages are lost once its RPC has ended."""
+        if stream is not None and stream is self._resumable:
+            if stream.is_suspended:
+                stream.end()
+            self._resumable, self.is_suspended = None, False
+            self._wakeup.set()
+
+    def _leave_silent_member(self, stream: ConsumeStream, session: SessionChannel) -> None:
+        """Resume elsewhere. The RPC stays open, because a member that is only slow would requeue its messages."""
+        self._connection.members.fail_over(session.channel)
+        self._connection.members.retire(session.channel)  # Its address may be that of a load balancer.
+        stream.is_ending.set()
+
+    def _begin_session(self, stream: ConsumeStream, given: pb.ConsumerSession, former: ConsumeStream | None) -> None:
+        """Take the first response of a stream."""
+        stream.session, self._is_standby = given.id, False
+        if self.cursor.is_named:
+            stream.failures = Failures()
+        if former is not None:
+            if not former.is_over and given.HasField("kept"):
+                former.hand_over(stream, read_ranges(given.kept))
+            elif given.kept.ids:  # The program was told that they are lost. Closing the stream requeues them.
+                stream.is_ending.set()
+            former.close()
+            self._give_up(former)
+            stream.unpause()
+            self._apply_prefetch()
+        self._resumable = stream if given.id else None
+
+    async def _read(
+        self, call: Any, stream: ConsumeStream, session: SessionChannel, former: ConsumeStream | None
+    ) -> None:
+        is_first = True
         while (raw := await call.read()) is not grpc.aio.EOF:
             response, bodies, start, _ = _BODIES.decode(raw)
+            if is_first:
+                self._begin_session(stream, response.session, former)
+                is_first = False
+            if stream.is_ending.is_set():  # A resume or the close requeues what a silent member delivers late.
+                stream.note_response(response)
+                continue
             if stream.missed is not None or response.HasField("stream"):
                 stream.missed = self.cursor.follow(self.queue, response, stream.missed)
                 stream.redelivers = self.cursor.is_named
@@ -316,6 +400,7 @@ class Subscription:
                 self.messages.append(Message(stream, number, bodies[at : at + size], info))
                 at += size
             stream.unacked += count
+            stream.held.update(range(first, first + count))
             self._prefetch.on_delivery(count, now_s)
         stream.has_delivered = True
         if response.groups:

@@ -422,6 +422,11 @@ class AmqpSection(Section):
         description="How long a message may stay unacked before its channel is closed; 0 means no timeout. The "
         "argument `x-consumer-timeout` of a queue or a consumer overrides it.",
     )
+    drain_s: values.AmqpDrainTime = Field(
+        default=limits.AMQP_DRAIN_S_DEFAULT,
+        description="How long a stopping member keeps a connection open that has unacked messages. Set it to the time "
+        "that a worker needs for all that it has prefetched.",
+    )
 
 
 class ManagementSection(Section):

@@ -278,6 +278,9 @@ ConnectionAge: TypeAlias = Annotated[
     Field(ge=1, le=limits.CONNECTION_AGE_S_MAX),
     Allowed(f"seconds from 1 to {limits.CONNECTION_AGE_S_MAX:.0f}"),
 ]
+AmqpDrainTime: TypeAlias = Annotated[
+    Seconds, Field(ge=0, le=limits.AMQP_DRAIN_S_MAX), Allowed(f"seconds from 0 to {limits.AMQP_DRAIN_S_MAX:g}")
+]
 DrainTime: TypeAlias = Annotated[
     Seconds, Field(ge=0, le=limits.DRAIN_S_MAX), Allowed(f"seconds from 0 to {limits.DRAIN_S_MAX:g}")
 ]

@@ -97,6 +97,8 @@ class Consumer:
     """An open consumer. `Consumers.open` creates it."""
 
     uses_leases = True  # The reader of a stream does not.
+    is_named = False  # It reads a stream under a name.
+    may_resume = False  # Its client is expected to continue it on another RPC.
 
     def __init__(
         self,
@@ -118,6 +120,7 @@ class Consumer:
         self.failure: Rejected | SyblineError | None = None  # Once it is set, the adapter must close the consumer.
         self.is_draining = False  # It gets no more leases, and its client should move to a new consumer.
         self._is_leasing = not self.is_poller
+        self.kept: Sequence[PositionRange] | None = None  # What it has taken over, if it has resumed (T-12).
         # Credit and leases:
         self.credit = 0  # Includes the credit that lease commands in flight have reserved.
         self.credit_bytes: int | None = None  # None means no limit.
@@ -182,6 +185,12 @@ class Consumer:
             self.unacked += len(deliveries)
             self._has_session |= bool(deliveries)
         return deliveries
+
+    def adopt(self, leases: Sequence[Delivery]) -> None:
+        """Take over leases of an earlier RPC, whose messages the client has."""
+        self.kept = [PositionRange(each.position, each.count) for each in leases]
+        self.unacked = sum([each.count for each in leases])
+        self._has_session = bool(leases)
 
     def take_lease(self) -> Sequence[Delivery]:
         """Return the next messages to deliver, or () if there are none. Call `sent` after delivering them.
@@ -375,6 +384,10 @@ class Consumer:
         assert isinstance(outcome, Rejected | SyblineError), outcome
         self.failure = self.failure or outcome
         self.stop_leasing()
+
+    def keep_session(self) -> None:
+        """Have `close` leave the leases to the client's next RPC."""
+        self._has_session = self._has_asked = False
 
     def close(self, on_closed: OnOutcome, *, is_broken: bool) -> None:
         """Commit the pending acks and requeue the other messages. Only `Consumers.close` calls this."""

@@ -17,6 +17,7 @@ from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
 from sybline.delivery.cutting import cut_consumers, cut_keys
 from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
+from sybline.delivery.resumption import Resumption
 from sybline.delivery.vhost_counts import VhostCounts
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
@@ -28,11 +29,12 @@ from sybline.state_machine.commands import (
     Renew,
     RenewAll,
     RenewSubscriptions,
+    ResumeConsumer,
     Subscribe,
     Unsubscribe,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.replies import Done, Reason, Rejected
+from sybline.state_machine.replies import Done, Leased, Reason, Rejected
 
 _C = TypeVar("_C", bound=Consumer)
 RENEW_S: Final = 4.0
@@ -53,11 +55,20 @@ class Consumers:
         self.counts = VhostCounts("consumers", machine)  # Without the pollers.
         self._subscribing: set[bytes] = set()  # Open consumers whose Subscribe has no outcome yet.
         self._connected: set[bytes] = set()  # The sessions of connections, those being opened included.
+        self._suspended: dict[bytes, float] = {}  # When each consumer closed whose leases wait for its client (T-12).
+        self.resumes = 0
         self._timer: asyncio.TimerHandle | None = None
         self._had_leader = True  # at the last renewal
 
     async def open(
-        self, login: Caller, queue: str, on_change: Callable[[], None], subscription: str = "", *, is_sole: bool = False
+        self,
+        login: Caller,
+        queue: str,
+        on_change: Callable[[], None],
+        subscription: str = "",
+        *,
+        is_sole: bool = False,
+        id_prefix: bytes = b"",
     ) -> Consumer | Rejected:
         """Return a new consumer without credit, or why there is none. The adapter must `close` it.
 
@@ -67,7 +78,7 @@ class Consumers:
         Raises:
             SyblineError: there is no leader, or some members are too old for consumers.
         """
-        holder = self._new_caller(login.principal)
+        holder = Caller(login.principal, self.new_id(id_prefix))
         has_session = self._machine().version < LeaseMessages.fields_since["login"]
         if not has_session:
             # A partitioned member must not accept consumers, and a lagging one may not know the queue yet.
@@ -76,6 +87,8 @@ class Consumers:
             return rejected
         if (rejected := self.counts.check_share(login.vhost, limits.AMQP_CONSUMERS_MAX)) is not None:
             return rejected
+        if holder.consumer in self._open:  # The client has repeated the number of an attempt to resume.
+            return Rejected(Reason.UNAUTHENTICATED)
         subscribes = is_sole or self._machine().tracks_consumers(login.key(queue))
         if not subscribes and (rejected := self._machine().check_fetch(login.key(queue))) is not None:
             return rejected
@@ -85,6 +98,34 @@ class Consumers:
         if subscribes:
             return await self._subscribe(consumer, is_sole=is_sole) or consumer
         return consumer
+
+    async def resume(self, consumer: Consumer, resumption: Resumption) -> Rejected | None:
+        """Give a consumer that was just opened the leases of its earlier RPC, or close it again.
+
+        Raises:
+            SyblineError: there is no leader, or the outcome is unknown. The client may try again.
+        """
+        former, held, login = resumption.former, resumption.held, consumer.login.consumer
+        if not held and self._machine().session_caller(former) is None:  # An idle consumer costs the log nothing.
+            consumer.adopt(())
+            return None
+        command = ResumeConsumer(consumer.holder, consumer.queue, login, former, held, LEASE_MS)
+        with ExitStack() as undo:
+            undo.callback(self.suspend, consumer, _leave_to_renewal)
+            reply = await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
+            if isinstance(reply, Rejected):
+                return reply
+            assert isinstance(reply, Leased), reply
+            consumer.adopt(reply.deliveries)
+            undo.pop_all()
+        return None
+
+    def suspend(self, consumer: Consumer, on_closed: OnOutcome) -> None:
+        """Close a consumer, but leave its leases to its client's next RPC. Without one, they expire."""
+        self._suspended[consumer.holder.consumer] = self._clock.monotonic_s()
+        consumer.may_resume = True
+        consumer.keep_session()
+        self.close(consumer, on_closed, is_broken=False)
 
     def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None]) -> Consumer:
         """Return a consumer that only fetches, and whose leases are renewed like a stream's. Close it like one."""
@@ -102,7 +143,11 @@ class Consumers:
         return reader
 
     def _new_caller(self, principal: str) -> Caller:
-        return Caller(principal, new_consumer()[len(self._process) :] + self._process)
+        return Caller(principal, self.new_id())
+
+    def new_id(self, prefix: bytes = b"") -> bytes:
+        """Return an id of this process for a session or a named reader. It is random behind the prefix."""
+        return prefix + new_consumer()[len(prefix) + len(self._process) :] + self._process
 
     def _add(self, identity: ConsumerIdentity, on_change: Callable[[], None]) -> Consumer:
         consumer = Consumer(self._multiplexer, self._machine, self._clock, identity, on_change)
@@ -170,7 +215,7 @@ class Consumers:
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
         """Return how long a subscription waits for its client. A broken one holds up no standby consumer."""
         policy = self._machine().queue_options(consumer.key)
-        may_return = consumer.is_draining or consumer.failure is not None
+        may_return = consumer.may_resume or consumer.is_draining or consumer.failure is not None
         may_return |= is_broken and (policy.exclusive or policy.auto_delete)
         return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0
 
@@ -231,7 +276,7 @@ class Consumers:
         for login in machine.connections_of_process(self._process):
             if login.consumer not in self._connected:
                 self._multiplexer.submit(CloseSession(login), _leave_to_renewal)
-        if subscribed or self._connected:
+        if subscribed or self._connected or any(each.is_named for each in self._open.values()):
             self._multiplexer.begin(RenewSubscriptions(self._process), _leave_to_renewal, RENEW_S)
         for holder, consumer in self._open.items():
             if holder in subscribed or holder in self._subscribing or consumer.is_draining or consumer.is_poller:
@@ -255,8 +300,13 @@ class Consumers:
 
     def _renew_leases(self) -> None:
         machine, held, renewals = self._machine(), [], []
+        suspended, since_s = self._suspended, self._clock.monotonic_s() - LEASE_MS / 1000
+        self._suspended = {holder: at_s for holder, at_s in suspended.items() if at_s > since_s}
         for holder, ranges in machine.leases_of_process(self._process):
-            if holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last lease command.
+            if holder.consumer in suspended:  # Its leases are neither renewed nor requeued.
+                self._suspended[holder.consumer] = suspended[holder.consumer]
+                held.append((holder.consumer, 0))
+            elif holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last lease command.
                 self._multiplexer.submit(CloseSession(holder), _leave_to_renewal, weight=ranges)
             elif machine.version < RenewAll.since:
                 renew = Renew(holder, self._open[holder.consumer].queue, LEASE_MS)

@@ -7,21 +7,25 @@ from itertools import islice
 from typing import Final
 
 import structlog
+from msgspec import structs
 
 from sybline import limits
 from sybline.auth.tokens import new_consumer
+from sybline.delivery.resumption import Resumption
 from sybline.delivery.streams.bodies import StreamBodies
-from sybline.delivery.streams.named_reader import StoringReader
+from sybline.delivery.streams.named_reader import StoringReader, release_name
 from sybline.delivery.streams.reader import ReaderStart, StreamReader
 from sybline.delivery.streams.turns import ReaderTurns
 from sybline.errors import SyblineError
 from sybline.membership.problems import HealthProblem
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
-from sybline.service.errors import no_leader
+from sybline.service.errors import CallError, call_error, no_leader
 from sybline.service.gate import Gate
+from sybline.service.validation import invalid
+from sybline.state_machine import lineage, versions
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Caller, EndGracePeriods, HoldStreams, OpenReader
+from sybline.state_machine.commands import Caller, EndGracePeriods, HoldStreams, OpenReader, ReleaseReader
 from sybline.state_machine.declared.stream_starts import ReadOptions
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
@@ -37,7 +41,7 @@ class StreamOperations:
         self._log, self._machine = api_context.log, api_context.machine
         self._disk_headroom = api_context.disk_headroom
         self._settings = api_context.settings
-        self._consumers = gate.consumers
+        self._consumers, self._multiplexer = gate.consumers, gate.multiplexer
         self.bodies = StreamBodies(
             self._log.payload,
             self._log.read_ahead,
@@ -62,9 +66,7 @@ class StreamOperations:
             raise rejection_error(found)
         return found
 
-    async def start(
-        self, caller: Caller, name: str, options: ReadOptions, instance: str = ""
-    ) -> tuple[ReaderStart, bytes]:
+    async def start(self, caller: Caller, name: str, options: ReadOptions) -> tuple[ReaderStart, bytes]:
         """Return where a reader starts. A named one replaces its predecessor, and gets a fencing token.
 
         Raises:
@@ -76,25 +78,70 @@ class StreamOperations:
             if options.start.kind == "offset":  # It is told how many messages it has missed.
                 offset = min(offset, options.start.value)
             return ReaderStart(self.turns, number, offset, options), b""
-        command = OpenReader(caller, name, number, options.name, new_consumer(), offset, instance, options.is_reconnect)
+        command = OpenReader(caller, name, number, options.name, new_consumer(), offset, "", options.is_reconnect)
+        return await self._take_name(command, options), command.holder
+
+    async def _take_name(self, command: OpenReader, options: ReadOptions) -> ReaderStart:
         if isinstance(reply := await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT), Rejected):
-            raise rejection_error(reply)
-        if (stored := self.find(caller, name, Action.GET_MESSAGES, number).reader(options.name)) is None:
-            raise rejection_error(Rejected(Reason.READER_FENCED, name, (options.name,)))
-        return ReaderStart(self.turns, number, stored.offset, options), command.holder
+            has_lost_race = command.replaces is not None and reply.reason is Reason.READER_FENCED
+            raise _in_use(command) if has_lost_race else rejection_error(reply)
+        stream = self.find(command.caller, command.queue, Action.GET_MESSAGES, command.number)
+        if (stored := stream.reader(command.name)) is None:
+            raise rejection_error(Rejected(Reason.READER_FENCED, command.queue, (command.name,)))
+        return ReaderStart(self.turns, command.number, stored.offset, options)
 
     async def open(
-        self, caller: Caller, name: str, options: ReadOptions, on_change: Callable[[], None], instance: str = ""
+        self,
+        caller: Caller,
+        name: str,
+        options: ReadOptions,
+        on_change: Callable[[], None],
+        instance: str = "",
+        resumption: Resumption | None = None,
+        *,
+        may_stand_by: bool = False,
     ) -> StreamReader:
         """Like `Consumers.open`, for a stream. The errors are those of `start`."""
         if (rejected := self._consumers.counts.check_share(caller.vhost, limits.AMQP_CONSUMERS_MAX)) is not None:
             raise rejection_error(rejected)
-        start, token = await self.start(caller, name, options, instance)
         if not options.name:
+            start, _ = await self.start(caller, name, options)
             return self._consumers.open_reader(caller, name, on_change, partial(StreamReader, start))
+        stream = self.find(caller, name, Action.GET_MESSAGES, options.number)
+        token, offset = self._consumers.new_id(), stream.seek(options.start, self._log.now_ms())
+        is_renewed = self._machine().version >= versions.STANDBY_READERS
+        command = OpenReader(
+            caller, name, stream.number, options.name, token, offset, instance, options.is_reconnect, is_renewed
+        )
+        if resumption is not None:
+            command = self._reconnect(command, stream, resumption)
+        try:
+            start = await self._take_name(command, options)
+        except (SyblineError, asyncio.CancelledError):
+            if is_renewed:  # It may have got the name all the same.
+                release = ReleaseReader(command.number, command.name, command.holder, limits.SUBSCRIPTION_LINGER_MS)
+                release_name(self._multiplexer, release)
+            raise
         reader = self._consumers.open_reader(caller, name, on_change, partial(StoringReader, start))
-        reader.begin(token)
+        reader.begin(command.holder, may_stand_by=may_stand_by)
+        if resumption is not None and command.replaces == lineage.of(command.holder):
+            reader.resume(resumption)
         return reader
+
+    def _reconnect(self, command: OpenReader, stream: StreamView, resumption: Resumption) -> OpenReader:
+        """Return the command for a client that can resume and stand by. Raise CallError if it must wait."""
+        if (known := stream.reader(command.name)) is None or not command.is_reconnect:
+            return command
+        command = structs.replace(command, is_reconnect=False, replaces=lineage.of(known.holder), offset=0)
+        if known.instance != command.instance:
+            if not stream.is_vacant(known, self._log.now_ms()):
+                raise _in_use(command)
+        elif resumption.former and command.replaces == lineage.of(resumption.former):  # Otherwise it was reset.
+            if resumption.next_offset > stream.next_offset:
+                raise invalid("resume", "next_offset {} is beyond the end of the stream", resumption.next_offset)
+            offset = min(resumption.pending_offsets(), default=resumption.next_offset)
+            return structs.replace(command, holder=self._consumers.new_id(lineage.of(known.holder)), offset=offset)
+        return command
 
     async def guard_disk(self) -> None:
         """While this member leads, end grace periods, and hold streams if a disk alarm is near. Never returns."""
@@ -135,3 +182,8 @@ class StreamOperations:
             )
         else:
             log.info("streams_released")
+
+
+def _in_use(command: OpenReader) -> CallError:
+    text = "another instance reads stream {} as {}; try again to take over when it ends"
+    return call_error("ABORTED", text, command.queue, command.name, reason="READER_IN_USE", retry_after_s=1.0)

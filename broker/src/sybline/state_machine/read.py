@@ -3,7 +3,7 @@
 A result may be stale unless the caller has waited for a read barrier. Results are copies, never parts of the state.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, islice
 from operator import attrgetter
 from typing import Any, Final, TypeAlias
@@ -12,7 +12,7 @@ from msgspec import Struct, structs
 
 from sybline.state_machine import access, expiry, versions
 from sybline.state_machine.calendar import Calendar
-from sybline.state_machine.commands import Caller, Enqueue, Owner, Redrive
+from sybline.state_machine.commands import Caller, Enqueue, Owner, PositionRange, Redrive
 from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
@@ -365,6 +365,15 @@ class StateReads:
         for consumer, earliest_ms in since_ms.items():
             session = self._state.sessions.get(consumer)
             yield Unacked(consumer, session.user if session else "", found.holdings[consumer].messages, earliest_ms)
+
+    def find_ids(self, queue: QueueKey, positions: Iterable[PositionRange]) -> list[int]:
+        """Return those of these ids that a queue has."""
+        found = self._state.queues.get(queue)
+        return (
+            [found.moves.position(each.key) for each in peeking.messages_at(found, positions)]
+            if found is not None
+            else []
+        )
 
     def leases_of_process(self, process: bytes) -> Iterator[tuple[Caller, int]]:
         """Yield each consumer of a member process that leases messages, with its number of leased ranges."""

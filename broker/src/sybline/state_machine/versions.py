@@ -85,6 +85,9 @@ REPLACED_HASHES: Final = 5  # A password hash can be replaced without ending ses
 
 # --- release 0.6.0 ---
 LOST_MESSAGES: Final = 6  # Messages without any good copy can be discarded (ADR-0034).
+RESUMED_CONSUMERS: Final = 6  # A consumer's next RPC takes over its leases, on any member (T-12).
+STANDBY_READERS: Final = 6  # A replaced reader takes its name back once that is vacant (T-13).
+PURGE_IN_ANY_STATE: Final = 6  # A purge by ids removes delayed and parked messages, and leased ones on request.
 REPAIRS: Final = 6  # A member that announces this version sends its copies to a damaged peer (ADR-0034).
 MONOTONIC_PERMISSIONS: Final = 6  # Adding a deny or removing a grant never allows more.
 LOG_REPORTS: Final = 6  # Peers exchange entries without a leader, to recover damaged logs (ADR-0035).

@@ -53,6 +53,9 @@ _CHECKPOINT: Final = Family("sybline_checkpoint_seconds", "histogram", "Time to 
 _LOGIN_FAILURES: Final = Family(
     "sybline_login_failures_total", "counter", "Rejected passwords, tokens and certificates."
 )
+_RESUMES: Final = Family(
+    "sybline_consumer_resumes_total", "counter", "gRPC consumers that continued an earlier RPC on this member."
+)
 _ISSUER_UP: Final = Family(
     "sybline_token_issuer_up", "gauge", "1 if the last refresh of an issuer's keys succeeded. Only with an issuer."
 )
@@ -75,6 +78,7 @@ class Metrics:
         self._checkpoints = Durations(_CHECKPOINT_BOUNDS_S)
         self._login_failures = 0
         self.scrapes = 0
+        self._count_resumes: Callable[[], int] = int
         self._issuers: Callable[[], dict[str, bool]] = dict
         self._scraped_s = 0.0
         self._build = label_text(version=version("sybline"), python=platform.python_version())
@@ -154,6 +158,10 @@ class Metrics:
         """Include configuration reloads in every scrape."""
         self._settings = source
 
+    def watch_resumes(self, count: Callable[[], int]) -> None:
+        """Include the number of resumed consumers in every scrape."""
+        self._count_resumes = count
+
     def watch_issuers(self, are_up: Callable[[], dict[str, bool]]) -> None:
         """Include the health of the token issuers in every scrape."""
         self._issuers = are_up
@@ -182,6 +190,7 @@ class Metrics:
             self._calls.write(),
             self._http.write(),
             write_family(_LOGIN_FAILURES, [("", self._login_failures)]),
+            write_family(_RESUMES, [("", self._count_resumes())]),
             write_family(_ISSUER_UP, issuers) if issuers else "",
             write_histograms(_FSYNC, [("", self._fsyncs)]),
             write_histograms(_PROPOSAL, [("", self._proposals)]),

@@ -536,10 +536,12 @@ class PurgeQueueRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., ids: _Optional[_Iterable[int]] = ..., leased: _Optional[bool] = ..., all: _Optional[bool] = ...) -> None: ...
 
 class PurgeQueueResponse(_message.Message):
-    __slots__ = ("purged",)
+    __slots__ = ("purged", "kept_ids")
     PURGED_FIELD_NUMBER: _ClassVar[int]
+    KEPT_IDS_FIELD_NUMBER: _ClassVar[int]
     purged: int
-    def __init__(self, purged: _Optional[int] = ...) -> None: ...
+    kept_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, purged: _Optional[int] = ..., kept_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PeekMessagesRequest(_message.Message):
     __slots__ = ("name", "page_size", "after", "body_bytes_max", "session", "id", "body_offset", "start")

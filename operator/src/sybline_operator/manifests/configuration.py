@@ -6,7 +6,7 @@ from typing import Any, Final
 import yaml
 
 from sybline.config import KEYS, ConfigError, check_tree
-from sybline.limits import DRAIN_S_DEFAULT
+from sybline.limits import AMQP_DRAIN_S_DEFAULT, DRAIN_S_DEFAULT
 from sybline.util.text import trim
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
@@ -80,9 +80,10 @@ def _tls_settings(wanted: Wanted) -> dict[str, Any]:
 
 
 def drain_s(wanted: Wanted) -> float:
-    """Return how long a terminating member keeps accepting connections."""
+    """Return how long a terminating member keeps accepting connections, and waits for acks beyond the default."""
     chosen = wanted.spec.config.get("grpc", {}).get("drain_s")
-    return DRAIN_S_DEFAULT if chosen is None else float(chosen)
+    amqp_s = float(wanted.spec.config.get("amqp", {}).get("drain_s") or 0)
+    return (DRAIN_S_DEFAULT if chosen is None else float(chosen)) + max(0.0, amqp_s - AMQP_DRAIN_S_DEFAULT)
 
 
 def restart_settings(wanted: Wanted) -> Json:

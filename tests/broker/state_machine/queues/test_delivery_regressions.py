@@ -107,7 +107,7 @@ def test_an_exclusive_queue_is_without_its_owner_until_a_tick_deletes_it() -> No
     assert not log.machine.has_lost_owner(last)
 
 
-@pytest.mark.parametrize(("version", "purged"), [(3, 0), (4, 1)])
+@pytest.mark.parametrize(("version", "purged"), [(3, 0), (4, 1), (6, 1)])
 def test_a_purge_of_the_first_parked_message_releases_those_behind_it(version: int, purged: int) -> None:
     replicas = Replicas(version=version)
     replicas.declare("target", max_bytes=10)

@@ -128,7 +128,8 @@ class MessageAdministration:
         await self._gate.admit(call, Action.PURGE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, Purge(call.caller, request.name, request.leased, positions))
         assert isinstance(reply, Moved)
-        return pb.PurgeQueueResponse(purged=reply.count).SerializeToString()
+        kept = self._api_context.machine().find_ids(call.caller.key(request.name), positions)
+        return pb.PurgeQueueResponse(purged=reply.count, kept_ids=kept).SerializeToString()
 
     async def redrive_messages(self, call: Call, request: pb.RedriveMessagesRequest) -> bytes:
         """Redrive dead letters (D-7) with as many commands as needed, for up to half of the call's deadline.

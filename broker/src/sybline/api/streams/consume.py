@@ -7,42 +7,50 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from itertools import pairwise
 from operator import attrgetter
 from typing import Final
 
 import grpc
-from google.protobuf.message import DecodeError
 
-from sybline import limits
 from sybline.api.delivery_columns import fill_response
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.preauth import read_request
 from sybline.api.stream_reads import read_options
+from sybline.api.streams.consume_request import (
+    CREDIT_MAX,
+    parse_request,
+    read_failures,
+    read_ranges,
+    read_resumption,
+    write_session,
+)
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.multiplexer import resolve
+from sybline.delivery.resumption import Resumption
 from sybline.delivery.rows import Rows
+from sybline.delivery.streams.named_reader import StoringReader
 from sybline.delivery.streams.reader import StreamReader
+from sybline.errors import SyblineError
+from sybline.identities import RESUMABLE_KEY
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, check_queue_name, check_subscription, invalid
 from sybline.service.wall_time import wall_time
+from sybline.state_machine import versions
 from sybline.state_machine.actions import Action
-from sybline.state_machine.commands import Discard, Nack, PositionRange
+from sybline.state_machine.commands import Discard, Nack
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.large_field import LargeField
 from sybline.util.tasks import Wakeup, note_outcome
 from sybline.v1 import streams_pb2 as pb
 
-CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
 ANSWER_DELAY_S: Final = 0.25  # A busy member holds a confirm of acks this long, to send it with a delivery.
 _CLOSE_S: Final = 2.0  # How long a closing stream waits for the client, and for its session to close.
 _BODIES: Final = LargeField(pb.ConsumeResponse, "bodies")
 _bodies = attrgetter("bodies")
-_position = attrgetter("position")
 
 
 class ConsumeStream:
@@ -59,6 +67,9 @@ class ConsumeStream:
         self._consumers = services.gate.consumers
         self._directory = services.directory
         self._call = call
+        self._long_calls = services.long_calls
+        self._is_resumable = False
+        self._session: pb.ConsumerSession | None = None  # Until the first response has carried it.
         self._try_write = find_try_write(call.context)
         self._work: Callable[[], Awaitable[None]] | None = None  # What the writer must do before anything else.
         self._requests = 0
@@ -85,52 +96,96 @@ class ConsumeStream:
         Raises:
             CallError, SyblineError: the stream cannot continue.
         """
-        first = _parse(await read_request(self._call.context, asyncio.timeout(self._call.remaining_s())))
+        first = parse_request(await read_request(self._call.context, asyncio.timeout(self._call.remaining_s())))
         check_known_fields(first, "request")
         check_queue_name(first.queue, field="queue")
         check_subscription(first.subscription)
         await self._gate.admit(self._call, Action.GET_MESSAGES, (first.queue,))
-        consumer = await self._open(first)
+        resumption = await self._read_resumption(first)
+        consumer = await self._open(first, resumption)
+        if resumption is not None and (consumer.uses_leases or consumer.is_named):
+            self._announce_session(first, consumer)
         consumer.priority = first.priority
         self._consumer = consumer
         consumer.credit_bytes = 0 if first.credit_bytes else None
         reading = asyncio.create_task(self._read(first))
         reading.add_done_callback(self._end_reading)
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        is_broken = False
+        is_broken = is_interrupted = False
         try:
             self._directory.stream_opened(self._call, consumer.key, consumer.holder.consumer, lambda: self._prefetch)
             await asyncio.create_task(self._deliver())  # Each wakeup would otherwise resume the whole call stack.
             reading.result()
-            if consumer.unacked and not consumer.is_draining:
+            consumer.may_resume = consumer.is_draining
+            if consumer.unacked:
                 await self._check_connection()
         except (asyncio.CancelledError, grpc.aio.InternalError):
             # The connection broke, unless this member is shutting down and cancelled the stream itself.
-            is_broken = not (self._is_ending or consumer.is_draining)
+            is_interrupted = self._long_calls.has_ended
+            is_broken = not is_interrupted
+            raise
+        except SyblineError:  # The cluster has failed, and not the client.
+            is_interrupted = True
             raise
         finally:
             reading.cancel()
             if self._answer_timer is not None:
                 self._answer_timer.cancel()
             self._directory.stream_closed(consumer.key, consumer.holder.consumer)
-            self._consumers.close(consumer, partial(resolve, closed), is_broken=is_broken)
+            if is_interrupted and self._is_resumable:
+                self._consumers.suspend(consumer, partial(resolve, closed))
+            else:
+                self._consumers.close(consumer, partial(resolve, closed), is_broken=is_broken)
         # Requeue the messages before the client sees the end. The wait is bounded, because nothing commits while the
         # whole cluster shuts down.
         await asyncio.wait((closed,), timeout=_CLOSE_S)
 
-    async def _open(self, first: pb.ConsumeRequest) -> Consumer:
+    async def _read_resumption(self, first: pb.ConsumeRequest) -> Resumption | None:
+        """Return None unless both the client and the cluster can resume a consumer."""
+        is_supported = self._api_context.machine().version >= versions.RESUMED_CONSUMERS
+        if first.HasField("resume") and not is_supported:
+            await self._gate.catch_up(self._call)
+            is_supported = self._api_context.machine().version >= versions.RESUMED_CONSUMERS
+        if is_supported and first.subscription and self._call.headers.get(RESUMABLE_KEY) == "true":
+            return read_resumption(first, self._call.caller)
+        if first.HasField("resume"):
+            raise invalid("resume", "a resume needs state version 6, a subscription, and the metadata syb-resumable")
+        return None
+
+    def _announce_session(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:
+        holder = consumer.token if isinstance(consumer, StoringReader) else consumer.holder.consumer
+        self._session = pb.ConsumerSession(id=write_session(first, self._call.caller, holder))
+        self._is_resumable = self._is_keepalive_due = True
+        if (kept := consumer.kept) is not None:
+            self._session.kept.SetInParent()
+            self._session.kept.ids.extend([each.position for each in kept])
+            self._session.kept.counts.extend([each.count for each in kept])
+            self._consumers.resumes += 1
+
+    async def _open(self, first: pb.ConsumeRequest, resumption: Resumption | None) -> Consumer:
         caller, options = self._call.caller, read_options(first.stream)
         if first.HasField("stream"):
             await self._gate.catch_up(self._call)
         else:
-            consumer = await self._consumers.open(caller, first.queue, self._on_change, first.subscription)
+            prefix = resumption.id_prefix if resumption else b""
+            consumer = await self._consumers.open(
+                caller, first.queue, self._on_change, first.subscription, id_prefix=prefix
+            )
             if not isinstance(consumer, Rejected):
+                if (
+                    resumption
+                    and resumption.former
+                    and (rejected := await self._consumers.resume(consumer, resumption))
+                ):
+                    raise rejection_error(rejected)
                 return consumer
             if consumer.reason is not Reason.NOT_FOR_STREAMS:
                 raise rejection_error(consumer)
         if first.priority:
             raise invalid("priority", "a reader of a stream has no priority, because each gets every message")
-        self._bodies = await self._streams.open(caller, first.queue, options, self._on_change, first.subscription)
+        self._bodies = await self._streams.open(
+            caller, first.queue, options, self._on_change, first.subscription, resumption
+        )
         return self._bodies
 
     async def _check_connection(self) -> None:
@@ -156,7 +211,7 @@ class ConsumeStream:
                 return
 
     def _take(self, raw: bytes) -> bool:
-        self._handle_request(_parse(raw))
+        self._handle_request(parse_request(raw))
         return self._consumer.unsettled_ranges < CREDIT_MAX
 
     def _end_reading(self, reading: "asyncio.Task[None]") -> None:
@@ -168,17 +223,17 @@ class ConsumeStream:
     def _handle_request(self, request: pb.ConsumeRequest) -> None:
         consumer = self._consumer
         self._requests += 1
-        done = _ranges(request.done, consumer)
+        done = read_ranges(request.done, consumer.uses_leases)
         messages = sum([each.count for each in done])
         others: list[Nack | Discard] = []
         if request.HasField("returned") or request.HasField("rejected"):
-            others = _read_failures(request, consumer)
+            others = read_failures(request, consumer)
             messages += sum(each.count for command in others for each in command.ranges)
         if messages > CREDIT_MAX:
             raise invalid("ranges", "answers to {} messages exceed the limit of {}", messages, CREDIT_MAX)
         credit, credit_bytes = request.credit, request.credit_bytes
         prefetch = consumer.credit + credit + max(0, consumer.unacked - messages)
-        if prefetch > CREDIT_MAX:
+        if credit and prefetch > CREDIT_MAX:
             text = "credit for {} messages without an answer exceeds the limit of {}"
             raise invalid("credit", text, prefetch, CREDIT_MAX)
         if credit_bytes and consumer.credit_bytes is None:
@@ -269,6 +324,9 @@ class ConsumeStream:
         consumer = self._consumer
         self._is_keepalive_due = False
         response = pb.ConsumeResponse()
+        if self._session is not None:
+            response.session.CopyFrom(self._session)
+            self._session = None
         if consumer.settled_tag != self._answered:
             self._answered, self._held_until_s = consumer.settled_tag, 0.0
             response.answered, response.answered_too_late = self._answered, consumer.too_late
@@ -308,58 +366,3 @@ class ConsumeStream:
 
 async def _raise(error: Exception) -> None:
     raise error
-
-
-def _parse(raw: bytes) -> pb.ConsumeRequest:
-    try:
-        return pb.ConsumeRequest.FromString(raw)
-    except DecodeError as error:
-        raise invalid("request", "request is malformed") from error
-
-
-def _read_failures(request: pb.ConsumeRequest, consumer: Consumer) -> list[Nack | Discard]:
-    """Return the commands for the nacked and the rejected messages of a request."""
-    commands: list[Nack | Discard] = []
-    if returned := _ranges(request.returned, consumer):
-        delays_ms = _delays_ms(request, returned)
-        commands.append(Nack(consumer.holder, consumer.queue, returned, batch=True, delays_ms=delays_ms))
-    if rejected := _ranges(request.rejected, consumer):
-        commands.append(Discard(consumer.holder, consumer.queue, rejected))
-    return commands
-
-
-def _ranges(ranges: pb.MessageRanges, consumer: Consumer) -> tuple[PositionRange, ...]:
-    ids = ranges.ids
-    if not ids:
-        return ()
-    if len(ids) > CREDIT_MAX:
-        raise invalid("ranges", "{} ids exceed the limit of {}", len(ids), CREDIT_MAX)
-    counts: Sequence[int] = ranges.counts
-    if not counts:
-        if len(ids) == 1:
-            return (PositionRange(ids[0], 1),)
-        counts = [1] * len(ids)
-    if len(counts) != len(ids) or not min(counts):
-        raise invalid("ranges", "{} ids and {} counts do not fit", len(ids), len(ranges.counts))
-    ranges_ = sorted(map(PositionRange, ids, counts), key=_position)
-    if any(one.position + one.count > next_.position for one, next_ in pairwise(ranges_)):
-        raise invalid("ranges", "a message is answered twice")
-    for one in ranges_ if consumer.uses_leases else ():
-        if one.position % limits.BATCH_MESSAGES_MAX + one.count > limits.BATCH_MESSAGES_MAX:
-            text = "no queue has {} messages with ids from {} on"
-            raise invalid("ranges", text, one.count, one.position)
-    return tuple(ranges_)
-
-
-def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) -> tuple[int, ...]:
-    """Return the delay of each nacked range, or () if none is delayed."""
-    delays_ms, ids = request.return_delays_ms, request.returned.ids
-    if not any(delays_ms):
-        return ()
-    if len(delays_ms) != len(ids):
-        raise invalid("return_delays_ms", "{} ids and {} delays do not fit", len(ids), len(delays_ms))
-    if max(delays_ms) > limits.RETURN_DELAY_MS_MAX:
-        text = "delay of {} ms exceeds the limit of {}"
-        raise invalid("return_delays_ms", text, max(delays_ms), limits.RETURN_DELAY_MS_MAX)
-    delays = dict(zip(ids, delays_ms, strict=True))
-    return tuple(delays[each.position] for each in returned)

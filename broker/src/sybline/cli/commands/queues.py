@@ -248,7 +248,17 @@ async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
 async def _purge(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.PurgeQueueRequest(name=arguments.name, ids=arguments.id, leased=arguments.leased, all=not arguments.id)
     response = await client.call("Queues.PurgeQueue", request)
-    return CommandResult(response, f"{format_count(response.purged, 'message')} deleted")
+    lines = [f"{format_count(response.purged, 'message')} deleted"]
+    if response.kept_ids:
+        why = (
+            "some members are too old to delete it in its state"
+            if arguments.leased
+            else "add --leased if it is unacked"
+        )
+        lines += [f"message {each} is still in the queue: {why}" for each in response.kept_ids]
+    if (missing := len(set(arguments.id or ())) - response.purged - len(response.kept_ids)) > 0:
+        lines.append(f"{format_count(missing, 'message')} not found in the queue")
+    return CommandResult(response, "\n".join(lines), status=int(len(lines) > 1))
 
 
 async def _preview_trim(client: MemberClient, arguments: Namespace) -> str:

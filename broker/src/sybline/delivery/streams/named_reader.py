@@ -8,26 +8,40 @@ from typing import Final
 
 from msgspec import structs
 
+from sybline import limits
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, RETRY_S
+from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.resumption import Resumption
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
-from sybline.state_machine.commands import Discard, Nack, PositionRange, StoreOffset
+from sybline.state_machine import lineage, versions
+from sybline.state_machine.commands import Discard, Nack, OpenReader, PositionRange, ReleaseReader, StoreOffset
 from sybline.state_machine.replies import Done, Reason, Rejected
+from sybline.state_machine.streams.history import NamedReader
 from sybline.state_machine.streams.reads import StreamView
 from sybline.state_machine.streams.segments import Retained
 from sybline.util.tasks import ignore
 
+_RELEASE_RETRY_S: Final = 4.0
+_RELEASE_ATTEMPTS: Final = 20_000  # They take about a day.
 _NACKED_MAX: Final = 10_000  # With this many messages that wait for their redelivery, it reads no further.
 
 
 class StoringReader(StreamReader):
     """It gets a nacked message again, and its offset does not pass that message until an ack or a reject."""
 
-    def begin(self, token: bytes) -> None:
-        """Take the fencing token of its `OpenReader`. Call this before anything else."""
-        self._token = token
+    is_named = True
+
+    def begin(self, token: bytes, *, may_stand_by: bool) -> None:
+        """Take the fencing token of its `OpenReader`. Call this before anything else.
+
+        With `may_stand_by`, it outlasts an instance that replaces it, and then continues at the stored offset (T-13).
+        """
+        self.token = token
+        self._may_stand_by = may_stand_by
+        self._is_standby = self._is_claiming = False
         self._stored = self.start_offset
         self._pending: set[int] = set()  # The offsets before the cursor that have no ack.
         self._nacked: list[tuple[float, int]] = []  # A heap of due times and offsets.
@@ -37,14 +51,65 @@ class StoringReader(StreamReader):
         self._is_storing = self._is_closed = False
         self._retry_until_s = 0.0
 
+    def resume(self, resumption: Resumption) -> None:
+        """Continue behind what the client has received, with its acks above the gap and its failure counts."""
+        held, now_s = resumption.held_offsets(), asyncio.get_running_loop().time()
+        self._cursor = self.start_offset = self.read_offset = max(self._stored, resumption.next_offset)
+        self._pending = {offset for offset in resumption.pending_offsets() if offset >= self._stored}
+        for offset, failures, delay_ms in resumption.failed:
+            if offset in self._pending:
+                self._failures[offset] = failures
+                if offset not in held:
+                    self._waiting.add(offset)
+                    heappush(self._nacked, (now_s + delay_ms / 1000, offset))
+        self.unacked = len(held)
+        self.kept = [*resumption.held, *(PositionRange(offset, 1) for offset in self._waiting)]
+
+    # --- who has the name ---
     def _find_stream(self) -> StreamView | None:
         if (stream := super()._find_stream()) is None:
             return None
-        if (known := stream.reader(self._options.name)) is not None and known.holder == self._token:
+        known = stream.reader(self._options.name)
+        if known is not None and known.holder == self.token:
+            if self._is_standby:
+                self._is_standby, self._cursor, self._stored = False, known.offset, known.offset
+                self.offer()
             return stream
-        self._fail(Rejected(Reason.READER_FENCED, self.queue, (self._options.name,)))
-        self._on_change()
+        may_wait = self._may_stand_by and self._machine().version >= versions.STANDBY_READERS
+        if known is not None and may_wait and (known.holder or self._is_standby):
+            self._stand_by(stream, known)
+        else:
+            self._fail(Rejected(Reason.READER_FENCED, self.queue, (self._options.name,)))
+            self._on_change()
         return None
+
+    def _stand_by(self, stream: StreamView, known: NamedReader) -> None:
+        self._is_standby = True
+        for each in (self._pending, self._nacked, self._failures, self._waiting):
+            each.clear()
+        if not self._is_leasing:
+            return
+        self._turns.retry(self)
+        if not self._is_claiming and stream.is_vacant(known, self._turns.now_ms()):
+            self._is_claiming = True
+            named = self.login, self.queue, self.number, self._options.name
+            claim = OpenReader(*named, self.token, 0, is_renewed=True, replaces=lineage.of(known.holder))
+            self._multiplexer.begin(claim, self._on_claimed)
+
+    def _on_claimed(self, outcome: Outcome) -> None:
+        self._is_claiming = False
+        if self._is_closed:
+            self._release()
+        elif isinstance(outcome, Done):
+            self.offer()
+        elif isinstance(outcome, Rejected) and not _is_fenced(outcome):
+            self._fail(outcome)
+            self._on_change()
+
+    def _release(self) -> None:
+        if self._machine().version >= versions.STANDBY_READERS:
+            linger_ms = limits.SUBSCRIPTION_LINGER_MS if self.may_resume else 0
+            release_name(self._multiplexer, ReleaseReader(self.number, self._options.name, self.token, linger_ms))
 
     # --- deliveries ---
     def _advance(self, stream: StreamView, messages: int, body_bytes: int) -> list[Retained]:
@@ -123,13 +188,16 @@ class StoringReader(StreamReader):
             self._multiplexer.submit(command, partial(self._on_stored, command, self._tag, self.unsettled_ranges))
 
     def _build_store(self) -> StoreOffset:
-        offset = min(self._pending, default=self._cursor)
-        return StoreOffset(self.login, self.queue, self.number, self._options.name, self._token, offset)
+        # A standby has forgotten its unacked messages, and its claim may be committed before this.
+        offset = 0 if self._is_standby else min(self._pending, default=self._cursor)
+        return StoreOffset(self.login, self.queue, self.number, self._options.name, self.token, offset)
 
     def _on_stored(self, command: StoreOffset, tag: int, settlements: int, outcome: Outcome) -> None:
         now_s = self._clock.monotonic_s()
         self._retry_until_s = self._retry_until_s or now_s + LEASE_MS / 1000
-        if isinstance(outcome, Done):
+        if _is_fenced(outcome) and not self._is_closed:
+            self._find_stream()
+        if isinstance(outcome, Done) or (_is_fenced(outcome) and self._may_stand_by and self.failure is None):
             self._stored, self.settled_tag, self._is_storing, self._retry_until_s = command.offset, tag, False, 0.0
             self.unsettled_ranges -= settlements
             if self.unsettled_ranges or self._build_store().offset > self._stored:
@@ -145,7 +213,26 @@ class StoringReader(StreamReader):
         if self._redelivery is not None:
             self._redelivery.cancel()
         super().close(ignore, is_broken=is_broken)
+
+        def on_stored(outcome: Outcome) -> None:
+            self._release()
+            on_closed(outcome)
+
         if (command := self._build_store()).offset > self._stored:
-            self._multiplexer.submit(command, on_closed)
+            self._multiplexer.submit(command, on_stored)
         else:
-            on_closed(Done(changed=False))
+            on_stored(Done(changed=False))
+
+
+def release_name(multiplexer: Multiplexer, command: ReleaseReader, attempts: int = _RELEASE_ATTEMPTS) -> None:
+    """Let a standby take a name. This outlasts an outage, because the member's renewals would keep the name taken."""
+
+    def on_outcome(outcome: Outcome) -> None:
+        if isinstance(outcome, SyblineError) and attempts > 1:
+            asyncio.get_running_loop().call_later(_RELEASE_RETRY_S, release_name, multiplexer, command, attempts - 1)
+
+    multiplexer.begin(command, on_outcome)
+
+
+def _is_fenced(outcome: Outcome) -> bool:
+    return isinstance(outcome, Rejected) and outcome.reason is Reason.READER_FENCED

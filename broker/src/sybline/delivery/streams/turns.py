@@ -64,7 +64,7 @@ class ReaderTurns:
         self._waiting.setdefault(key, {})[reader] = None
 
     def retry(self, reader: TurnTaker) -> None:
-        """Give a reader that waits for a repair another turn later."""
+        """Give a reader that waits for a repair or for its name another turn later."""
         if not self._retrying:
             asyncio.get_running_loop().call_later(REPAIR_POLL_S, self._end_retries)
         self._retrying[reader] = None

@@ -7,12 +7,16 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 """
 
 from sybline import limits
+from sybline.state_machine import lineage
+from sybline.state_machine.access import decide
 from sybline.state_machine.accounts.login import check_session_limits, end, make_room
 from sybline.state_machine.accounts.outside import is_external
-from sybline.state_machine.commands import Caller, LeaseMessages, Renew
+from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeConsumer
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues.leases import leasing
-from sybline.state_machine.replies import AnyReply, Rejected, Reply
+from sybline.state_machine.names import account_of
+from sybline.state_machine.permissions.messages import Consume
+from sybline.state_machine.queues.leases import acks, leasing
+from sybline.state_machine.replies import AnyReply, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 
 
@@ -20,15 +24,43 @@ def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:
     """Decide GetMessages. The first lease of a stream or of an external session creates its session row."""
     caller = command.caller
     if command.login and state.sessions.get(caller.consumer) is None:
-        return _decide_first_lease(state, command)
+        login = Caller(caller.principal, command.login)
+        return _with_new_session(state, caller, login, leasing.decide_lease(state, command, login))
     return _with_session_row(state, command, leasing.decide_lease(state, command, caller))
 
 
-def _decide_first_lease(state: State, command: LeaseMessages) -> Decision:
-    """Decide the LeaseMessages of a stream that has no session yet, on the authority of its client's login."""
-    caller, sessions = command.caller, state.sessions
-    login = Caller(caller.principal, command.login)
-    decided = leasing.decide_lease(state, command, login)
+def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision:
+    """Decide the move of a consumer's leases to its next session. The end of its earlier ones fences their RPCs."""
+    caller, login = command.caller, Caller(command.caller.principal, command.login)
+    if (rejected := decide(state, login, Consume(command.queue))) is not None:
+        return rejected
+    if (queue := state.find_queue(caller, command.queue)) is None:
+        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    if state.sessions.get(caller.consumer) is not None:  # The client has repeated the number of an attempt.
+        return Rejected(Reason.UNAUTHENTICATED)
+    named = acks.find_leased(queue, command.ranges)
+    # An attempt whose response was lost has moved the leases to a session that the client does not know.
+    earlier = {
+        holder: session
+        for holder in sorted({command.former, *(span.holder for span in named)})
+        if lineage.precedes(holder, caller.consumer)
+        and (session := state.sessions.get(holder)) is not None
+        and session.live_until_ms > state.now_ms
+        and account_of(session.user) == caller.account
+    }
+    kept = [span for span in named if span.holder in earlier]
+
+    def change() -> AnyReply:
+        reply = leasing.transfer(state, queue, kept, caller.consumer, command.lease_ms) if kept else Leased(())
+        end(state, earlier.values())
+        return reply
+
+    return _with_new_session(state, caller, login, change) if kept else change
+
+
+def _with_new_session(state: State, caller: Caller, login: Caller, decided: Decision) -> Decision:
+    """Open the session of a stream before its first leases, on the authority of its client's login."""
+    sessions = state.sessions
     if isinstance(decided, Reply):
         return decided
     evicted = make_room(state, caller.user)

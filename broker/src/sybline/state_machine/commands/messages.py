@@ -9,7 +9,7 @@ from sybline.state_machine.commands.base import Caller, Command, PositionRange
 from sybline.state_machine.headers import NO_HEADERS, HeaderColumns
 from sybline.state_machine.names import QueueKey
 from sybline.state_machine.sizes import has_own_sizes
-from sybline.state_machine.versions import MOVED_MESSAGES, Stored
+from sybline.state_machine.versions import MOVED_MESSAGES, RESUMED_CONSUMERS, Stored
 from sybline.util.binary import NUMBERS, column_from
 
 
@@ -217,6 +217,18 @@ class Discard(Command, frozen=True, tag=5):
     ranges: tuple[PositionRange, ...]
 
 
+class ResumeConsumer(Command, frozen=True, tag=98):
+    """Move leases to a consumer's next session, and end its earlier ones. The reply lists the moved leases (T-12)."""
+
+    caller: Caller  # The new session, which this opens.
+    queue: str
+    login: bytes  # As in `LeaseMessages`.
+    former: bytes  # The last session that the client knows of.
+    ranges: tuple[PositionRange, ...]  # What the client holds. Other leases never reached it, and are requeued.
+    lease_ms: int
+    since = RESUMED_CONSUMERS
+
+
 class Tick(Command, frozen=True, tag=6):
     """Do what is due: expire leases, sessions and messages, and end delays. The leader proposes it."""
 
@@ -229,6 +241,7 @@ MessageCommand: TypeAlias = (
     | LeaseMessages
     | Renew
     | RenewAll
+    | ResumeConsumer
     | AnnounceConsumers
     | AnnouncePriority
     | Subscribe

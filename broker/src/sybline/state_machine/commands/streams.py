@@ -4,7 +4,7 @@ Apply never reads a stream's index, which may be on disk. So the proposer finds 
 stream's `number` too, in case the stream is deleted and created again meanwhile.
 """
 
-from typing import TypeAlias
+from typing import ClassVar, TypeAlias
 
 from sybline.state_machine import versions
 from sybline.state_machine.commands.base import Caller, Command
@@ -29,6 +29,21 @@ class OpenReader(StreamCall, frozen=True, tag=160):
     offset: int  # Where a new name starts.
     instance: str = ""
     is_reconnect: bool = False  # It must not replace another instance, which has replaced it.
+    is_renewed: bool = False  # `holder` ends with its member process, whose renewals keep the name taken (T-13).
+    # The lineage that must have the name now. The stored offset then advances to `offset`.
+    replaces: bytes | None = None
+    fields_since: ClassVar = {"is_renewed": versions.STANDBY_READERS, "replaces": versions.STANDBY_READERS}
+
+
+class ReleaseReader(Command, frozen=True, tag=170):
+    """Let a standby take a name, because its reader has ended. It has no caller, whose session may have ended too."""
+
+    number: int
+    name: str
+    holder: bytes
+    linger_ms: int  # How long the name waits for its client to resume.
+
+    since = versions.STANDBY_READERS
 
 
 class StoreOffset(StreamCall, frozen=True, tag=161):
@@ -92,5 +107,13 @@ class EndGracePeriods(Command, frozen=True, tag=167):
 
 
 StreamCommand: TypeAlias = (
-    OpenReader | StoreOffset | ResetReader | DeleteReader | Replay | HoldStreams | TrimStream | EndGracePeriods
+    OpenReader
+    | ReleaseReader
+    | StoreOffset
+    | ResetReader
+    | DeleteReader
+    | Replay
+    | HoldStreams
+    | TrimStream
+    | EndGracePeriods
 )

@@ -226,6 +226,8 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
     if queue.history is not None:
         return Rejected(Reason.NOT_FOR_STREAMS, queue.name, ("a purge; lower its retention, or delete it",))
+    if command.positions and state.version >= versions.PURGE_IN_ANY_STATE:
+        return lambda: _purge_by_ids(state, queue, command)
     if command.positions:
         return lambda: _purge_some(state, queue, command.positions)
     stay = 0 if command.include_leased else queue.leased.messages
@@ -240,6 +242,19 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
         return Moved(removed)
 
     return change
+
+
+def _purge_by_ids(state: State, queue: Queue, command: Purge) -> AnyReply:
+    removed, parked = 0, queue.parked.messages
+    for span in peeking.messages_at(queue, command.positions):
+        if command.include_leased or queue.leased.at(span.key) is None:
+            removal.take_anywhere(state, queue, span)
+            removal.remove(state, queue, span, removal.PURGED)
+            removed += 1
+    if queue.parked.messages < parked:
+        dead_letters.retry_parked(state, queue)
+    dead_letters.room_made(state, queue)
+    return Moved(removed)
 
 
 def _purge_some(state: State, queue: Queue, positions: Sequence[PositionRange]) -> AnyReply:

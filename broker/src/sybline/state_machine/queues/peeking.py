@@ -75,12 +75,16 @@ def _merge_all(queue: Queue, start: int) -> Iterator[tuple[MessageRange, str]]:
     return merge(*(zip(spans, repeat(state)) for spans, state in lists), key=lambda each: each[0].key)
 
 
-def waiting_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
-    """Yield each of these messages that is ready, blocked or scheduled. It may be taken before the next is yielded."""
-    busy = (queue.leased, queue.delayed, queue.parked.spans)
+def messages_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
+    """Yield each of these messages that the queue has. It may be taken before the next is yielded."""
     for position in (each.position + number for each in positions for number in range(each.count)):
         key = queue.moves.key_of(position)
-        span = next(queue.ranges(key, key + 1), None) if key >= 0 else None
-        if span is not None and all(spans.at(key) is None for spans in busy):
+        if key >= 0 and (span := next(queue.ranges(key, key + 1), None)) is not None:
             span.key, span.count = key, 1
             yield span
+
+
+def waiting_at(queue: Queue, positions: Iterable[PositionRange]) -> Iterator[MessageRange]:
+    """Like `messages_at`, for those that are ready, blocked or scheduled."""
+    busy = (queue.leased, queue.delayed, queue.parked.spans)
+    return (span for span in messages_at(queue, positions) if all(spans.at(span.key) is None for spans in busy))

@@ -86,6 +86,10 @@ class StreamView:
         """Return the stored offset of a name."""
         return self._history.readers.get(name)
 
+    def is_vacant(self, reader: NamedReader, now_ms: int) -> bool:
+        """Return whether a standby may take a name. `now_ms` is the log time."""
+        return rules.is_vacant(self._state, reader, max(now_ms, self._state.now_ms))
+
     def readers(self) -> Iterator[ReaderStats]:
         """Yield the named readers, in the order of their creation."""
         for name, each in self._history.readers.items():

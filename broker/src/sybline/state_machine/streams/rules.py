@@ -6,6 +6,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
+from sybline.state_machine import lineage
 from sybline.state_machine.access import authorise, decide
 from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
@@ -14,6 +15,7 @@ from sybline.state_machine.commands import (
     EndGracePeriods,
     HoldStreams,
     OpenReader,
+    ReleaseReader,
     Replay,
     ReplayedMessage,
     ResetReader,
@@ -25,15 +27,18 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform
 from sybline.state_machine.queues import options
 from sybline.state_machine.queues.dead_lettering import moving
+from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import group_number
 from sybline.state_machine.queues.structures.marks import MessageMarks
-from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
+from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
+from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import NamedReader, StreamHistory
 from sybline.state_machine.streams.retention import end_grace_period, may_grow
 from sybline.state_machine.vhosts import shares
 
+_VACANT_FROM_BYTES: Final = 8  # A released name has a log time behind its lineage, and so is shorter than any token.
 _HELD_PER_COMMAND_MAX: Final = 500  # The leader repeats the command for further streams.
 
 
@@ -67,8 +72,47 @@ def decide_open_reader(state: State, meta: Meta, command: OpenReader) -> Decisio
     known = history.readers.get(command.name)
     if command.is_reconnect and (known is None or known.instance != command.instance):
         return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
-    reader = NamedReader((known or command).offset, state.now_ms, command.holder, command.instance)
-    return _decide_put(state, command, history, reader)
+    offset = (known or command).offset
+    if command.replaces is not None:
+        if known is None or lineage.of(known.holder) != command.replaces:
+            return Rejected(Reason.READER_FENCED, command.queue, (command.name,))
+        offset = max(offset, command.offset)
+    put = _decide_put(state, command, history, NamedReader(offset, state.now_ms, command.holder, command.instance))
+    if isinstance(put, Reply) or not command.is_renewed:
+        return put
+
+    def change() -> AnyReply:
+        subscriptions.renew_process(state, command.holder[-PROCESS_BYTES:])
+        return put()
+
+    return change
+
+
+def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> Decision:
+    """Decide the end of a named reader. The name keeps its lineage, so that the client can still resume."""
+    stream = state.streams.get(command.number)
+    if stream is None or (history := stream.history) is None:
+        return Done(changed=False)
+    if (known := history.readers.get(command.name)) is None or known.holder != command.holder:
+        return Done(changed=False)
+    released = lineage.of(known.holder) + (state.now_ms + command.linger_ms).to_bytes(_VACANT_FROM_BYTES)
+
+    def change() -> AnyReply:
+        stream.changes()
+        history.readers.put(command.name, structs.replace(known, holder=released))
+        return Done()
+
+    return change
+
+
+def is_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
+    """Return whether a standby may take a name: its reader has ended, or its member has (T-13)."""
+    vacant_from = reader.holder.removeprefix(lineage.of(reader.holder))
+    if len(vacant_from) == _VACANT_FROM_BYTES:
+        return int.from_bytes(vacant_from) <= now_ms
+    # No member renews a reader that polls, or one that was reset.
+    is_renewed = reader.holder[-PROCESS_BYTES:] in state.subscribing
+    return not is_renewed and reader.updated_ms + limits.SUBSCRIPTION_MS <= now_ms
 
 
 def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decision:

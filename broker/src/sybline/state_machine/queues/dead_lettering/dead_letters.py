@@ -123,10 +123,15 @@ def purge_first(state: State, queue: Queue, positions: Collection[int]) -> int:
             removal.remove(state, queue, first.span, removal.PURGED)
             removed += 1
     if removed:
-        queue.parked.wake(ROUTES)
-        unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
-        watch(state, queue)
+        retry_parked(state, queue)
     return removed
+
+
+def retry_parked(state: State, queue: Queue) -> None:
+    """Move the dead letters that a removed one has held up."""
+    queue.parked.wake(ROUTES)
+    unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
+    watch(state, queue)
 
 
 def move_overflow(state: State, published: int) -> None:

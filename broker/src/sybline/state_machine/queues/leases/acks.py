@@ -139,6 +139,19 @@ def _find_all_leased(queue: Queue, command: Ack) -> list[MessageRange] | None:
     return spans
 
 
+def find_leased(queue: Queue, ranges: tuple[PositionRange, ...]) -> list[MessageRange]:
+    """Return those of these messages that any consumer leases."""
+    _check_ranges(ranges)
+    spans = []
+    for first, _, messages in (each for item in ranges for each in queue.moves.by_position(item.position, item.count)):
+        key = first
+        while key < first + messages:
+            key, span = queue.leased.part(key, first + messages)
+            if span is not None:
+                spans.append(span)
+    return spans
+
+
 def _ack_leased(state: State, queue: Queue, spans: list[MessageRange]) -> AnyReply:
     messages = 0
     for span in spans:

@@ -333,6 +333,17 @@ def _grant(
     return span
 
 
+def transfer(state: State, queue: Queue, spans: list[MessageRange], consumer: bytes, lease_ms: int) -> Leased:
+    """Give leases another holder, and renew them. That is no delivery, and they keep their age (L-5)."""
+    deadlines = [_renewed_until(span, lease_ms, state.now_ms) for span in spans]
+    holding = holding_of(state, queue, consumer, min(deadlines))
+    for span, deadline_ms in zip(spans, deadlines, strict=True):
+        queue.end_lease(span)
+        span.holder, span.deadline_ms = consumer, deadline_ms
+        queue.lease(holding, span)
+    return Leased(tuple(_deliveries(queue, spans)))
+
+
 def _drop_fresh(queue: Queue, taken: list[tuple[MessageRange, int]]) -> None:
     run, messages = taken[-1]
     if messages < run.count:

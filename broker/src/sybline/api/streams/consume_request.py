@@ -1,0 +1,114 @@
+"""Parses and validates the requests of Streams.Consume."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+from operator import attrgetter
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from sybline import limits
+from sybline.auth.tokens import CONSUMER_BYTES
+from sybline.delivery.consumer import Consumer
+from sybline.delivery.resumption import FailedEvent, Resumption
+from sybline.service.validation import check_known_fields, invalid
+from sybline.state_machine import lineage
+from sybline.state_machine.commands import Caller, Discard, Nack, PositionRange
+from sybline.v1 import streams_pb2 as pb
+
+CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
+_RESUMED_MAX: Final = 3 * CREDIT_MAX  # A resume also names nacked messages, and those whose acks are in flight.
+_FAILURES_MAX: Final = 1 << 31  # This leaves room for further ones in the 32 bits of a response.
+_position = attrgetter("position")
+
+
+def parse_request(raw: bytes) -> pb.ConsumeRequest:
+    """Decode a request, or raise CallError."""
+    try:
+        return pb.ConsumeRequest.FromString(raw)
+    except DecodeError as error:
+        raise invalid("request", "request is malformed") from error
+
+
+def read_failures(request: pb.ConsumeRequest, consumer: Consumer) -> list[Nack | Discard]:
+    """Return the commands for the nacked and the rejected messages of a request."""
+    commands: list[Nack | Discard] = []
+    if returned := read_ranges(request.returned, consumer.uses_leases):
+        delays_ms = _delays_ms(request, returned)
+        commands.append(Nack(consumer.holder, consumer.queue, returned, batch=True, delays_ms=delays_ms))
+    if rejected := read_ranges(request.rejected, consumer.uses_leases):
+        commands.append(Discard(consumer.holder, consumer.queue, rejected))
+    return commands
+
+
+def read_ranges(ranges: pb.MessageRanges, uses_leases: bool, ids_max: int = CREDIT_MAX) -> tuple[PositionRange, ...]:
+    """Return the ranges sorted, or raise CallError."""
+    ids = ranges.ids
+    if not ids:
+        return ()
+    if len(ids) > ids_max:
+        raise invalid("ranges", "{} ids exceed the limit of {}", len(ids), ids_max)
+    counts: Sequence[int] = ranges.counts
+    if not counts:
+        if len(ids) == 1:
+            return (PositionRange(ids[0], 1),)
+        counts = [1] * len(ids)
+    if len(counts) != len(ids) or not min(counts):
+        raise invalid("ranges", "{} ids and {} counts do not fit", len(ids), len(ranges.counts))
+    ranges_ = sorted(map(PositionRange, ids, counts), key=_position)
+    if any(one.position + one.count > next_.position for one, next_ in pairwise(ranges_)):
+        raise invalid("ranges", "a message is answered twice")
+    for one in ranges_ if uses_leases else ():
+        if one.position % limits.BATCH_MESSAGES_MAX + one.count > limits.BATCH_MESSAGES_MAX:
+            text = "no queue has {} messages with ids from {} on"
+            raise invalid("ranges", text, one.count, one.position)
+    return tuple(ranges_)
+
+
+def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) -> tuple[int, ...]:
+    """Return the delay of each nacked range, or () if none is delayed."""
+    delays_ms, ids = request.return_delays_ms, request.returned.ids
+    if not any(delays_ms):
+        return ()
+    if len(delays_ms) != len(ids):
+        raise invalid("return_delays_ms", "{} ids and {} delays do not fit", len(ids), len(delays_ms))
+    if max(delays_ms) > limits.RETURN_DELAY_MS_MAX:
+        text = "delay of {} ms exceeds the limit of {}"
+        raise invalid("return_delays_ms", text, max(delays_ms), limits.RETURN_DELAY_MS_MAX)
+    delays = dict(zip(ids, delays_ms, strict=True))
+    return tuple(delays[each.position] for each in returned)
+
+
+def write_session(first: pb.ConsumeRequest, caller: Caller, holder: bytes) -> bytes:
+    """Return the id by which a client resumes a session or a named reader. Only this user's consumer can use it."""
+    return lineage.derive(caller.account, caller.key(first.queue), first.subscription) + holder
+
+
+def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> Resumption:
+    """Validate the first request of a client that can resume."""
+    own, given = write_session(first, caller, b""), first.resume
+    if not first.HasField("resume"):
+        return Resumption(own)
+    check_known_fields(given, "resume")
+    former, is_reader = given.session[len(own) :], bool(first.stream.reader)
+    if not given.session.startswith(own) or len(former) != CONSUMER_BYTES or not (is_reader or former.startswith(own)):
+        raise invalid("resume", "the session does not belong to this user, queue and subscription")
+    if not 1 <= given.attempt <= lineage.ATTEMPTS_MAX:
+        raise invalid("resume", "attempt must be from 1 to {}, not {}", lineage.ATTEMPTS_MAX, given.attempt)
+    if first.credit:
+        raise invalid("credit", "grant credit after the response to a resume, which says what is still unacked")
+    held = read_ranges(given.held, not is_reader, _RESUMED_MAX)
+    if (messages := sum([each.count for each in held]) + len(given.failed)) > _RESUMED_MAX:
+        raise invalid("resume", "{} messages exceed the limit of {}", messages, _RESUMED_MAX)
+    failed = {
+        each.offset: FailedEvent(each.offset, min(each.failures, _FAILURES_MAX), each.delay_ms) for each in given.failed
+    }
+    prefix = lineage.successor(former, given.attempt)
+    resumption = Resumption(prefix, former, held, given.next_offset, tuple(failed.values()))
+    if not is_reader and (failed or given.next_offset):
+        raise invalid("resume", "next_offset and failed are only for a named reader")
+    if is_reader and not first.stream.reconnect:
+        raise invalid("resume", "a named reader resumes with stream.reconnect")
+    if is_reader and max(resumption.pending_offsets(), default=-1) >= given.next_offset:
+        raise invalid("resume", "held and failed messages must be before next_offset")
+    return resumption

@@ -1,0 +1,66 @@
+"""What a consumer holds on one RPC, which is what it asks for when it resumes on the next (T-12)."""
+
+from collections.abc import Mapping
+from itertools import chain, pairwise
+from time import monotonic
+
+from sybline.v1 import streams_pb2 as pb
+
+
+class Acks:
+    """The acks, nacks and rejects of one request."""
+
+    __slots__ = ("delays_ms", "lists", "messages", "request")
+
+    def __init__(self, request: int, lists: tuple[list[int], ...], delays_ms: Mapping[int, int]) -> None:
+        self.request = request
+        self.lists = lists  # The ids, in that order.
+        self.delays_ms = delays_ms
+        self.messages = sum(map(len, lists))
+
+
+class Failures:
+    """The messages that a named reader has nacked, and has not acked since. The log stores only its offset."""
+
+    def __init__(self) -> None:
+        self._failed: dict[int, tuple[int, float]] = {}  # By offset: the number of nacks, and when it is due.
+
+    def note(self, acks: Acks) -> None:
+        """Record what a request says."""
+        failed, (done, returned, rejected) = self._failed, acks.lists
+        for offset in chain(done, rejected) if failed else ():
+            failed.pop(offset, None)
+        for offset in returned:
+            failures = failed[offset][0] if offset in failed else 0
+            failed[offset] = failures + 1, monotonic() + acks.delays_ms.get(offset, 0) / 1000
+
+    def keep(self, offsets: set[int]) -> None:
+        """Forget all other messages, which retention has deleted."""
+        self._failed = {offset: each for offset, each in self._failed.items() if offset in offsets}
+
+    def write(self) -> list[pb.FailedEvent]:
+        """Return them as a resume lists them."""
+        now_s = monotonic()
+        return [
+            pb.FailedEvent(offset=offset, failures=failures, delay_ms=max(0, round((due_s - now_s) * 1000)))
+            for offset, (failures, due_s) in self._failed.items()
+        ]
+
+
+def read_ranges(ranges: pb.MessageRanges) -> set[int]:
+    """Return the ids in ranges that have their counts."""
+    return {id_ for first, count in zip(ranges.ids, ranges.counts, strict=True) for id_ in range(first, first + count)}
+
+
+def write_ranges(ids: list[int], delays_ms: Mapping[int, int]) -> pb.MessageRanges:
+    """Encode message ids as ranges. Messages with different delays go into different ranges."""
+    ids.sort()
+    starts = [
+        at
+        for at, (before, number) in enumerate(pairwise(ids), 1)
+        if number - before != 1 or (delays_ms and delays_ms.get(before) != delays_ms.get(number))
+    ]
+    bounds = (0, *starts, len(ids)) if ids else ()
+    return pb.MessageRanges(
+        ids=[ids[start] for start in bounds[:-1]], counts=[end - start for start, end in pairwise(bounds)]
+    )

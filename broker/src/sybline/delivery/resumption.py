@@ -1,0 +1,31 @@
+"""What a client brings along when its consumer continues on a new RPC (T-12)."""
+
+from typing import NamedTuple
+
+from sybline.state_machine.commands import PositionRange
+
+
+class FailedEvent(NamedTuple):
+    """A message of a stream that a named reader has nacked, and has not acked since."""
+
+    offset: int
+    failures: int
+    delay_ms: int  # Until its redelivery, unless the client holds it.
+
+
+class Resumption(NamedTuple):
+    """A consumer whose client can resume it. On its first RPC, it has only `id_prefix`."""
+
+    id_prefix: bytes  # The id of its new session begins with this; see `lineage`.
+    former: bytes = b""  # The last session that the client knows of.
+    held: tuple[PositionRange, ...] = ()
+    next_offset: int = 0  # A named reader has acked the messages before this, except the held and the failed ones.
+    failed: tuple[FailedEvent, ...] = ()
+
+    def pending_offsets(self) -> set[int]:
+        """Return the messages that a named reader has received and not acked."""
+        return self.held_offsets() | {each.offset for each in self.failed}
+
+    def held_offsets(self) -> set[int]:
+        """Return the messages that the client will ack or nack."""
+        return {offset for each in self.held for offset in range(each.position, each.position + each.count)}

@@ -1,0 +1,190 @@
+"""A consumer continues on another RPC with what it holds (T-12), and a replaced reader stands by (T-13)."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import grpc
+import pytest
+
+import sybline
+from sybline import limits
+from sybline.api.server import ApiServer
+from sybline.client import consume_stream, subscription
+from sybline.errors import OutcomeUnknown
+from sybline.state_machine.commands import OpenReader, ResetReader
+from sybline.v1 import streams_pb2 as pb
+from sybline.v1.streams_pb2_grpc import StreamsStub
+from tests.broker.client.relay import Relay
+from tests.support.api_server import Api
+from tests.support.engines import ENGINE
+from tests.support.python_client import WAIT_S, connect, total
+from tests.support.waiting import wait_for
+
+
+def age_rpcs(api: Api) -> None:
+    for end in api.server.services.long_calls._endings:
+        end()
+
+
+async def renew(api: Api, consumer: sybline.Consumer) -> None:
+    before = consumer.subscription._resumable
+    age_rpcs(api)
+    await wait_for(lambda: consumer.subscription._resumable not in (None, before), what="the next RPC")
+
+
+@asynccontextmanager
+async def other_member(api: Api) -> AsyncIterator[tuple[ApiServer, sybline.Broker]]:
+    """Yield a second member, and a broker that begins there."""
+    other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    await other.start()
+    async with connect(api, f"127.0.0.1:{other.port}") as broker:
+        broker._connection.members.current = 1
+        yield other, broker
+
+
+@pytest.mark.parametrize("grace_s", [0.0, WAIT_S])
+async def test_a_job_and_the_active_consumer_outlive_their_member(
+    api: Api, broker: sybline.Broker, grace_s: float
+) -> None:
+    await broker.create_queue("jobs", single_active_consumer=True)
+    await broker.publish_many("jobs", [b"1", b"2", b"3"])
+    async with other_member(api) as (member, worker), worker.consume("jobs", prefetch=2) as active:
+        job = await anext(active)
+        async with broker.consume("jobs") as standby:
+            assert await standby.receive(0.05) is None
+            await member.drain(grace_s)
+            await job.ack()
+            rest = [await anext(active), await anext(active)]
+            assert [(each.body, each.deliveries) for each in rest] == [(b"2", 1), (b"3", 1)]
+    assert not job.is_lost
+    assert api.server.services.gate.consumers.resumes == 1
+
+
+async def test_resumes_keep_the_prefetch_and_every_kind_of_ack(api: Api, broker: sybline.Broker) -> None:
+    await broker.publish_many("q", [b"x"] * 9)
+    async with broker.consume("q", prefetch=3) as consumer:
+        first, second, third = [await anext(consumer) for _ in range(3)]
+        for _ in range(3):
+            await renew(api, consumer)
+        assert await consumer.receive(0.05) is None
+        await first.ack()
+        await second.nack(delay=60)
+        await third.reject()
+        assert [(await anext(consumer)).deliveries for _ in range(3)] == [1, 1, 1]
+        stats = api.log.machine.queue("q")
+        assert (stats.ready, stats.leased, stats.delayed) == (3, 3, 1)
+
+
+async def test_a_resume_whose_outcome_is_unknown_is_retried(api: Api, broker: sybline.Broker) -> None:
+    await broker.publish("q", b"x")
+    async with broker.consume("q") as consumer:
+        job = await anext(consumer)
+        api.log.lost_reply = OutcomeUnknown("the leader died")
+        await renew(api, consumer)
+        await job.ack()
+    assert total(api) == 0
+
+
+async def test_an_ack_that_a_silent_member_swallowed_is_sent_again(
+    api: Api, relay: Relay, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 0.05)
+    monkeypatch.setattr(consume_stream, "SILENT_KEEPALIVES_MAX", 10**9)
+    async with relay.connect(api.address) as broker, broker.consume("q", prefetch=2) as consumer:
+        await broker.publish_many("q", [b"1", b"2"])
+        first, second = await anext(consumer), await anext(consumer)
+        relay.flows.clear()
+        monkeypatch.setattr(consume_stream, "KEEPALIVE_RESPONSE_S", 0.01)
+        first.ack()
+        await wait_for(first._stream.is_ending.is_set, what="the member is left")
+        monkeypatch.undo()
+        await first.ack()
+        await second.ack()
+        relay.flows.set()
+    assert total(api) == 0
+
+
+@pytest.mark.parametrize("can_resume", [True, False])
+async def test_a_crash_counts_as_an_attempt_however_old_its_rpc_is(
+    api: Api, broker: sybline.Broker, relay: Relay, monkeypatch: pytest.MonkeyPatch, can_resume: bool
+) -> None:
+    if not can_resume:
+        monkeypatch.setattr(subscription, "RESUMABLE_KEY", "unknown")
+    await broker.publish("q", b"x")
+    async with relay.connect() as worker, worker.consume("q", prefetch=1) as consumer:
+        job = await anext(consumer)
+        age_rpcs(api)
+        await wait_for(
+            lambda: job._stream.successor if can_resume else job._stream.is_ending.is_set(), what="it has aged"
+        )
+        await relay.stop()
+        async with broker.consume("q") as other:
+            assert (await anext(other)).failures == 1
+        await relay.start()
+        await wait_for(lambda: job.is_lost, what="the worker learns of it")
+
+
+async def resume_by_hand(broker: sybline.Broker, consumer: sybline.Consumer, id_: int, attempt: int) -> Any:
+    session, own = await broker._connection.session(), consumer.subscription
+    call = StreamsStub(session.channel).Consume(metadata=(*session.metadata, ("syb-resumable", "true")))
+    resume = pb.Resume(session=own._resumable.session, attempt=attempt, held=pb.MessageRanges(ids=[id_]))
+    await call.write(pb.ConsumeRequest(queue="q", subscription=own._name, resume=resume))
+    return call
+
+
+async def test_neither_another_user_nor_an_earlier_attempt_can_resume(api: Api, broker: sybline.Broker) -> None:
+    await api.add_user("ann", "ROOT")
+    await broker.publish("q", b"x")
+    async with broker.consume("q") as consumer, sybline.connect(api.address, username="ann", password="ann") as ann:
+        job = await anext(consumer)
+        with pytest.raises(grpc.aio.AioRpcError, match="does not belong to this user"):
+            await (await resume_by_hand(ann, consumer, job.id, 1)).read()
+        calls = []
+        for attempt, kept in ((2, [job.id]), (1, []), (3, [job.id])):
+            calls.append(await resume_by_hand(broker, consumer, job.id, attempt))
+            assert (await calls[-1].read()).session.kept.ids == kept
+
+
+async def fill_stream(broker: sybline.Broker, events: int) -> None:
+    await broker.create_queue("s", queue_type="stream")
+    await broker.publish_many("s", [b"x"] * events)
+
+
+async def test_a_reader_keeps_its_acks_above_the_gap_and_its_failure_counts(api: Api, broker: sybline.Broker) -> None:
+    await fill_stream(broker, 4)
+    async with broker.consume("s", start="first", reader="r", prefetch=4) as consumer:
+        failing, delayed, slow, done = [await anext(consumer) for _ in range(4)]
+        delayed.nack(delay=3_600)
+        done.ack()
+        for failures in (1, 2, 3):
+            failing.nack(delay=0.02)
+            await renew(api, consumer)
+            failing = await anext(consumer)
+            assert (failing.offset, failing.failures) == (0, failures)
+        await slow.ack()
+        await failing.reject()
+        await broker.publish("s", b"x")
+        assert (await anext(consumer)).offset == 4
+    assert api.log.machine.stream(api.log.machine.queue_number("s")).reader("r").offset == 1
+
+
+async def test_a_resume_does_not_undo_a_reset(api: Api, broker: sybline.Broker) -> None:
+    await fill_stream(broker, 1)
+    async with broker.consume("s", start="first", reader="r") as consumer:
+        await (await anext(consumer)).ack()
+        api.log.apply(ResetReader(api.admin, "s", api.log.machine.queue_number("s"), "r", 0))
+        api.log.lost_reply = OutcomeUnknown("the leader died")
+        await renew(api, consumer)
+        assert (await anext(consumer)).offset == 0
+
+
+async def test_a_standby_takes_over_from_a_reader_whose_member_died(api: Api, broker: sybline.Broker) -> None:
+    await fill_stream(broker, 1)
+    async with broker.consume("s", start="first", reader="r") as consumer:
+        stale = await anext(consumer)
+        api.log.apply(OpenReader(api.admin, "s", api.log.machine.queue_number("s"), "r", bytes(16), 0, is_renewed=True))
+        stale.ack()
+        await wait_for(lambda: consumer.subscription._is_standby, what="it stands by")
+        api.log.advance(16)
+        assert (await anext(consumer)).offset == 0
