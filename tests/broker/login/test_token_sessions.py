@@ -278,3 +278,42 @@ async def test_an_expired_saved_login_asks_for_a_new_token(
     site.api.log.advance(61)
     assert await asyncio.to_thread(main, ["whoami", "--profile", "default"]) == 1
     assert "get a new token, and run `sybline login --token-file FILE`" in capsys.readouterr().err
+
+
+async def test_a_consumer_waits_for_a_late_token_unless_its_login_never_worked(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(login, "TOKEN_POLL_S", 0.02)
+    (path := tmp_path / "token").write_text(site.provider.token(2))
+    async with (
+        sybline.connect(site.api.address, token_file=path) as broker,
+        broker.consume("q", prefetch=1) as consumer,
+    ):
+        await broker.publish("q", b"x")
+        message = await receive(consumer)
+        site.api.log.advance(3)
+        message.ack()
+        await wait_for(lambda: f"waiting for a renewal of {path}" in caplog.text, what="it logs why")
+        with pytest.raises(sybline.UnavailableError, match="renewal"):
+            await consumer.receive(0)
+        new = sybline.connect(site.api.address, token_file=path)
+        with pytest.raises(sybline.AuthenticationError):
+            await anext(new.consume("q"))
+        await new.close()
+        path.write_text(site.provider.token())
+        assert (await anext(consumer)).failures == 0
+
+
+async def test_celery_takes_a_late_token_for_an_outage(site: Site, tmp_path: Path) -> None:
+    def connect() -> None:
+        with kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)}) as each:
+            each.transport.close_connection(each.transport.establish_connection())
+
+    (path := tmp_path / "token").write_text(site.provider.token(-100))
+    with pytest.raises(sybline.AuthenticationError):
+        await asyncio.to_thread(connect)
+    path.write_text(site.provider.token(2))
+    await asyncio.to_thread(connect)
+    site.api.log.advance(3)
+    with pytest.raises(sybline.UnavailableError, match="waiting for a renewal"):
+        await asyncio.to_thread(connect)

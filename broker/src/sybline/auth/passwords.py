@@ -11,7 +11,6 @@ retries after a busy member missed its deadline, could keep that member busy ind
 import asyncio
 import hashlib
 import hmac
-import os
 import secrets
 import threading
 from collections.abc import Callable, Sequence
@@ -23,9 +22,9 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.auth import rabbitmq_hashes
+from sybline.auth.cpu_share import CpuShare
 from sybline.errors import HashingOverloaded, NotProposed
 from sybline.state_machine.commands import PasswordHash
-from sybline.util.operating_system import IS_LINUX
 
 T = TypeVar("T")
 SCHEME: Final = "scrypt"
@@ -39,7 +38,6 @@ DIGEST_BYTES: Final = 32
 PEPPER_CHECK_BYTES: Final = 8
 _PEPPER_CHECK_TEXT: Final = b"sybline pepper check"
 _VERIFIED_MAX: Final = 10_000  # The size of the cache, at about 200 bytes per entry.
-_HASHING_NICENESS: Final = 10  # The event loop must take priority on a machine with few cores.
 
 
 class PasswordHasher:
@@ -60,7 +58,8 @@ class PasswordHasher:
         self._pepper = pepper
         self._peppers = {_pepper_check(each): each for each in (*earlier_peppers, pepper)}
         self._cost_n = cost_n
-        self._pool = ThreadPoolExecutor(at_once, thread_name_prefix="password-hash", initializer=_lower_priority)
+        self._pool = ThreadPoolExecutor(at_once, thread_name_prefix="password-hash")
+        self._share = CpuShare()
         self._lock = threading.Lock()
         self._cache_secret = secrets.token_bytes(DIGEST_BYTES)
         self._verified: dict[bytes, None] = {}  # The verified passwords, keyed by `_cache_key`.
@@ -178,7 +177,7 @@ class PasswordHasher:
                 raise HashingOverloaded("passwords that wait to be hashed")
             self._in_flight += 1
         try:
-            work = self._pool.submit(function)
+            work = self._pool.submit(self._share.run, function)
         except RuntimeError as error:  # The pool is shut down.
             self._ended()
             raise NotProposed("the member shuts down") from error
@@ -216,9 +215,3 @@ def _scrypt(password: bytes, like: PasswordHash) -> bytes:
         maxmem=128 * r * (n + p + 2) + limits.KIB,  # OpenSSL's default is too low for these parameters.
         dklen=len(like.digest) or DIGEST_BYTES,
     )
-
-
-def _lower_priority() -> None:
-    """Give publishes priority over logins on a busy machine. Only Linux can renice a single thread."""
-    if IS_LINUX:
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _HASHING_NICENESS)

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from time import monotonic
 from typing import Final
 
@@ -18,7 +19,7 @@ from sybline.client import forks
 from sybline.client.access import Access
 from sybline.client.blocking import BlockingBroker
 from sybline.client.broker import Broker
-from sybline.client.errors import BrokerError, UnavailableError
+from sybline.client.errors import AuthenticationError, BrokerError, UnavailableError
 from sybline.client.http2 import Http2Channel
 
 # For so long after a call has timed out, further ones first send a short ping, and fail if that does. Celery's default
@@ -38,6 +39,7 @@ class _Shared:
 _lock = threading.Lock()  # never held during I/O
 _shared: dict[_Key, _Shared] = {}
 _timeouts: dict[_Key, float] = {}  # when the last call timed out
+_accepted: set[tuple[Sequence[str], Path | None]] = set()  # The members and the renewed file of each login that worked.
 
 
 @forks.on_fork
@@ -64,6 +66,7 @@ class SharedBroker:
             UnavailableError: the login timed out.
         """
         self._key = access, timeout_s
+        self._login = access.addresses, access.renewed_file
         self._ping_s = min(_PING_S_MAX, timeout_s / 10)
         forks.check()
         self.inbox = Inbox()
@@ -80,22 +83,36 @@ class SharedBroker:
                 with self.calling() as client:
                     client.ping()
             undo.pop_all()
+        if access.renewed_file is not None:
+            _accepted.add(self._login)
 
     @contextmanager
     def calling(self) -> Iterator[BlockingBroker]:
         """Provide the client for calls that wait for the cluster.
 
         Raises:
-            UnavailableError: a call timed out.
+            UnavailableError: a call timed out, or the renewal of a credential is late.
         """
-        if self._is_failing():
-            self.client.ping(timeout=self._ping_s)
-            _timeouts.pop(self._key, None)
+        with self._awaiting_renewal():
+            if self._is_failing():
+                self.client.ping(timeout=self._ping_s)
+                _timeouts.pop(self._key, None)
+            try:
+                yield self.client
+            except UnavailableError:
+                _timeouts[self._key] = monotonic()
+                raise
+
+    @contextmanager
+    def _awaiting_renewal(self) -> Iterator[None]:
+        """Report a late renewal as an outage. A worker reconnects after that, but exits after a rejected login."""
         try:
-            yield self.client
-        except UnavailableError:
-            _timeouts[self._key] = monotonic()
-            raise
+            yield
+        except AuthenticationError as error:
+            if self._login not in _accepted:
+                raise
+            text = f"waiting for a renewal of {self._login[1]}: {error}"
+            raise UnavailableError(text, error.reason, retryable=True) from error
 
     def _is_failing(self) -> bool:
         return monotonic() - _timeouts.get(self._key, -FAIL_FAST_S) < FAIL_FAST_S

@@ -5,6 +5,7 @@ This module does not import gRPC, so that commands can parse their arguments wit
 
 import os
 from dataclasses import dataclass, field, replace
+from hashlib import sha256
 from pathlib import Path
 
 from sybline import limits
@@ -20,6 +21,28 @@ class Certificates:
     cert: bytes = b""
     key: bytes = field(default=b"", repr=False)
     server_name: str = ""  # The name to expect in the member's certificate. Default: the host that is called.
+    # Where they were read, and a digest of what the files had then.
+    ca_file: Path | None = field(default=None, compare=False)
+    pair: tuple[Path, Path] | None = field(default=None, compare=False)
+    digest: bytes = field(default=b"", compare=False, repr=False)
+
+    def read_again(self) -> "Certificates":
+        """Return what the files have now.
+
+        Raises:
+            TlsFileError: a file cannot be used, for instance because the key is replaced and its certificate not yet.
+        """
+        from sybline.tls.files import read_file
+
+        ca = self.ca if self.ca_file is None else read_file(self.ca_file)
+        if _digest(ca, *map(read_file, self.pair or ())) == self.digest:
+            return self
+        read = parse_client_certificates(ca, self.ca_file or Path("CA"), self.pair, server_name=self.server_name)
+        return replace(read, ca_file=self.ca_file)
+
+
+def _digest(*contents: bytes) -> bytes:
+    return sha256(b"\0".join(contents)).digest()
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +71,12 @@ class Access:
             raise TypeError(f"vhost must be a string, not {type(self.vhost).__name__}")
         if (size := len(self.vhost.encode())) > limits.VHOST_NAME_BYTES_MAX:
             raise ValueError(f"the name of a virtual host has at most {limits.VHOST_NAME_BYTES_MAX} bytes, not {size}")
+
+    @property
+    def renewed_file(self) -> Path | None:
+        """The file of the token or certificate that logs in. Another program renews it."""
+        pair = self.tls.pair if self.tls and self.is_certificate_login else None
+        return self.token_file or (pair[0] if pair else None)
 
     def for_administration(self) -> "Access":
         """Return a copy for commands that must work while Redis is unavailable."""
@@ -108,7 +137,8 @@ def load_certificates(ca: Path, pair: tuple[Path, Path] | None, *, server_name: 
     """
     from sybline.tls.files import read_file
 
-    return parse_client_certificates(read_file(ca), ca, pair, server_name=server_name)
+    read = parse_client_certificates(read_file(ca), ca, pair, server_name=server_name)
+    return replace(read, ca_file=ca.absolute())
 
 
 def parse_client_certificates(
@@ -120,7 +150,9 @@ def parse_client_certificates(
 
     trusted = encode_certificates(parse_certificates(ca, source))
     if pair is None:
-        return Certificates(trusted, server_name=server_name)
+        return Certificates(trusted, server_name=server_name, digest=_digest(ca))
     cert, key = pair
-    chain = parse_certificates(read_file(cert), cert)
-    return Certificates(trusted, encode_certificates(chain), check_key(read_file(key), chain[0], key), server_name)
+    chain = parse_certificates(cert_pem := read_file(cert), cert)
+    checked = check_key(key_pem := read_file(key), chain[0], key)
+    paths, digest = (cert.absolute(), key.absolute()), _digest(ca, cert_pem, key_pem)
+    return Certificates(trusted, encode_certificates(chain), checked, server_name, pair=paths, digest=digest)

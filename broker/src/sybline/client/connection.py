@@ -139,6 +139,7 @@ class Connection(LoopBound):
                             await self._retry(partial(self._enter, partial(self.log_in, ends_s=ends_s)), deadline)
                         assert login.metadata is not None
                         if vhost in self._vhosts:
+                            self.is_login_rejected = False
                             return SessionChannel(self.members.get().channel, login.metadata, vhost_metadata(vhost))
                     await self._retry(partial(self._enter, partial(self._confirm, vhost, ends_s)), deadline)
         except TimeoutError:  # another task is logging in, with a later deadline

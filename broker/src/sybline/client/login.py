@@ -34,7 +34,8 @@ class Login:
         self.metadata: Metadata | None = None  # None until the next login.
         self.last_session: Metadata = ()  # The response headers of the last login.
         self.lock = asyncio.Lock()  # Concurrent calls share one login.
-        self._read_jwt = self._accepted_jwt = self._expired_jwt = ""
+        self._read_jwt = self._expired_jwt = ""
+        self._accepted: str | bytes = ""  # The JWT or the certificate of the last login.
         self._following: asyncio.Task[None] | None = None
 
     async def log_in(self, members: Members, left_s: Callable[[], float]) -> None:
@@ -47,15 +48,15 @@ class Login:
         if access.token:
             self.metadata = _bearer(access.token)
             return
-        if access.token_file is not None:
+        if access.renewed_file is not None:
             try:
-                await self._use_token_file(member, left_s())
+                await self._use_file(members, left_s())
             except grpc.aio.AioRpcError as error:
                 if read_reason(error) == "INVALID_LOGIN" and self._has_expired():
                     raise self._report_expiry() from error
                 raise
             if self._following is None and not members.is_closed:
-                self._following = asyncio.create_task(self._follow_token_file(members))
+                self._following = asyncio.create_task(self._follow_file(members))
             return
         try:
             await self._resume(member, access.password, left_s())
@@ -77,7 +78,7 @@ class Login:
 
     def _has_expired(self) -> bool:
         """A member does not say why it rejects a token, so this reads the token's own claim."""
-        skew_s = _CLOCK_SKEW_S if self._read_jwt == self._accepted_jwt else 0
+        skew_s = _CLOCK_SKEW_S if self._read_jwt == self._accepted else 0
         try:
             claims = json.loads(base64.urlsafe_b64decode(self._read_jwt.split(".")[1] + "=="))
             return bool(claims["exp"] <= SystemClock().wall_ms() / 1000 + skew_s)
@@ -86,35 +87,38 @@ class Login:
 
     def _report_expiry(self) -> TokenExpiredError:
         text = f"the token in {self.access.token_file} was not accepted, because it has expired"
-        if self._accepted_jwt and self._expired_jwt != self._read_jwt:
+        if self._accepted and self._expired_jwt != self._read_jwt:
             self._expired_jwt = self._read_jwt
             log.warning("%s; consumers wait for a new one", text)
         return TokenExpiredError(text, "INVALID_LOGIN")
 
-    async def _use_token_file(self, member: Member, timeout_s: float) -> None:
-        token = self._read_token_file()
-        await self._resume(member, token, timeout_s)
-        self._accepted_jwt = token
+    def _read_file(self, members: Members) -> str | bytes:
+        return members.follow_certificates() if self.access.token_file is None else self._read_token_file()
 
-    async def _follow_token_file(self, members: Members) -> None:
-        """Renew the session with each new JWT, so that it keeps its unacked messages when the old one expires."""
+    async def _use_file(self, members: Members, timeout_s: float) -> None:
+        credential = self._read_file(members)
+        await self._resume(members.get(), credential if isinstance(credential, str) else "", timeout_s)
+        self._accepted = credential
+
+    async def _follow_file(self, members: Members) -> None:
+        """Renew the session with each new JWT or certificate, so that it keeps its messages when the old one expires."""
         while True:
             await asyncio.sleep(TOKEN_POLL_S)
-            if not self.has_own_session or self._read_token_file() == self._accepted_jwt:
+            if not self.has_own_session or self._read_file(members) == self._accepted:
                 continue
             member = members.get()
             try:
                 async with self.lock:
-                    await self._use_token_file(member, _RENEWAL_S)
+                    await self._use_file(members, _RENEWAL_S)
             except grpc.aio.AioRpcError as error:
                 if is_retryable(error):
                     members.fail_over(member.channel)
                 else:
-                    log.warning("the new token in %s was rejected: %s", self.access.token_file, error.details())
+                    log.warning("the new credential in %s was rejected: %s", self.access.renewed_file, error.details())
                     await asyncio.sleep(_RENEWAL_S)
 
     async def stop(self) -> None:
-        """Stop following the token file."""
+        """Stop following the file."""
         if self._following is not None:
             self._following.cancel()
             await asyncio.gather(self._following, return_exceptions=True)
@@ -138,6 +142,16 @@ class Login:
         await call
         headers = await call.initial_metadata()
         return tuple((key, str(value)) for key, value in headers if key in _SESSION_KEYS)
+
+    def awaits_renewal(self, error: AuthenticationError) -> bool:
+        """Return whether a login that has worked before may have been rejected only because its renewal is late."""
+        return bool(self._accepted) and (self.access.is_certificate_login or isinstance(error, TokenExpiredError))
+
+    async def wait_for_renewal(self) -> None:
+        """Return after the next login, or when it is time to try the same credential again."""
+        for _ in range(round(_RENEWAL_S / TOKEN_POLL_S)):
+            if self.metadata is None:
+                await asyncio.sleep(TOKEN_POLL_S)
 
     @property
     def token(self) -> str:

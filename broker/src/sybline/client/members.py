@@ -5,6 +5,8 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
+from time import monotonic
 from typing import Any, Final
 
 import grpc
@@ -12,6 +14,7 @@ import grpc
 from sybline.client import channels
 from sybline.client.access import Access
 from sybline.client.errors import ClosedError
+from sybline.client.status import log
 from sybline.v1 import (
     accounts_pb2_grpc,
     admin_pb2_grpc,
@@ -23,6 +26,7 @@ from sybline.v1 import (
 )
 
 OpenChannel = Callable[[str, Access], Any]  # Takes an address, and returns a channel like grpc.aio.Channel.
+CERTIFICATE_POLL_S: Final = 1.0  # TLS files are read at most this often.
 RETIRED_S: Final = 60.0  # A channel that was replaced stays open this long for its calls.
 _STUBS: Final[dict[str, Callable[[grpc.aio.Channel], object]]] = {
     "Accounts": accounts_pb2_grpc.AccountsStub,
@@ -61,6 +65,8 @@ class Members:
         self._retired: dict[grpc.aio.Channel, asyncio.Task[None]] = {}
         self._streams = Counter[grpc.aio.Channel]()
         self._access = access
+        self._read_due_s = 0.0
+        self._file_problem = ""
         self._open_channel = open_channel or channels.open_channel
 
     @property
@@ -72,10 +78,30 @@ class Members:
         """Return the member at an address, or the current one. Its channel stays open, because streams may use it."""
         if self.is_closed:
             raise ClosedError
+        self.follow_certificates()
         address = address or self.address
         if address not in self.opened:
             self.opened[address] = Member(self._open_channel(address, self._access))
         return self.opened[address]
+
+    def follow_certificates(self) -> bytes:
+        """Use new connections if the TLS files have changed, and return the client certificate that those show."""
+        if (tls := self._access.tls) is None:
+            return b""
+        if (tls.ca_file or tls.pair) and monotonic() >= self._read_due_s:
+            from sybline.tls.files import TlsFileError
+
+            self._read_due_s = monotonic() + CERTIFICATE_POLL_S
+            try:
+                tls, self._file_problem = tls.read_again(), ""
+            except TlsFileError as error:
+                if str(error) != self._file_problem:
+                    log.warning("keeping the previous certificates: %s", error)
+                self._file_problem = str(error)
+            for member in list(self.opened.values()) if tls != self._access.tls else ():
+                self.retire(member.channel)
+            self._access = replace(self._access, tls=tls)
+        return tls.cert
 
     def address_of(self, channel: grpc.aio.Channel) -> str:
         """Return the address of a channel's member."""
@@ -102,7 +128,7 @@ class Members:
 
     @contextmanager
     def using(self, channel: grpc.aio.Channel) -> Iterator[None]:
-        """Keep a channel open for a consume stream, even if it is retired."""
+        """Keep a channel open for a streaming RPC, even if it is retired."""
         self._streams[channel] += 1
         try:
             yield

@@ -263,7 +263,8 @@ class PublishStream:
         """
         connection, producer = self._connection, self._producer
         try:
-            await self._stream(session)
+            with connection.members.using(session.channel):
+                await self._stream(session)
         except grpc.aio.AioRpcError as error:
             is_rejected = is_too_large(error) or read_reason(error) == "INVALID_ARGUMENT"
             if self._producer is not producer:  # `_expire` has abandoned the stream.

@@ -17,7 +17,7 @@ import grpc
 from sybline.client.connection import Connection, SessionChannel
 from sybline.client.consume_stream import ConsumeStream
 from sybline.client.delivery import read_rows
-from sybline.client.errors import UnavailableError, from_rpc
+from sybline.client.errors import AuthenticationError, UnavailableError, from_rpc
 from sybline.client.handlers import Backoff
 from sybline.client.holdings import Failures, read_ranges
 from sybline.client.message import Message
@@ -75,6 +75,7 @@ class Subscription:
         self._resumable: ConsumeStream | None = None  # What the next stream resumes.
         self.is_suspended = False  # That stream's RPC has ended.
         self._is_standby = False
+        self._late_renewal = ""  # Why it cannot log in.
         self._has_served = False
         self._error: BaseException | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -156,6 +157,8 @@ class Subscription:
 
     def check_connection(self) -> None:
         """Raise UnavailableError if the cluster is unreachable, in which case a silent queue may not be empty."""
+        if self._late_renewal:
+            raise UnavailableError(f"no message came in time; {self._late_renewal}", "UNAVAILABLE", retryable=True)
         status = self._connection.status
         if status.is_failing or not status.is_connected:
             text = f"no message came in time, and no member is reachable: {status.last_failure}"
@@ -278,6 +281,15 @@ class Subscription:
             if not self._has_served:
                 raise
             return  # Once a consumer has connected, it outlasts any outage.
+        except AuthenticationError as error:
+            if not (login := self._connection.login).awaits_renewal(error):
+                raise
+            if not self._late_renewal:
+                self._late_renewal = f"waiting for a renewal of {login.access.renewed_file}: {error}"
+                log.warning("queue %r: %s", self.queue, self._late_renewal)
+            await login.wait_for_renewal()
+            return
+        self._late_renewal = ""
         open_stream: Any = session.channel.stream_stream(  # the types of grpcio lose those of the messages
             _PATH,
             request_serializer=pb.ConsumeRequest.SerializeToString,

@@ -9,7 +9,7 @@ import hashlib
 import hmac
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -30,7 +30,7 @@ class SignOnOptions:
 
     issuer: str
     client_id: str
-    client_secret: str = field(default="", repr=False)
+    read_secret: Callable[[], str] = field(default=str, repr=False)  # It returns "" for a public client.
     scopes: tuple[str, ...] = ()
     token: str = "access"  # noqa: S105 - or "id"
     ca_file: Path | None = None
@@ -104,8 +104,8 @@ class SingleSignOn:
 
     async def _request_tokens(self, **form: str) -> Tokens:
         options, authorization = self._options, ""
-        if options.client_secret:
-            pair = f"{quote_plus(options.client_id)}:{quote_plus(options.client_secret)}"
+        if secret := options.read_secret():
+            pair = f"{quote_plus(options.client_id)}:{quote_plus(secret)}"
             authorization = f"Basic {base64.b64encode(pair.encode()).decode()}"
         else:
             form["client_id"] = options.client_id

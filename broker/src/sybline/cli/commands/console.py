@@ -2,6 +2,9 @@
 
 import argparse
 import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from sybline.addresses import split_address
@@ -92,7 +95,7 @@ def _load_sign_on(arguments: argparse.Namespace) -> "SignOnOptions | None":
             load_certificates(arguments.oidc_ca, None)
     except TlsFileError as error:
         raise UsageError(str(error)) from error
-    secret = load_secret(arguments.oidc_client_secret_file) if arguments.oidc_client_secret_file else ""
+    secret = _follow_secret(arguments.oidc_client_secret_file) if arguments.oidc_client_secret_file else str
     scopes, token = tuple(arguments.oidc_scope or ()), arguments.oidc_token or "access"
     parameters = tuple(arguments.oidc_parameter or ())
     return SignOnOptions(
@@ -155,3 +158,16 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
 
 def _print_url(url: str) -> None:
     print(f"console: {url}", flush=True)
+
+
+def _follow_secret(path: Path) -> Callable[[], str]:
+    """Return a function that returns the newest secret in a file."""
+    secret = load_secret(path)
+
+    def read() -> str:
+        nonlocal secret
+        with suppress(UsageError):  # The file is being replaced. If the former secret fails, the sign-on reports that.
+            secret = load_secret(path)
+        return secret
+
+    return read

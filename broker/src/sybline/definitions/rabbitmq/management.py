@@ -6,7 +6,9 @@ import http.client
 import socket
 import ssl
 import threading
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import quote, unquote, urlsplit
@@ -147,7 +149,14 @@ class ManagementApi:
         self.has_tls = parts.scheme == "https"
         if (ca or certificate) and not self.has_tls:
             raise InvalidDefinitions(f"--{side}-{'ca' if ca else 'cert'} needs a URL with https")
-        self._tls = _load_tls(side, ca, certificate) if self.has_tls else None
+        self._load_tls = partial(_load_tls, side, ca, certificate)
+        self._tls = self._load_tls() if self.has_tls else None
+
+    def _reload_tls(self) -> ssl.SSLContext | None:
+        """Read the files again, because a move may outlast them."""
+        with suppress(InvalidDefinitions):  # They are being replaced. If the former ones fail too, that is reported.
+            self._tls = self._load_tls()
+        return self._tls
 
     def fetch_export(self) -> bytes:
         """Return the definitions of the whole broker.
@@ -206,7 +215,7 @@ class ManagementApi:
         connection = (
             http.client.HTTPConnection(self.host, self._port, timeout=self._timeout_s)
             if self._tls is None
-            else http.client.HTTPSConnection(self.host, self._port, timeout=self._timeout_s, context=self._tls)
+            else http.client.HTTPSConnection(self.host, self._port, timeout=self._timeout_s, context=self._reload_tls())
         )
         with contextlib.closing(connection):
             connection.connect()

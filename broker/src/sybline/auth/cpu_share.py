@@ -1,0 +1,41 @@
+"""Gives password hashes a share of the CPU at normal priority, and the rest at a low one.
+
+At a low priority alone, logins time out on a busy machine. At normal priority alone, a flood of them slows confirms.
+"""
+
+import os
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, TypeVar
+
+from sybline.clock import Clock, SystemClock
+from sybline.util.operating_system import IS_LINUX
+
+T = TypeVar("T")
+SHARE: Final = 0.2  # Of one core.
+BURST_S: Final = 1.0  # Of CPU time, which is a few hashes.
+_LOW_PRIORITY: Final = 10  # Added to the niceness.
+
+
+class CpuShare:
+    """A token bucket of CPU time. Any thread may use it."""
+
+    def __init__(self, clock: Clock | None = None, cpu_s: Callable[[], float] = time.thread_time) -> None:
+        self._now_s, self._cpu_s = (clock or SystemClock()).monotonic_s, cpu_s
+        self._lock = threading.Lock()
+        self._paid_until_s = self._now_s()  # When the share will have covered the work so far.
+
+    def run(self, work: Callable[[], T]) -> T:
+        """Do the work, and return its result."""
+        if IS_LINUX and self._paid_until_s - self._now_s() >= BURST_S / SHARE:
+            # Only Linux can renice a single thread, and that cannot get its priority back.
+            with ThreadPoolExecutor(1, "password-hash", os.nice, (_LOW_PRIORITY,)) as thread:
+                return thread.submit(work).result()
+        began_s = self._cpu_s()
+        try:
+            return work()
+        finally:
+            with self._lock:
+                self._paid_until_s = max(self._paid_until_s, self._now_s()) + (self._cpu_s() - began_s) / SHARE
