@@ -323,6 +323,7 @@ LOG_MARGIN_BYTES: Final = 128 * MIB  # The most log that is retained before a ch
 ABSENT_LOG_BYTES_MAX: Final = 1024 * MIB
 DEAD_BYTES_MAX: Final = 256 * MIB  # With more garbage in cold files, a checkpoint is written to free it.
 SURVEY_RUNS: Final = 4_096  # The runs of live messages that compaction scans per event loop turn.
+STREAM_APPENDS_KEPT: Final = 1_024  # After more appends in one turn, a member checks all streams that readers wait for.
 SURVEY_FILES: Final = 16  # The cold files that compaction scans per event loop turn.
 SCRUB_INTERVAL_S_DEFAULT: Final = 600.0  # The pause between two passes of the scrubber.
 SCRUB_INTERVAL_S_MAX: Final = 604_800.0

@@ -6,6 +6,7 @@ import pytest
 
 from sybline.delivery.streams import turns as module
 from tests.support.api_server import Api
+from tests.support.checkpoints import restarted
 from tests.support.python_client import connect
 from tests.support.waiting import wait_for
 
@@ -32,3 +33,16 @@ async def test_publishers_do_not_outrun_a_throttled_reader(api: Api, monkeypatch
             await asyncio.gather(*(broker.publish("s", b"new") for _ in range(GROWTH)))
             turns._end_rest()
             assert before + GROWTH <= await offset_at_rest() < BACKLOG
+
+
+async def test_a_commit_visits_only_the_streams_that_it_has_changed(api: Api) -> None:
+    async with connect(api) as broker:
+        for name in ("idle", "busy"):
+            await broker.create_queue(name, queue_type="stream")
+        async with broker.consume("idle", start="next"), broker.consume("busy", start="next") as busy:
+            await broker.publish("busy", b"x")
+            await anext(busy)
+            machine, turns = api.log.machine, api.server.services.streams.turns
+            assert machine.queue_number("idle") in turns._waiting
+            assert turns._list_changed(machine) == []
+            assert machine.queue_number("idle") in turns._list_changed(restarted(machine))

@@ -15,5 +15,5 @@ def test_only_hashes_beyond_the_share_have_a_low_priority() -> None:
     clock, normal = ManualClock(), os.nice(0)
     share, low = CpuShare(clock, itertools.count(0, 0.6).__next__), min(normal + 10, 19)
     assert [share.run(lambda: os.nice(0)) for _ in range(4)] == [normal, normal, low, low]
-    clock.advance(2)
+    clock.now_s += 2
     assert [share.run(lambda: os.nice(0)) for _ in range(2)] == [normal, low]

@@ -101,7 +101,7 @@ class Login:
         self._accepted = credential
 
     async def _follow_file(self, members: Members) -> None:
-        """Renew the session with each new JWT or certificate, so that it keeps its messages when the old one expires."""
+        """Renew the session with each new JWT or certificate, so that its messages outlast the old one."""
         while True:
             await asyncio.sleep(TOKEN_POLL_S)
             if not self.has_own_session or self._read_file(members) == self._accepted:

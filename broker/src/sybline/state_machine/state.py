@@ -4,6 +4,7 @@ It holds the log clock, the settings, the accounts, the sessions, the virtual ho
 deduplication tables, but no rules.
 """
 
+from collections import deque
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
 from typing import Final
@@ -91,6 +92,7 @@ class State:
         "dues",
         "expired_units",
         "first_free_key",
+        "grown_streams",
         "holders",
         "holdings",
         "idempotency",
@@ -114,6 +116,7 @@ class State:
         "route_caches",
         "sessions",
         "settings",
+        "stream_appends",
         "streams",
         "subscribed",
         "subscribed_at",
@@ -148,6 +151,9 @@ class State:
         self.losses = Losses()
         self.deleted_queues = DeletedQueues()
         self.waits = WaitLists()
+        # For the readers of this member, and no part of the state: the number of appends, and the streams of the last.
+        self.stream_appends = 0
+        self.grown_streams: deque[int] = deque(maxlen=limits.STREAM_APPENDS_KEPT)
         self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
         self.numbers: dict[int, Queue] = {}

@@ -12,6 +12,7 @@ from sybline.state_machine.queues.live_bodies import live_bodies, needs_body
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.sizes import average_size
+from tests.support import interleaved_streams
 from tests.support.command_log import build_log
 from tests.support.replicas import Replicas
 
@@ -89,3 +90,17 @@ def test_moved_messages_keep_the_bodies_of_where_they_were_published() -> None:
     replicas.settle(replicas.root, "a", [positions[0], *positions[4:]])
     end = PER_ENTRY * (replicas.index + 1)
     assert told_in_slices(replicas.machine, 0, end, 100) == (positions[1:4], 15)
+
+
+@pytest.mark.parametrize("streams", [1, 2, 10])
+def test_interleaved_streams_fill_each_slice_and_read_few_pages(streams: int) -> None:
+    def read_page(number: int) -> bytes:
+        reads.append(number)
+        return pages[number]
+
+    machine, whole = interleaved_streams.build_streams(streams, 25_000)
+    reads, pages = [], interleaved_streams.save(machine, read_page)
+    assert len(machine.live_bodies(whole.start, whole.stop, 200).positions) == 200
+    positions, _ = told_in_slices(machine, whole.start, whole.stop, 200)
+    assert positions == [whole.start + at // 100 * PER_ENTRY + at % 100 for at in range(25_000)]
+    assert 0 < len(reads) < 25_000 / 150

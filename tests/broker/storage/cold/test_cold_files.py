@@ -428,3 +428,22 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
         entry = broker.journal.stored(position // PER_ENTRY)
         assert LabelRows(codec.decode_command(entry.payload)).of(0, 0) == Label(QUEUE, priority=7)
     assert len(broker.journal.stored(empty[0] // PER_ENTRY).payload) < 200
+
+
+@pytest.mark.slow
+def test_files_with_many_live_runs_do_not_delay_the_survey_of_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sybline.replication.raft.upkeep.ROUND_RUNS_MAX", 20)
+    monkeypatch.setattr(limits, "SURVEY_RUNS", 16)
+    broker = broker_on()
+    crowded = [each for _ in range(20) for each in broker.publish(*[b"x"] * 400)]
+    assert broker.fetch(10_000) == crowded
+    broker.settle(crowded[::2])
+    publish_and_settle_most(broker, 10)
+    checkpoint_only_when_wanted(broker)
+    broker.restart()
+    first, *_, last = files = list(broker.journal.cold.tier.files)
+    broker.turn(4 * len(files) + 10)
+    assert (first.needs is None, last.needs is None) == (True, False)
+    broker.turn(1_000)
+    assert all(each.needs is not None for each in broker.journal.cold.tier.files)
+    assert all(broker.body(each) == b"x" for each in crowded[1::200])

@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 from typing import Final, Protocol
+from weakref import ref
 
 from sybline.delivery.bodies import REPAIR_POLL_S
 from sybline.delivery.streams.bodies import StreamBodies
@@ -41,8 +42,8 @@ class ReaderTurns:
         self._due: dict[TurnTaker, None] = {}
         self._retrying: dict[TurnTaker, None] = {}
         self._resting: dict[TurnTaker, None] = {}
-        self._waiting: dict[tuple[int, int], dict[TurnTaker, None]] = {}  # By stream and awaited offset.
-        self._awaited: dict[TurnTaker, tuple[int, int]] = {}
+        self._waiting: dict[int, dict[TurnTaker, int]] = {}  # By stream, with the offset that each awaits.
+        self._seen: tuple[Callable[[], StateMachine | None], int, int] = (lambda: None, 0, 0)  # See `_list_changed`.
         self._timer: asyncio.TimerHandle | None = None
         self._window = (0.0, 0)  # When it began, and how many entries of others there were by then.
         self._is_contended = False
@@ -59,9 +60,7 @@ class ReaderTurns:
         if not self._is_listening:  # A member without readers does no work for them.
             self._is_listening = True
             self._log.on_applied(self._on_applied, is_awaited=lambda: bool(self._waiting))
-        self._stop_waiting(reader)
-        key = self._awaited[reader] = reader.number, offset
-        self._waiting.setdefault(key, {})[reader] = None
+        self._waiting.setdefault(reader.number, {})[reader] = offset
 
     def retry(self, reader: TurnTaker) -> None:
         """Give a reader that waits for a repair or for its name another turn later."""
@@ -82,18 +81,26 @@ class ReaderTurns:
                 del self.delivered[number], self.missed[number], self.skipped[number]
 
     def _stop_waiting(self, reader: TurnTaker) -> None:
-        if (key := self._awaited.pop(reader, None)) is not None:
-            del self._waiting[key][reader]
-            if not self._waiting[key]:
-                del self._waiting[key]
+        if (readers := self._waiting.get(reader.number)) is not None:
+            readers.pop(reader, None)
+            if not readers:
+                del self._waiting[reader.number]
 
     def _on_applied(self) -> None:
         machine = self._machine()
-        for number, offset in list(self._waiting):
-            if (stream := machine.stream(number)) is None or stream.next_offset > offset:
-                for reader in self._waiting.pop((number, offset)):
-                    del self._awaited[reader]
+        for number in self._list_changed(machine) if self._waiting else ():
+            stream = machine.stream(number)
+            for reader, offset in list(self._waiting[number].items()):
+                if stream is None or stream.next_offset > offset:
+                    self._stop_waiting(reader)
                     self.offer(reader)
+
+    def _list_changed(self, machine: StateMachine) -> list[int]:
+        """Return the awaited streams that have grown, or all of them after a snapshot or a deletion."""
+        seen, deleted, appends = self._seen
+        self._seen = ref(machine), machine.deleted_queues, machine.stream_appends
+        grown = machine.grown_streams(appends) if seen() is machine and deleted == self._seen[1] else None
+        return list(self._waiting) if grown is None else [number for number in grown if number in self._waiting]
 
     def _run(self) -> None:
         due, self._due = self._due, {}

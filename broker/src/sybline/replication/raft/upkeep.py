@@ -2,10 +2,15 @@
 
 It runs on the loop in small steps: one slice of the survey per turn, and one job at a time in the file thread.
 `storage/cold/cold_store.py` decides what is done with a file.
+
+A round surveys all files. Those with many live runs are left to a second lane, so that a large backlog or stream does
+not delay the files that a busy queue has just emptied.
 """
 
 import math
 from array import array
+from collections import deque
+from pathlib import Path
 from typing import Final
 
 from sybline import limits
@@ -19,6 +24,7 @@ from sybline.util.binary import KEYS, NUMBERS
 SURVEY_STEP_S: Final = 0.1  # the shortest pause between slices, which take some milliseconds
 SURVEY_RESTS: Final = 9  # with thousands of queues a slice takes longer; pause at least this many times as long
 SURVEY_AGAIN_S: Final = 30.0  # a new round begins after this time, even without a new checkpoint
+ROUND_RUNS_MAX: Final = 32_768  # A file with more live runs is surveyed outside the rounds.
 WORK_POLL_S: Final = 0.1  # poll interval while there is no work
 _PER_ENTRY: Final = limits.BATCH_MESSAGES_MAX
 
@@ -32,6 +38,7 @@ class _Survey:
         self.end = file.next_index * _PER_ENTRY
         self.positions, self.counts = array(KEYS), array(NUMBERS)
         self.record_bytes = 0
+        self.is_over = False
 
 
 class Upkeep:
@@ -48,6 +55,10 @@ class Upkeep:
         self._store: ColdStore = self._core.journal.cold
         self._to_survey: list[ColdFile] = []
         self._survey: _Survey | None = None
+        self._costly: dict[Path, bool] = {}  # The files of the second lane, and whether they are in its line.
+        self._line: deque[ColdFile] = deque()
+        self._costly_survey: _Survey | None = None
+        self._is_costly_turn = False
         self._surveyed_index = 0  # applied when the last round began
         self._survey_due_s = self._survey_again_s = -math.inf
         self._work_due_s = -math.inf
@@ -83,11 +94,41 @@ class Upkeep:
 
     def _survey_some(self, now_s: float) -> None:
         """Ask the state about the next few messages that are stored in cold files."""
+        self._is_costly_turn = not self._is_costly_turn
+        if (self._line or self._costly_survey) and (self._is_costly_turn or not self._next_survey(now_s)):
+            self._survey_costly()
+            return
         left = limits.SURVEY_RUNS
         for _ in range(limits.SURVEY_FILES):
             if left <= 0 or not self._next_survey(now_s):
                 return
-            left -= self._survey_slice(left)
+            survey = self._survey
+            assert survey is not None
+            left -= self._survey_slice(survey, left)
+            if survey.is_over or len(survey.positions) > ROUND_RUNS_MAX:
+                self._survey = None
+                if not survey.is_over:
+                    self._line_up(survey.file)
+                self._check_dead_bytes()
+
+    def _line_up(self, file: ColdFile) -> None:
+        """Have the second lane survey a file. One that was never surveyed goes first."""
+        if not self._costly.get(file.path):
+            self._costly[file.path] = True
+            self._line.insert(0 if file.needs is None else len(self._line), file)
+
+    def _survey_costly(self) -> None:
+        if (survey := self._costly_survey) is None:
+            survey = self._costly_survey = _Survey(self._line.popleft())
+            self._costly[survey.file.path] = False  # A round that begins meanwhile lines it up again.
+        if survey.file in self._store.tier.files:
+            self._survey_slice(survey, limits.SURVEY_RUNS)
+            if not survey.is_over:
+                return
+        self._costly_survey = None
+        if len(survey.positions) <= ROUND_RUNS_MAX:
+            self._costly.pop(survey.file.path, None)
+        self._check_dead_bytes()
 
     def _next_survey(self, now_s: float) -> bool:
         """Choose the next file unless one is being surveyed. Return False if there is nothing to do now."""
@@ -111,17 +152,19 @@ class Upkeep:
         ):
             return False
         self._surveyed_index, self._survey_again_s = applied, now_s + SURVEY_AGAIN_S
-        self._to_survey = list(reversed(store.tier.files))
+        costly = [file for file in store.tier.files if file.path in self._costly]
+        self._costly = {file.path: self._costly[file.path] for file in costly}
+        for file in costly:
+            self._line_up(file)
+        self._to_survey = [file for file in reversed(store.tier.files) if file.path not in self._costly]
         return bool(self._to_survey)
 
-    def _survey_slice(self, runs_max: int) -> int:
-        """Survey one slice of the current file. Return how many runs it had, or how many queues if they were more."""
-        survey = self._survey
-        assert survey is not None
+    def _survey_slice(self, survey: _Survey, runs_max: int) -> int:
+        """Survey one slice of a file. Return how many runs it had, or how many queues if they were more."""
         try:
             live = self._state.live_bodies(survey.position, survey.end, runs_max)
         except DataDamaged:  # The file stays as it is until the stream's index is repaired.
-            self._survey = None
+            survey.is_over = True
             return runs_max
         retained_bytes = survey.record_bytes + live.retained[0] * RECORD_COST_BYTES + live.retained[1]
         # A file that a stream fills stays as it is, so its other runs need not be listed.
@@ -133,7 +176,7 @@ class Upkeep:
         if is_filled:
             survey.record_bytes = max(survey.record_bytes, retained_bytes)
         if is_filled or live.end >= survey.end:
-            self._survey = None
+            survey.is_over = True
             self._note(survey)
         return max(len(live.positions), live.queues)
 
@@ -144,7 +187,6 @@ class Upkeep:
             file.needs = Needs(applied, *nothing, needed, is_counted_only=True)
         else:
             file.needs = Needs(applied, survey.positions, survey.counts, needed)
-        self._check_dead_bytes()
 
     # ------------------------------------------------------------------ file work
 

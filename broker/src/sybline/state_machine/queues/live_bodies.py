@@ -6,7 +6,8 @@ the work, plus a little for each non-empty queue.
 """
 
 from array import array
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from heapq import merge
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Final, NamedTuple
@@ -18,6 +19,7 @@ from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
+from sybline.state_machine.streams.segments import IndexSegment
 from sybline.util.binary import KEYS, NUMBERS
 from sybline.util.ranges import parts_outside
 
@@ -41,17 +43,17 @@ class LiveRuns(NamedTuple):
 class _Found:
     """The runs found so far: all up to the position `end`, which falls when too many are found."""
 
-    __slots__ = ("end", "left", "parts")
+    __slots__ = ("budget", "end", "left", "parts")
 
     def __init__(self, end: int, runs_max: int) -> None:
         self.end = end
-        self.left = runs_max
+        self.budget = self.left = runs_max
         self.parts: list[list[_Row]] = []
 
     @property
     def runs_max(self) -> int:
-        """Return how many runs the next list may add."""
-        return max(self.left, _RUNS_EACH_MIN)
+        """Return how many runs the next list may add. With less than its share, it would waste the others' work."""
+        return max(self.left, self.budget // (len(self.parts) + 1), _RUNS_EACH_MIN)
 
     def add(self, rows: list[_Row]) -> None:
         """Add the rows of one list. The caller stops at one more than `runs_max`, which shows that there are more."""
@@ -70,9 +72,14 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
     found = _Found(end, runs_max)
     queues = [queue for queue in state.queues.values() if queue.total and queue.last_key >= start]
     for queue in queues:
-        _scan_queue(queue, start, found)
+        if queue.history is None or queue.marked is not None:  # A stream has no other list than its schedule.
+            _scan_queue(queue, start, found)
+    streams = [
+        (each.history, list(each.history.overlapping(start, end))) for each in queues if each.history is not None
+    ]
+    _merge_streams(streams, start, found)
     rows = found.parts[0] if len(found.parts) == 1 else sorted(chain.from_iterable(found.parts))
-    retained = [_estimate_retained(queue.history, start, end) for queue in queues if queue.history is not None]
+    retained = [_estimate_retained(segments, start, end) for _, segments in streams]
     most = max(retained, key=itemgetter(1), default=(0, 0))
     return _union(rows, start, found.end)._replace(queues=len(queues), retained=most)
 
@@ -81,11 +88,13 @@ def needs_body(state: State, start: int, end: int) -> bool:
     """Return whether any message with a position in [start, end) is needed."""
     for queue in state.queues.values():
         if queue.total and queue.last_key >= start:
-            segments = () if queue.history is None else queue.history.overlapping(start, end)
+            segments = [] if queue.history is None else list(queue.history.overlapping(start, end))
             if any(each.summary.lowest >= start for each in segments):  # This needs no disk.
                 return True
             found = _Found(end, 1)
             _scan_queue(queue, start, found)
+            if queue.history is not None:
+                _merge_streams([(queue.history, segments)], start, found)
             if found.parts:
                 return True
     return False
@@ -93,8 +102,6 @@ def needs_body(state: State, start: int, end: int) -> bool:
 
 def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
     """Add the messages of each list of a queue. The key of a moved message is no position, so its record counts."""
-    if queue.history is not None:
-        found.add(_retained(queue.history, start, found))
     is_moved = queue.moves.is_moved if len(queue.moves) else None
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
         for fresh, _ in queue.levels:
@@ -114,27 +121,40 @@ def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
         found.add([(position, 1, queue.bytes // queue.total) for position in positions])
 
 
-def _retained(history: StreamHistory, start: int, found: _Found) -> list[_Row]:
+def _merge_streams(streams: list[tuple[StreamHistory, list[IndexSegment]]], start: int, found: _Found) -> None:
+    """Add the retained messages of all streams as one list. The merge reads no run that it would have to drop."""
+    sources = [_retained(history, each, start) for history, segments in streams for each in segments]
+    most, end = max(found.runs_max, _RUNS_EACH_MIN * len(streams)), found.end
     rows: list[_Row] = []
-    end = found.end
-    for segment in history.overlapping(start, end):
-        if segment.summary.lowest < end and (more := segment.bodies_between(start, end)):
-            if history.discarded:
-                more = [
-                    (first, stop - first, size)
-                    for at, count, size in more
-                    for first, stop in parts_outside(history.discarded, max(at, start), at + count)
-                ]
-            # A message that was dead-lettered again and again is there many times.
-            rows = (rows + more if segment.summary.is_ordered else sorted({*rows, *more}))[: found.runs_max + 1]
-            end = rows[-1][0] if len(rows) > found.runs_max else end
-    return rows
+    for row in merge(*sources):
+        if row[0] >= end:
+            break
+        if len(rows) >= most and row[0] > start:
+            found.end = row[0]
+            break
+        if row[1]:
+            rows.append(row)
+    if rows:
+        found.parts.append(rows)
 
 
-def _estimate_retained(history: StreamHistory, start: int, end: int) -> tuple[int, int]:
+def _retained(history: StreamHistory, segment: IndexSegment, start: int) -> Iterable[_Row]:
+    parts = segment.bodies_from(start, history.read_ahead)
+    if history.discarded:
+        parts = (sorted(_without(history.discarded, rows, start)) for rows in parts)
+    return chain.from_iterable(parts)
+
+
+def _without(discarded: Sequence[tuple[int, int]], rows: Iterable[_Row], start: int) -> Iterator[_Row]:
+    for at, count, size in rows:
+        for first, stop in parts_outside(discarded, max(at, start), at + count) if count else ((at, at),):
+            yield first, stop - first, size
+
+
+def _estimate_retained(segments: list[IndexSegment], start: int, end: int) -> tuple[int, int]:
     """Count the segments that lie within the range, and a share of those that cross one of its ends."""
     runs = body_bytes = 0
-    for each in (segment.summary for segment in history.overlapping(start, end)):
+    for each in (segment.summary for segment in segments):
         inside, width = min(end, each.ceiling) - max(start, each.lowest), each.ceiling - each.lowest
         if inside == width or (each.is_ordered and width < end - start):
             runs, body_bytes = runs + each.runs * inside // width, body_bytes + each.body_bytes * inside // width

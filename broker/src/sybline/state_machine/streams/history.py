@@ -14,7 +14,7 @@ from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.policy import QueueConfig, QueuePolicy
 from sybline.state_machine.rows import Expand, Part, in_full
-from sybline.state_machine.streams.segments import IndexPage, IndexSegment, Retained, Run, Summary
+from sybline.state_machine.streams.segments import IndexPage, IndexSegment, ReadAhead, Retained, Run, Summary
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import column_bytes, column_from
 
@@ -103,6 +103,7 @@ class StreamHistory:
         "held_at",
         "last_batch",
         "next_offset",
+        "read_ahead",
         "readers",
         "segments",
     )
@@ -110,6 +111,7 @@ class StreamHistory:
     def __init__(self) -> None:
         self.segments: list[IndexSegment] = []
         self.next_offset = 0
+        self.read_ahead = ReadAhead()  # A local cache, which is no part of the state.
         self.discarded: tuple[tuple[int, int], ...] = ()  # The ranges of positions whose bodies are lost.
         self.last_batch = (0, 0)  # The index of the last log entry that added messages, and the first offset of those.
         self.readers: Table[str, NamedReader] = Table(_READERS_PER_PAGE, msgpack.encode)

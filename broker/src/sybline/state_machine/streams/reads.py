@@ -2,6 +2,7 @@
 
 from collections.abc import Container, Iterator
 from functools import cache
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -124,6 +125,16 @@ class StreamReads:
         """Return the queue with this number, if it exists and is a stream."""
         found = self._state.streams.get(number)
         return None if found is None or found.history is None else StreamView(self._state, number, found.history)
+
+    @property
+    def stream_appends(self) -> int:
+        """Return how often this object has appended to any stream."""
+        return self._state.stream_appends
+
+    def grown_streams(self, since: int) -> set[int] | None:
+        """Return the streams that have grown since a value of `stream_appends`, or None if that is too long ago."""
+        recent, appends = self._state.grown_streams, self._state.stream_appends - since
+        return set(islice(reversed(recent), appends)) if appends <= len(recent) else None
 
     def stream_numbers(self) -> list[int]:
         """Return the numbers of all streams."""

@@ -31,6 +31,8 @@ def append(
     stream.changes()
     stream.history.append(run, state.index, state.timer_ms, stream.options, capacity)
     stream.retain(span.count, body_bytes, run.header_bytes)
+    state.stream_appends += 1
+    state.grown_streams.append(stream.number)
     stream.last_key = max(stream.last_key, span.key + span.count - 1)
     state.timers.trims.arm(stream)
 

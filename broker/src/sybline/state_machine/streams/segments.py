@@ -6,7 +6,7 @@ compaction load them from there.
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from msgspec import Struct, msgpack
@@ -16,6 +16,9 @@ from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
+BodyRow = tuple[int, int, int]  # position, messages, bytes of each body
+_Columns = tuple["array[int]", ...]  # The same.
+_AHEAD_RUNS: Final = 256  # They take 4 KiB for each stream.
 _TIMES: Final = "q"
 _CODES: Final = (NUMBERS, KEYS, NUMBERS, NUMBERS, _TIMES)
 _decoder = msgpack.Decoder(tuple[list[bytes], dict[int, bytes]])
@@ -76,6 +79,26 @@ class _Runs(NamedTuple):
     def decode(cls, page: bytes) -> "_Runs":
         columns, dead_letters = _decoder.decode(page) if page else ([b""] * len(_CODES), {})
         return cls._make((*map(column_from, _CODES, columns), dead_letters))
+
+
+class ReadAhead:
+    """The next runs of a page on disk. With many streams, each slice of a survey takes only a few runs of a page."""
+
+    __slots__ = ("columns", "end", "page", "start")
+
+    def __init__(self) -> None:
+        self.page = self.start = self.end = 0  # It has all runs of that page between these positions.
+        self.columns: _Columns = ()
+
+
+def _first_behind(columns: _Columns, position: int) -> int:
+    at = bisect_right(columns[0], position)
+    return at - 1 if at and columns[0][at - 1] + columns[1][at - 1] > position else at
+
+
+def _rows_from(columns: _Columns, at: int) -> Iterator[BodyRow]:
+    part = slice(at, at + _AHEAD_RUNS)
+    return zip(columns[0][part], columns[1][part], columns[2][part], strict=True)
 
 
 class IndexSegment(Paged):
@@ -151,13 +174,24 @@ class IndexSegment(Paged):
         runs = self._load()
         return self.summary.offset + (runs.firsts[bisect_left(runs.times_ms, time_ms)] if runs.firsts else 0)
 
-    def bodies_between(self, start: int, end: int) -> list[tuple[int, int, int]]:
-        """Return position, count and size of the runs that overlap the positions [start, end)."""
-        runs, part = self._load(), slice(None)
-        if self.summary.is_ordered:
-            part = slice(max(0, bisect_right(runs.positions, start) - 1), bisect_left(runs.positions, end))
-        rows = zip(runs.positions[part], runs.counts[part], runs.sizes[part], strict=True)
-        return [row for row in rows if row[0] < end and row[0] + row[1] > start]
+    def bodies_from(self, start: int, ahead: "ReadAhead") -> Iterator[Iterable[BodyRow]]:
+        """Yield the runs that end behind a position, sorted, in parts. Nothing is loaded before it is asked for."""
+        if self.summary.lowest > start:
+            yield ((self.summary.lowest, 0, 0),)  # A merge may end before it gets here.
+        if not self.summary.is_ordered:  # A message that was dead-lettered again and again is there many times.
+            yield sorted({row for row in zip(*self._load()[1:4], strict=True) if row[0] + row[1] > start})
+            return
+        if self._runs is None and ahead.page == self.page and ahead.start <= start < (end := ahead.end):
+            yield _rows_from(ahead.columns, _first_behind(ahead.columns, start))
+            start = end
+        if start < self.summary.ceiling:
+            columns = self._load()[1:4]
+            at = _first_behind(columns, start)
+            if self._runs is None and at < len(columns[0]):
+                ahead.columns = kept = tuple([each[at : at + _AHEAD_RUNS] for each in columns])
+                ahead.page, ahead.start, ahead.end = self.page, start, kept[0][-1] + kept[1][-1]
+            for first in range(at, len(columns[0]), _AHEAD_RUNS):
+                yield _rows_from(columns, first)
 
     # --- checkpoints ---
     def dump(self) -> bytes:
