@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-catch-up bench-repair bench-backups bench-connections bench-neighbour bench-peers soak-connections examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help sync run test quick test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-catch-up bench-repair bench-backups bench-connections bench-neighbour bench-peers bench-survey soak soak-connections examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -215,6 +215,12 @@ bench-connections: sync  ## the longest pause of a leader while 5,000 TLS client
 
 bench-neighbour: sync  ## the confirms of one virtual host while another one floods, beside RabbitMQ
 	$(BIN)/python -m tests.bench.neighbour
+
+bench-survey: sync  ## the CPU time of compaction's survey with 1 to 1,000 streams; MILLIONS=n messages
+	$(BIN)/python -m tests.bench.survey $(or $(MILLIONS),1)
+
+soak: sync  ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
+	$(BIN)/python -m tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 
 soak-connections: sync  ## the memory of three members while connections come and go, for an hour; MINUTES=n
 	$(BIN)/python -m tests.bench.connection_soak $(if $(MINUTES),--minutes $(MINUTES))

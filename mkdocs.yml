@@ -145,6 +145,7 @@ nav:
       - internals/wire.md
       - internals/faults.md
       - internals/testing.md
+      - internals/timers.md
       - internals/benchmarks.md
       - internals/mutations.md
       - internals/how-to-add.md
