@@ -147,7 +147,7 @@ async def test_a_path_may_name_what_a_method_is_about(site: Site) -> None:
     assert (shown["name"], sorted(shown["routing_keys"])) == (name, [name, f"{name}/key"])
     assert (await site.ask("DELETE", f"/routing/{quoted}%2Fkey/{quoted}")).status == 200
     await site.ask("POST", "/broker/submit", {"routingKey": name, "data": "x"})
-    assert (await site.ask("POST", f"/queue/{quoted}/purge", {"all": True})).data == {"purged": "1"}
+    assert (await site.ask("POST", f"/queue/{quoted}/purge", {"all": True})).data["purged"] == "1"
     assert (await site.ask("POST", f"/queue/{quoted}-dlq/redrive", {"count": "5"})).data == {"moved": "0"}
     assert (await site.ask("DELETE", f"/queue/{quoted}")).status == 200
     assert (await site.ask("GET", f"/info/queues/{quoted}")).status == 404

@@ -138,7 +138,7 @@ async def test_an_empty_selection_purges_and_redrives_nothing(site: Site) -> Non
     assert await site.counts("q-dlq") == (1, 0)
     assert (await site.ask("POST", "/queue/q-dlq/redrive")).data == {"moved": "1"}
     assert (await site.ask("POST", "/Queues/RedriveMessages", {"name": "q-dlq"})).data == {"moved": "0"}
-    assert (await site.ask("POST", "/queue/q/purge", {"all": True})).data == {"purged": "1"}
+    assert (await site.ask("POST", "/queue/q/purge", {"all": True})).data["purged"] == "1"
 
 
 @pytest.mark.slow

@@ -237,7 +237,7 @@ class ConsumeStream:
         self._is_keepalive_due = True
         self.has_pending.set()
         self._schedule_keepalive(call)
-        if self.held and self.session and self.failures is None:
+        if (self.held or self._unconfirmed) and self.session and self.failures is None:
             asyncio.get_running_loop().call_later(KEEPALIVE_RESPONSE_S, self._check_response, self._responses)
 
     def _check_response(self, responses: int) -> None:
