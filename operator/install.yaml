@@ -737,6 +737,12 @@ spec:
                     type: integer
                     minimum: 1
                     maximum: 50000
+                  drainSeconds:
+                    description: How long a terminating member waits for the acks of AMQP consumers. The pods' grace period
+                      grows with it. Defaults to 20. Needs release 0.6.0.
+                    type: integer
+                    minimum: 0
+                    maximum: 86400
               management:
                 description: RabbitMQ's management HTTP API, for its monitors and autoscalers. Members of a release before
                   0.4.0 ignore it. A change triggers a rolling restart.

@@ -13,6 +13,7 @@ from sybline.http.app import build_app
 from sybline.http.server import HttpServer
 from sybline.telemetry.metrics import Metrics
 from sybline_operator.manifests import configuration, disruption, network, workload
+from sybline_operator.manifests.configuration import broker_settings
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_made_of
 from sybline_operator.names import HTTP_PORT
 from sybline_operator.resource.parsing import SpecError, parse_spec
@@ -230,5 +231,7 @@ def test_a_pod_is_told_by_its_exact_name(pod: str, ordinal: int | None) -> None:
 
 @pytest.mark.parametrize(("drain_s", "grace_s"), [(0, 40), (20, 40), (900, 920)])
 def test_the_grace_period_covers_the_drain_of_amqp(drain_s: int, grace_s: int) -> None:
-    pod = workload.pod_template(wanted(config={"amqp": {"drain_s": drain_s}}))["spec"]
+    desired = wanted(amqp={"enabled": True, "drainSeconds": drain_s})
+    assert broker_settings(desired)["amqp"] == {"enabled": True, "drain_s": drain_s}
+    pod = workload.pod_template(desired)["spec"]
     assert pod["terminationGracePeriodSeconds"] == grace_s

@@ -43,7 +43,7 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
     return {
         **chosen,
         **({} if may_share_http_port(spec) else {"rest": {"on_http_port": False, **rest}}),
-        **({"amqp": spec.amqp.model_dump(exclude_defaults=True)} if spec.amqp.enabled else {}),
+        **({"amqp": spec.amqp.settings()} if spec.amqp.enabled else {}),
         **({"management": spec.management.model_dump()} if spec.management.enabled else {}),
         "listen": {"rest_port": rest_port(spec)},
         "member": {
@@ -82,7 +82,7 @@ def _tls_settings(wanted: Wanted) -> dict[str, Any]:
 def drain_s(wanted: Wanted) -> float:
     """Return how long a terminating member keeps accepting connections, and waits for acks beyond the default."""
     chosen = wanted.spec.config.get("grpc", {}).get("drain_s")
-    amqp_s = float(wanted.spec.config.get("amqp", {}).get("drain_s") or 0)
+    amqp_s = (wanted.spec.amqp.drain_seconds or 0) if wanted.spec.amqp.enabled else 0
     return (DRAIN_S_DEFAULT if chosen is None else float(chosen)) + max(0.0, amqp_s - AMQP_DRAIN_S_DEFAULT)
 
 

@@ -304,7 +304,7 @@ def _check_config(spec: ClusterSpec) -> list[str]:
         "peer": {"secret_file": "secret"},
         "admin": {"password_file": "password"},
         "tls": {"enabled": spec.tls.enabled},
-        "amqp": spec.amqp.model_dump(exclude_defaults=True),
+        "amqp": spec.amqp.settings(),
     }
     try:
         check_tree(given, under="spec.config")

@@ -127,6 +127,18 @@ class Amqp(Part):
     max_connections: int | None = field(
         "Maximum open AMQP connections of each member. Defaults to 10000.", None, minimum=1, maximum=50_000
     )
+    drain_seconds: int | None = field(
+        "How long a terminating member waits for the acks of AMQP consumers. The pods' grace period grows with it. "
+        "Defaults to 20. Needs release 0.6.0.",
+        None,
+        minimum=0,
+        maximum=86_400,
+    )
+
+    def settings(self) -> Json:
+        """Return the broker's section `amqp`."""
+        chosen = self.model_dump(exclude_defaults=True)
+        return {"drain_s" if key == "drain_seconds" else key: value for key, value in chosen.items()}
 
     def row(self) -> Json:
         """Return `status.amqp`."""
