@@ -60,7 +60,6 @@ class SingleSignOn:
 
     def __init__(self, options: SignOnOptions, clock: Clock) -> None:
         self._options, self._clock = options, clock
-        self._client = HttpsClient(options.ca_file, secrets=(options.client_secret,))
         self._discovered: Mapping[str, Any] = {}
         self._discovered_s = -math.inf
         self._slots = asyncio.Semaphore(_REQUESTS_MAX)
@@ -102,6 +101,9 @@ class SingleSignOn:
                     raise
         return await self._request_tokens(**form)
 
+    def _new_client(self) -> HttpsClient:
+        return HttpsClient(self._options.ca_file, secrets=(self._options.read_secret(),))
+
     async def _request_tokens(self, **form: str) -> Tokens:
         options, authorization = self._options, ""
         if secret := options.read_secret():
@@ -111,7 +113,7 @@ class SingleSignOn:
             form["client_id"] = options.client_id
         endpoint = await self._find_endpoint("token_endpoint")
         async with self._take_slot():
-            found = await self._client.request(endpoint, authorization=authorization, form=form)
+            found = await self._new_client().request(endpoint, authorization=authorization, form=form)
         if not is_jwt(token := str(found.get(f"{options.token}_token"))):
             raise ProviderError(f"the {options.token} token is no JWT; configure the provider, or change --oidc-token")
         return Tokens(token, str(found.get("refresh_token") or form.get("refresh_token", "")))
@@ -119,7 +121,7 @@ class SingleSignOn:
     async def _find_endpoint(self, name: str) -> str:
         if self._clock.monotonic_s() - self._discovered_s >= _DISCOVERY_S:
             async with self._take_slot():
-                self._discovered = await self._client.discover(self._options.issuer)
+                self._discovered = await self._new_client().discover(self._options.issuer)
             self._discovered_s = self._clock.monotonic_s()
         if not (endpoint := str(self._discovered.get(name))).startswith("https://"):
             raise ProviderError(f"the provider's {name} is no https URL")
