@@ -1,10 +1,14 @@
 """`sybline move` between two clusters. `make test-amqp ONLY=migration` runs it with RabbitMQ."""
 
 import asyncio
+import contextlib
 import signal
+import subprocess
+import threading
 from collections.abc import Iterator
 from dataclasses import replace
 from decimal import Decimal
+from urllib.parse import urlsplit
 
 import pika
 import pytest
@@ -12,6 +16,10 @@ from pika.exceptions import ChannelClosedByBroker, NackError
 
 import sybline
 from sybline.cli.main import main
+from sybline.definitions.rabbitmq.management import RunningQueue
+from sybline.migration.connection import AmqpEndpoint, BrokerConnection
+from sybline.migration.queue_move import QueueMove
+from sybline.migration.vhost_move import VhostMove
 from sybline.v1.accounts_pb2 import CreateUserRequest
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, STEADY, Cluster
@@ -96,6 +104,87 @@ def test_what_cannot_move_stays_and_is_reported(source: Side, target: Side) -> N
     assert (source.bodies("large"), target.bodies("large")) == ([large], bodies)
     for name in ("short", "small"):
         assert target.bodies(name) + source.bodies(name) == bodies
+
+
+def test_success_needs_a_last_count_with_unacked_and_late_messages(
+    source: Side, target: Side, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    source.fill("polled", numbered(3))
+    target.fill("polled")
+    run = VhostMove.run
+
+    def run_and_publish(worker: VhostMove, stop: threading.Event) -> None:
+        run(worker, stop)
+        source.fill("polled", numbered(4))
+
+    monkeypatch.setattr(VhostMove, "run", run_and_publish)
+    with source.channel() as channel:
+        channel.basic_get("polled")
+        assert main(["move", source.api, target.api, "--queue=polled"]) == 1
+    assert "2 moved, 5 left" in capsys.readouterr().out
+
+
+@contextlib.contextmanager
+def stepping(source: Side, target: Side, listed: RunningQueue) -> Iterator[QueueMove]:
+    """Yield the move of one queue, which takes a turn only when it is asked."""
+    ends = (
+        AmqpEndpoint("", "127.0.0.1", urlsplit(each.amqp_url).port, ADMIN, ADMIN_PASSWORD, HANG_S)
+        for each in (source, target)
+    )
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(contextlib.closing(BrokerConnection(each, "/"))) for each in ends]
+        queue = QueueMove(listed, *connections, moves_idle=listed.type == "classic")
+        queue.at_target = RunningQueue("/", listed.name)
+        yield queue
+
+
+def test_the_first_switched_consumer_does_not_get_the_backlog(source: Side, target: Side) -> None:
+    source.fill("shared", numbered(50))
+    target.fill("shared", [b"slow"])
+    with (
+        source.channel() as old,
+        target.channel() as new,
+        stepping(source, target, RunningQueue("/", "shared")) as queue,
+    ):
+        for channel in (old, new):
+            channel.basic_qos(prefetch_count=1)
+            next(channel.consume("shared"))
+        assert ([queue.step(), queue.step()], target.depth("shared")) == ([True, False], 1)
+
+
+def test_a_batch_of_unexpectedly_large_messages_ends_early(
+    source: Side, target: Side, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sybline.migration.source.BATCH_BYTES", 500)
+    source.fill("heavy", numbered(200))
+    target.fill("heavy")
+    with stepping(source, target, RunningQueue("/", "heavy")) as queue:
+        queue.step()
+    assert 50 <= target.depth("heavy") <= 50 + 32
+
+
+def test_keeping_a_quorum_queue_alive_withholds_no_message(
+    source: Side, target: Side, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(BrokerConnection, "is_rabbitmq", True)
+    source.fill("waiting", numbered(3))
+    target.fill("waiting")
+    with stepping(
+        source, target, RunningQueue("/", "waiting", type="quorum", arguments={"x-expires": 60_000})
+    ) as queue:
+        queue.step()
+        assert (queue.report().left, source.bodies("waiting")) == (3, numbered(3))
+
+
+async def test_following_retries_a_connection_that_was_refused_at_the_start(source: Side, target: Side) -> None:
+    source.fill("refused", numbered(3))
+    target.fill("refused")
+    source.put("vhost-limits/%2F/max-connections", {"value": 0})
+    with moving(source, target, "--queue=refused", "--follow", "--idle", stderr=subprocess.PIPE) as process:
+        said = process.stderr.readline()
+        source.put("vhost-limits/%2F/max-connections", {"value": -1})
+        assert "queue refused: it waits for a connection" in said
+        await wait_for(lambda: target.depth("refused") == 3, what="the queue moves")
 
 
 async def test_messages_and_dead_letters_of_the_python_client_move(

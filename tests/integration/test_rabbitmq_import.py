@@ -131,9 +131,15 @@ async def test_importing_again_repairs_the_queues_of_release_0_4_and_keeps_their
     for each in await ask("GET", "queues"):
         message = {"routing_key": each["name"], "payload": "kept", "payload_encoding": "string", "properties": {}}
         await ask("POST", f"exchanges/{each['vhost']}/amq.default/publish", message)
+    between = "bindings/http-http/e/amq.headers/q/tuned"
+    await ask("POST", between, {"routing_key": "k", "arguments": {"x-match": "any", "size": 5}})
+    [binding] = await ask("GET", between)
 
     await replace_program(cluster, 1, THIS)
     await wait_for_version(cluster, versions.KNOWN)
+    assert (await ask("GET", f"{between}/{binding['properties_key']}"))["arguments"] == binding["arguments"]
+    await ask("DELETE", f"{between}/{binding['properties_key']}")
+    assert await ask("GET", between) == [], "the id that release 0.4.0 gave the binding still works"
     [note] = (await run(*importing("old-command", "new-command"), "--repair"))["omissions"]
     assert "repaired, and keeps options that the export lacks (retry_delay_ms" in note["reason"]
     await ask("POST", "definitions", build_export("old-http", "http-http"))

@@ -76,10 +76,12 @@ def numbered(count: int) -> list[bytes]:
 
 
 @contextlib.contextmanager
-def moving(source: Side, target: Side, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+def moving(source: Side, target: Side, *arguments: str, stderr: int | None = None) -> Iterator[subprocess.Popen[str]]:
     """Run the command, and kill it at the end of the block."""
     command = [SYBLINE, "move", source.api, target.api, "--output", "json", *arguments]
-    with subprocess.Popen(command, env={"PATH": os.environ["PATH"]}, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        command, env={"PATH": os.environ["PATH"]}, stdout=subprocess.PIPE, stderr=stderr, text=True
+    ) as process:
         try:
             yield process
         finally:

@@ -70,7 +70,17 @@ def waiting_queues_do_not_expire(rabbitmq: Side, sybline: Side) -> None:
         assert [target.bodies(each) for each in kinds] == [numbered(3)] * len(kinds)
 
 
+def unacked_messages_are_counted(rabbitmq: Side, sybline: Side) -> None:
+    rabbitmq.fill("polled", numbered(5))
+    sybline.fill("polled")
+    with rabbitmq.channel() as channel:
+        channel.basic_get("polled")
+        assert move(rabbitmq, sybline, "polled")["polled"]["left"] == 1
+    assert move(rabbitmq, sybline, "polled")["polled"]["reasons"] == []
+
+
 HAZARDS: Final = (
+    unacked_messages_are_counted,
     rejected_messages_outlast_the_delivery_limit,
     killed_moves_lose_nothing,
     full_queues_of_rabbitmq_drop_nothing,

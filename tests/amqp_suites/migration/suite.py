@@ -177,6 +177,12 @@ class _Migration:
             ).queue.effective_options
 
     def _move_back(self) -> None:
+        self._type(
+            "sybline vhosts create later; sybline users assign mover ADMIN --vhost later;"
+            """sybline queues create urgent --vhost later --type quorum --arguments '{"x-max-priority": 5}';"""
+            """sybline queues create urgent --arguments '{"x-queue-type": "quorum", "x-max-priority": 5}';"""
+            "sybline publish urgent first --vhost later"
+        )
         for load in self._loads:
             load.is_slow = True
         self._pause()

@@ -148,6 +148,10 @@ class BrokerConnection:
         with self.using() as client:
             return dict(client.server_properties)
 
+    @property
+    def is_rabbitmq(self) -> bool:
+        return self.server.get("product") != "Sybline"
+
     def measure(self, queue: str) -> Depth:
         """Return the depth of a queue. That also restarts its `x-expires`, except on RabbitMQ's quorum queues."""
         with self.using() as client:

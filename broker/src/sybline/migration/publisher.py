@@ -40,6 +40,7 @@ class QueuePublisher:
 
     def __init__(self, connection: BrokerConnection) -> None:
         self._connection = connection
+        self.exchange = ""  # The one that it has created, if it needed one.
         self._accepted_bytes = _ORDINARY_BYTES
         self._accepted_users: set[bytes | None] = {None}
 
@@ -82,6 +83,7 @@ class QueuePublisher:
                 for exchange in {exchange for _, exchange, _ in publishes if exchange}:
                     channel.exchange_declare(exchange, "fanout", durable=True, auto_delete=True)
                     channel.queue_bind(queue, exchange)
+                    self.exchange = exchange
                 self._connection.receivers[channel.channel_id] = confirms.on_return
                 channel.events["basic_ack"].add(partial(confirms.on_confirm, is_ack=True))
                 channel.events["basic_nack"].add(partial(confirms.on_confirm, is_ack=False))

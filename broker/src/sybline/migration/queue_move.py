@@ -6,20 +6,19 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final
 
-from sybline import limits
 from sybline.definitions.rabbitmq.management import RunningQueue
 from sybline.migration.connection import BrokerConnection, ChannelClosed, Depth
 from sybline.migration.publisher import QueuePublisher
 from sybline.migration.room import Room
-from sybline.migration.source import SourceQueue, needs_use
+from sybline.migration.source import BATCH_BYTES, SourceQueue, needs_use
 
 BATCH_MESSAGES_MAX: Final = 256  # A crash duplicates at most one batch of each queue.
-_BATCH_BYTES: Final = 4 * limits.MIB  # It is estimated from the mean size in the last batch.
 _HELD_MAX: Final = 1_000
 _REJECTIONS_SHOWN: Final = 3
 _TEMPORARY: Final = "temporary queues are not moved; let their consumers drain them"
 _STREAM: Final = "streams are not moved; delete it at the source once its readers have reached its end"
 _MISSING: Final = "the target has no such queue; import the definitions again"
+CONSUMED: Final = "the queue has consumers at the source, which may hold unacked messages"
 _FULL: Final = "the queue is full at the target"
 
 
@@ -32,6 +31,7 @@ class QueueReport:
     moved: int = 0
     left: int = 0
     reasons: list[str] = field(default_factory=list)
+    exchange: str = ""  # The one from which the moved messages now come, if the target cannot keep theirs.
 
 
 class QueueMove:
@@ -64,11 +64,13 @@ class QueueMove:
             self._obstacle = _STREAM if self.source.listed.type == "stream" else _TEMPORARY
             return False
         try:
-            self.source.keep_alive()
-            self._obstacle = self._find_obstacle()
-            has_progressed = not self._obstacle and self._move_batch()
-            if not (has_progressed or self.source.unacked):
-                self.source.release()
+            is_visit = self.source.keep_alive()
+            try:
+                self._obstacle = self._find_obstacle()
+                has_progressed = not self._obstacle and self._move_batch()
+            finally:
+                if not has_progressed and (is_visit or not self.source.unacked):
+                    self.source.release()
         except ChannelClosed as error:
             self._obstacle = str(error)
         return has_progressed
@@ -78,14 +80,15 @@ class QueueMove:
             return _MISSING
         depth = self._target.measure(self._name)
         if not any(depth) and needs_use(self._target, self.at_target, self._target_used_s):
-            visitor, self._target_used_s = SourceQueue(self._target, self.at_target), time.monotonic()
-            visitor.keep_alive()
-            visitor.release()
+            self._target_used_s = time.monotonic()
+            SourceQueue(self._target, self.at_target).visit()
         if not depth.consumers and (self.source.depth.consumers or not self._moves_idle):
             return "the queue has no consumer at the target"
         if len(self.source.held) >= _HELD_MAX:
             return f"the rest waits behind {_HELD_MAX:,} rejected messages"
         self._room.update(self.at_target, depth)
+        if self.source.depth.consumers and not self.source.pending:
+            self._room.share_with_source(depth)
         has_room = self._room.count_fitting([1]) and not self.source.pending
         self.may_progress = bool((self.source.depth.ready or self.source.pending) and (has_room or depth.consumers))
         return ""
@@ -109,14 +112,14 @@ class QueueMove:
             else:
                 self._moved += len(messages)
                 queue.ack(messages)
-        if queue.pending or (self.source.depth.ready and not room.count_fitting([1])):
+        if queue.pending or (queue.depth.ready and not queue.depth.consumers and not room.count_fitting([1])):
             self._obstacle = _FULL
         return len(queue.pending) < before
 
     def _size_batch(self) -> int:
         if self.source.delivery_limit == 0:  # A crash would lose the batch.
             return 1
-        most = min(BATCH_MESSAGES_MAX, _BATCH_BYTES // self._mean_bytes, self.source.depth.ready)
+        most = min(BATCH_MESSAGES_MAX, BATCH_BYTES // self._mean_bytes, self.source.depth.ready)
         return max(1, self._room.count_fitting([self._mean_bytes] * most))
 
     def report(self) -> QueueReport:
@@ -129,9 +132,9 @@ class QueueMove:
         if hidden:
             reasons.append(f"{hidden:,} delayed or parked; they can move once they are ready")
         if self.source.depth.consumers:
-            reasons.append("the queue has consumers at the source, which may hold unacked messages")
+            reasons.append(CONSUMED)
         left = waiting + rejections.total() + hidden
-        return QueueReport(self.source.listed.vhost, self._name, self._moved, left, reasons)
+        return QueueReport(self.source.listed.vhost, self._name, self._moved, left, reasons, self._publisher.exchange)
 
     def release(self) -> str:
         """Requeue what was not moved, and return a problem if the source does not keep all of it."""

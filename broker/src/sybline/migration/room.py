@@ -37,6 +37,10 @@ class Room:
         elif is_current and listed.message_bytes is not None:
             self._used_bytes = listed.message_bytes
 
+    def share_with_source(self, depth: Depth) -> None:
+        """Take one message for each consumer, and only once they have started all earlier ones."""
+        self.messages = min(self.messages, 0 if depth.ready else depth.consumers)
+
     def count_fitting(self, sizes: Sequence[int]) -> int:
         """Return how many of these messages fit, from the first on. None may exceed `bytes_max`."""
         fitting = sum(self._used_bytes + total <= self._bytes_goal for total in accumulate(sizes))

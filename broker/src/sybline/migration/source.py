@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final
 
+from sybline import limits
 from sybline.amqp_codec.fields import MalformedData, decode_table
 from sybline.amqp_codec.properties import DELIVERY_COUNT_HEADER, split_properties
 from sybline.definitions.rabbitmq.management import RunningQueue
@@ -17,12 +18,16 @@ _SHARED_DELIVERY_S: Final = 0.1  # The same if other consumers may have got them
 _COMMIT_S: Final = 2.0  # The longest wait for a quorum queue to commit acks.
 _COMMIT_POLL_S: Final = 0.005
 _OVERDUE_S: Final = 30.0  # RabbitMQ's shortest ack timeout is a minute.
+BATCH_BYTES: Final = 4 * limits.MIB
+_CHUNK_MESSAGES: Final = (
+    32  # A prefetch cannot limit bytes, so a batch exceeds BATCH_BYTES by at most so many messages.
+)
 _RENEWALS: Final = 4  # within a queue's `x-expires`
 
 
 def _is_quorum(connection: BrokerConnection, listed: RunningQueue) -> bool:
     """Return whether it is a quorum queue of RabbitMQ. Sybline's have none of their peculiarities."""
-    return listed.type == "quorum" and connection.server.get("product") != "Sybline"
+    return listed.type == "quorum" and connection.is_rabbitmq
 
 
 def needs_use(connection: BrokerConnection, listed: RunningQueue, used_s: float) -> bool:
@@ -61,18 +66,42 @@ class SourceQueue:
         own = len({each.method.consumer_tag for each in self.unacked}) if self._is_quorum else 0
         self.depth = Depth(ready, max(0, consumers - own))
 
-    def keep_alive(self) -> None:
-        """Update `depth`, and keep the queue from expiring, and an ack timeout from ending a last attempt."""
+    def visit(self) -> None:
+        """Like `keep_alive`, for a queue from which nothing is about to move."""
+        if self.keep_alive():
+            self.release()
+
+    def keep_alive(self) -> bool:
+        """Update `depth`, and keep the queue from expiring, and an ack timeout from ending a last attempt.
+
+        Return whether that took a consumer. The caller must then move or release the message that it may have got.
+        """
         self._measure()
         if time.monotonic() > self._checked_s + _OVERDUE_S:
             self._checked_s = time.monotonic()
             for message in filter(self._is_last_attempt, self.unacked):
                 self._renew(message)
-        if not (self.depth.consumers or self.unacked) and needs_use(self._connection, self.listed, self._taken_s):
-            self.take(1)
+        if self.depth.consumers or self.unacked or not needs_use(self._connection, self.listed, self._taken_s):
+            return False
+        self.take(1)
+        return True
 
     def take(self, count: int) -> None:
-        """Fill `pending` with up to `count` messages. A consumer for each batch gets no more than the target takes."""
+        """Fill `pending` with up to `count` messages, and stop early at BATCH_BYTES."""
+        listed = self.listed
+        is_small = (listed.messages or 0) >= self.depth.ready and (listed.message_bytes or math.inf) <= BATCH_BYTES
+        # A second consumer would get nothing while the first one has unacked messages.
+        is_single = any(listed.settings("single-active-consumer"))
+        while (wanted := min(count - len(self.pending), count if is_small else _CHUNK_MESSAGES)) > 0:
+            if self._consume(wanted) < wanted or is_single or sum(each.size for each in self.pending) >= BATCH_BYTES:
+                break
+        self._taken_s = time.monotonic()
+        if not self.pending:
+            self._wait_for_commit()
+
+    def _consume(self, count: int) -> int:
+        """Add messages to `pending`, and return how many. A consumer of their own gets no more than are wanted."""
+        before = len(self.pending)
         with self._connection.using() as client:
             if self._channel is None:
                 self._channel, self._checked_s = client.channel(), time.monotonic()
@@ -80,13 +109,12 @@ class SourceQueue:
             self._channel.basic_qos(0, count, False)
             tag = self._channel.basic_consume(self.listed.name)
             with contextlib.suppress(TimeoutError):
-                while len(self.pending) < min(count, self.depth.ready):
+                while len(self.pending) - before < min(count, self.depth.ready):
                     client.drain_events(_SHARED_DELIVERY_S if self.depth.consumers else _DELIVERY_S)
             self._channel.basic_cancel(tag)
-        self._taken_s = time.monotonic()
-        self.depth = self.depth._replace(ready=max(0, self.depth.ready - len(self.pending)))
-        if not self.pending:
-            self._wait_for_commit()
+        taken = len(self.pending) - before
+        self.depth = self.depth._replace(ready=max(0, self.depth.ready - taken))
+        return taken
 
     def ack(self, messages: Sequence[Message]) -> None:
         """Remove some unacked messages from the source."""
@@ -131,6 +159,7 @@ class SourceQueue:
             time.sleep(max(0, self._acked_s + _COMMIT_S - time.monotonic()))
         with self._connection.using():
             self._channel.close()
+        self.depth = self.depth._replace(ready=self.depth.ready + len(self.unacked) - dropped)
         self._forget_if_closed()
         return dropped
 

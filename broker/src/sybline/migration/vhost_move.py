@@ -20,7 +20,7 @@ _WORKERS_PER_VHOST_MAX: Final = 4
 _RETRY_S: Final = 1.0
 _POLL_S: Final = 0.1
 _POLL_S_PER_QUEUE: Final = 0.005  # This bounds the load that polling many idle queues puts on the brokers.
-_FAILURES: Final = (ConnectionLost, ChannelClosed, InvalidDefinitions)
+FAILURES: Final = (ConnectionLost, ChannelClosed, InvalidDefinitions)
 
 
 class Broker(NamedTuple):
@@ -52,11 +52,11 @@ class QueueShare(NamedTuple):
         return zlib.crc32(queue.encode()) % self.workers == self.worker
 
 
-def share_queues(queues: Iterable[RunningQueue]) -> list[QueueShare]:
-    """Divide the virtual hosts of these queues among workers."""
+def share_queues(queues: Iterable[RunningQueue], limited: Collection[str]) -> list[QueueShare]:
+    """Divide the virtual hosts of these queues among workers. One with `limited` connections gets only one."""
     counts = Counter(each.vhost for each in queues)
     most = max(1, min(_WORKERS_PER_VHOST_MAX, _WORKERS // len(counts)))
-    workers = {vhost: min(count, most) for vhost, count in sorted(counts.items())}
+    workers = {vhost: 1 if vhost in limited else min(count, most) for vhost, count in sorted(counts.items())}
     return [QueueShare(vhost, worker, count) for vhost, count in workers.items() for worker in range(count)]
 
 
@@ -75,18 +75,33 @@ class VhostMove:
         self._listed_s = 0.0
 
     def run(self, stop: threading.Event) -> None:
-        """Move until nothing more can move, or until `stop` is set. An error at the start is not retried."""
+        """Move until nothing more can move, or until `stop` is set."""
         with contextlib.closing(self._source), contextlib.closing(self._target):
             try:
-                if self._source.is_same_as(self._target):
-                    self.problem = "the source and the target are the same"
-                    return
-                self._list_queues()
-                self._take_turns(stop)
-            except _FAILURES as error:
+                if self._start(stop):
+                    self._take_turns(stop)
+            except FAILURES as error:
                 self.problem = str(error)
             finally:
                 self._release()
+
+    def _start(self, stop: threading.Event) -> bool:
+        """Connect, and return whether to go on. Only a command that follows retries an error here."""
+        while not stop.is_set():
+            try:
+                self._list_queues()
+                self.problem = "the source and the target are the same" if self._source.is_same_as(self._target) else ""
+            except FAILURES as error:
+                if not self._options.follows:
+                    raise
+                self.problem = str(error)
+                for report in self.reports.values():
+                    report.reasons = ["it waits for a connection"]
+                self._keep_source_alive()
+                stop.wait(_RETRY_S)
+            else:
+                return not self.problem
+        return False
 
     def _take_turns(self, stop: threading.Event) -> None:
         progressed_s = time.monotonic()
@@ -94,7 +109,7 @@ class VhostMove:
             try:
                 has_progressed = self._run_round(stop) or (self._seems_done() and self._run_round(stop, is_last=True))
                 self.problem = ""
-            except _FAILURES as error:
+            except FAILURES as error:
                 has_progressed, self.problem = False, str(error)
                 self._keep_source_alive()
             if has_progressed:
@@ -110,7 +125,7 @@ class VhostMove:
         with contextlib.suppress(ConnectionLost):
             for source in (each.source for each in self._queues.values() if each.source.listed.is_movable):
                 with contextlib.suppress(ChannelClosed):
-                    source.keep_alive()
+                    source.visit()
 
     def _seems_done(self) -> bool:
         return not (self._options.follows or any(each.may_progress for each in self._queues.values()))
@@ -150,7 +165,7 @@ class VhostMove:
         for name, queue in self._queues.items():
             try:
                 problem = queue.release()
-            except _FAILURES as error:
+            except FAILURES as error:
                 problem = str(error)
             if problem:
                 self.reports[name].reasons.append(problem)

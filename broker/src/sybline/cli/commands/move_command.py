@@ -7,6 +7,7 @@ import threading
 from argparse import Namespace
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Final
 from urllib.parse import urlsplit
@@ -19,7 +20,8 @@ from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rabbitmq.management import ManagementApi
 from sybline.migration.connection import AmqpEndpoint
 from sybline.migration.queue_move import QueueReport
-from sybline.migration.vhost_move import Broker, MoveOptions, VhostMove, share_queues
+from sybline.migration.recount import Recount
+from sybline.migration.vhost_move import FAILURES, Broker, MoveOptions, VhostMove, share_queues
 from sybline.util.text import escape_controls, trim
 
 _PROGRESS_S: Final = 2.0
@@ -29,22 +31,22 @@ _AMQP_PORTS: Final = {"amqp": 5672, "amqps": 5671}
 def run(arguments: Namespace) -> int:
     """Run the command, print its report or error, and return the exit status."""
     try:
-        moves = _plan(arguments)
+        moves, recount = _plan(arguments)
     except (UsageError, InvalidDefinitions) as error:
         _notify(str(error))
         return WRONG_ARGUMENTS_STATUS
     stopped_status = 0
     try:
-        run_until_stopped(_run_all(moves))
+        result = run_until_stopped(_move_and_count(moves, recount))
     except Stopped as error:
         _notify(f"stopped by {error}; run the command again for the rest")
         stopped_status = error.status
-    result = _summarise(moves)
+        result = _summarise(_list_reports(moves), _list_problems(moves))
     print(format_result(result, arguments.output))
     return stopped_status or result.status
 
 
-def _plan(arguments: Namespace) -> list[VhostMove]:
+def _plan(arguments: Namespace) -> tuple[list[VhostMove], Recount]:
     if arguments.target_vhost and len(arguments.vhost) != 1:
         raise UsageError("--target-vhost needs exactly one --vhost")
     if arguments.idle and not arguments.follow:
@@ -59,7 +61,16 @@ def _plan(arguments: Namespace) -> list[VhostMove]:
         raise UsageError(f"{source.api.where} has no queue that {source.api.user} may see")
     moves_idle = arguments.idle or not arguments.follow
     options = MoveOptions(arguments.timeout, {*arguments.queue}, arguments.target_vhost, arguments.follow, moves_idle)
-    return [VhostMove(share, source, target, options) for share in share_queues(queues)]
+    limited = _find_limited(source) | (at_target := _find_limited(target))
+    limited.update(arguments.vhost if arguments.target_vhost in at_target else ())
+    moves = [VhostMove(share, source, target, options) for share in share_queues(queues, limited)]
+    return moves, Recount(source, arguments.vhost, arguments.queue)
+
+
+def _find_limited(broker: Broker) -> set[str]:
+    with suppress(InvalidDefinitions):  # A user that may not read the limits can still move messages.
+        return broker.api.fetch_limited_vhosts()
+    return set()
 
 
 def _find_broker(arguments: Namespace, side: str) -> Broker:
@@ -87,6 +98,20 @@ def _parse_amqp_url(side: str, url: str) -> tuple[str, int, bool]:
     return host, port or _AMQP_PORTS[parts.scheme], parts.scheme == "amqps"
 
 
+async def _move_and_count(moves: Sequence[VhostMove], recount: Recount) -> CommandResult:
+    await _run_all(moves)
+    reports, problems, stop = _list_reports(moves), _list_problems(moves), threading.Event()
+    try:
+        if not problems:
+            _notify("counting the source again")
+            reports = await asyncio.to_thread(recount.confirm, reports, stop)
+    except FAILURES as error:
+        problems = sorted({(each.vhost, f"the last count has failed: {error}") for each in moves})
+    finally:
+        stop.set()
+    return _summarise(reports, problems)
+
+
 async def _run_all(moves: Sequence[VhostMove]) -> None:
     """Run each move in a thread. After a cancellation, they finish their batches, so that nothing is duplicated."""
     stop, shown = threading.Event(), set[str]()
@@ -99,7 +124,7 @@ async def _run_all(moves: Sequence[VhostMove]) -> None:
                     each.result()
                 if not running:
                     return
-                lines = _describe(moves)
+                lines = _describe(_list_reports(moves), _list_problems(moves))
                 for line in (each for each in lines if each not in shown):
                     _notify(line)
                 shown = {*lines}
@@ -116,26 +141,29 @@ def _list_problems(moves: Sequence[VhostMove]) -> list[tuple[str, str]]:
     return sorted({(each.vhost, each.problem) for each in moves if each.problem})
 
 
-def _describe(moves: Sequence[VhostMove]) -> list[str]:
+def _describe(reports: Sequence[QueueReport], problems: Sequence[tuple[str, str]]) -> list[str]:
     """Return a line for each problem, and then the totals."""
-    reports = _list_reports(moves)
     moved, left = sum(each.moved for each in reports), sum(each.left for each in reports)
-    problems = [f"vhost {vhost}: {text}" for vhost, text in _list_problems(moves)]
     return [
         *(f"vhost {each.vhost}: queue {each.name}: {reason}" for each in reports for reason in each.reasons),
-        *problems,
+        *(
+            f"vhost {each.vhost}: queue {each.name}: its messages now come from the exchange {each.exchange}; a "
+            "program that retries through it, such as Celery, needs the permission to write to it"
+            for each in reports
+            if each.exchange
+        ),
+        *(f"vhost {vhost}: {text}" for vhost, text in problems),
         f"{moved:,} moved, {'an unknown number' if problems else f'{left:,}'} left at the source",
     ]
 
 
-def _summarise(moves: Sequence[VhostMove]) -> CommandResult:
-    reports = _list_reports(moves)
-    errors = [{"vhost": vhost, "error": text} for vhost, text in _list_problems(moves)]
+def _summarise(reports: Sequence[QueueReport], problems: Sequence[tuple[str, str]]) -> CommandResult:
+    errors = [{"vhost": vhost, "error": text} for vhost, text in problems]
     rows = [(each.vhost, each.name, f"{each.moved:,}", f"{each.left:,}") for each in reports if each.moved or each.left]
     table = [*format_table([("VHOST", "QUEUE", "MOVED", "LEFT"), *rows]), ""] if rows else []
     is_unfinished = bool(errors) or any(each.left or each.reasons for each in reports)
     data = {"queues": [*map(asdict, reports)], "errors": errors}
-    return CommandResult(data, "\n".join([*table, *_describe(moves)]), int(is_unfinished))
+    return CommandResult(data, "\n".join([*table, *_describe(reports, problems)]), int(is_unfinished))
 
 
 def _notify(text: str) -> None:

@@ -35,6 +35,7 @@ class RunningQueue(msgspec.Struct):
     name: str
     messages: int | None = None
     messages_ready: int | None = None
+    messages_unacknowledged: int | None = None
     messages_delayed: int | None = None
     messages_dlx: int | None = None
     message_bytes: int | None = None
@@ -66,6 +67,18 @@ class RunningQueue(msgspec.Struct):
     def delivery_limit(self) -> int | None:
         """Return how often a quorum queue requeues a message before it drops it."""
         return self.limit("delivery-limit") if self.settings("delivery-limit") else _DELIVERY_LIMIT_DEFAULT
+
+
+class _QueueTotals(msgspec.Struct):
+    vhost: str
+    name: str
+    messages: int | None = None
+    messages_unacknowledged: int | None = None
+
+
+class _VhostLimits(msgspec.Struct):
+    vhost: str
+    value: dict[str, int]
 
 
 class _Listener(msgspec.Struct):
@@ -182,6 +195,20 @@ class ManagementApi:
                 if (each.vhost, each.name) in new:
                     new[each.vhost, each.name].effective_policy_definition = each.effective_policy_definition
         return queues
+
+    def fetch_counts(self) -> list[RunningQueue]:
+        """Like `fetch_queues`, with the totals that RabbitMQ has even without statistics."""
+        queues = {(each.vhost, each.name): each for each in self.fetch_queues()}
+        for each in self._list("/api/queues?disable_stats=true&enable_queue_totals=true", list[_QueueTotals]):
+            known = queues.setdefault((each.vhost, each.name), RunningQueue(each.vhost, each.name))
+            if each.messages is not None:
+                known.messages, known.messages_unacknowledged = each.messages, each.messages_unacknowledged
+        return [*queues.values()]
+
+    def fetch_limited_vhosts(self) -> set[str]:
+        """Like `fetch_export`, for the virtual hosts that limit their connections."""
+        listed = self._list("/api/vhost-limits", list[_VhostLimits])
+        return {each.vhost for each in listed if each.value.get("max-connections", -1) >= 0}
 
     def fetch_amqp_port(self) -> int | None:
         """Like `fetch_export`, for the AMQP port of the responding node. It has TLS if this API has."""

@@ -1,0 +1,82 @@
+"""Counts the whole source again after a move, because each worker knows only its own queues, as of its own end."""
+
+import contextlib
+import threading
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+from itertools import groupby
+from typing import Final
+
+import amqp
+
+from sybline.definitions.rabbitmq.management import RunningQueue
+from sybline.migration.connection import BrokerConnection, ChannelClosed, Depth
+from sybline.migration.queue_move import CONSUMED, QueueReport
+from sybline.migration.vhost_move import Broker
+
+_STATISTICS_S: Final = 11.0  # Only RabbitMQ's statistics have the unacked messages. This is two of their intervals.
+
+
+class Recount:
+    """The queues that a command has selected. An empty selection stands for all, including new ones."""
+
+    def __init__(self, source: Broker, vhosts: Collection[str], queues: Collection[str]) -> None:
+        self._source, self._vhosts, self._queues = source, vhosts, queues
+        self._has_stale_figures = False
+
+    def confirm(self, reports: Iterable[QueueReport], stop: threading.Event) -> list[QueueReport]:
+        """Return the reports with what is at the source now. Those that give a reason already stay as they are.
+
+        Success takes two counts, because a dead letter can pass from an uncounted queue to a counted one.
+
+        Raises:
+            ConnectionLost, ChannelClosed, InvalidDefinitions: the source cannot be counted.
+        """
+        known = {(each.vhost, each.name): each for each in reports}
+        for is_settled in (False, True):
+            for found in self._count(is_settled=is_settled):
+                if not (report := known.get((found.vhost, found.name), replace(found, reasons=[]))).reasons:
+                    known[found.vhost, found.name] = replace(report, left=found.left, reasons=found.reasons)
+            if (
+                is_settled
+                or any(each.reasons for each in known.values())
+                or stop.wait(_STATISTICS_S * self._has_stale_figures)
+            ):
+                break
+        return [known[key] for key in sorted(known)]
+
+    def _count(self, *, is_settled: bool) -> Iterator[QueueReport]:
+        selected = (
+            each
+            for each in self._source.api.fetch_counts()
+            if (not self._vhosts or each.vhost in self._vhosts) and (not self._queues or each.name in self._queues)
+        )
+        for vhost, queues in groupby(sorted(selected, key=lambda each: each.vhost), lambda each: each.vhost):
+            with contextlib.closing(BrokerConnection(self._source.listener, vhost)) as connection:
+                self._has_stale_figures = connection.is_rabbitmq
+                for each in queues:
+                    yield _count_queue(connection, each, is_current=is_settled or not self._has_stale_figures)
+
+
+def _count_queue(connection: BrokerConnection, listed: RunningQueue, *, is_current: bool) -> QueueReport:
+    unacked, hidden = (listed.messages_unacknowledged, listed.messages_hidden) if is_current else (0, 0)
+    try:
+        depth = (
+            connection.measure(listed.name)
+            if listed.is_movable
+            else Depth(max(0, (listed.messages or 0) - (unacked or 0)), 0)
+        )
+    except ChannelClosed as error:
+        if error.code != amqp.NotFound.code:
+            raise
+        # RabbitMQ also says so of a queue whose node is down.
+        return QueueReport(listed.vhost, listed.name, reasons=[f"it cannot be counted; {error}"])
+    findings = (
+        (depth.ready, f"{depth.ready:,} arrived after its last turn; run the command again"),
+        (unacked, f"{unacked or 0:,} unacked at the source; stop the programs that hold them"),
+        (unacked is None, "the source reports no count of its unacked messages; run the command again"),
+        (hidden, f"{hidden:,} delayed or parked; they can move once they are ready"),
+        (depth.consumers, CONSUMED),
+    )
+    left = depth.ready + (unacked or 0) + hidden
+    return QueueReport(listed.vhost, listed.name, 0, left, [text for found, text in findings if found])
