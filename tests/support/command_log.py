@@ -87,6 +87,7 @@ from sybline.state_machine.commands import (
     ResetAccess,
     ResetReader,
     ResumeConsumer,
+    ResumeExpiry,
     RouteDeadLetters,
     Scope,
     SetClaim,
@@ -100,6 +101,7 @@ from sybline.state_machine.commands import (
     SetUserTags,
     StoreOffset,
     Subscribe,
+    SuspendExpiry,
     Tick,
     TokenPermissions,
     TopicExpressions,
@@ -194,6 +196,8 @@ class CommandLog:
         if machine.version >= versions.LOST_MESSAGES and len(self.log) % 50 == 7 and self._positions:
             position, number = self._positions[-1], max(machine.queue_names(), default=1)
             return DiscardLost(self._callers[0], number, ((position, position + 1),), (), 0)
+        if machine.version >= versions.SUSPENDED_EXPIRY and len(self.log) % 500 in (101, 131):
+            return ResumeExpiry(self._callers[0]) if machine.is_expiry_suspended else SuspendExpiry()
         if machine.version >= ChangeBatch.since and isinstance(command, BatchedChange) and len(self.log) % 4 == 0:
             return ChangeBatch(command.caller, (command,))
         if machine.version < 4 or len(self.log) % 5:

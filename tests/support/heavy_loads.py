@@ -326,6 +326,8 @@ def small_commands_in_a_large_cluster(log, size):
             c.HoldStreams(True),
             c.DiscardLost(root, stream[2], ((0, 1),), (), 0),
             c.TrimStream(*stream),
+            c.SuspendExpiry(),
+            c.ResumeExpiry(root),
             c.EndGracePeriods((stream[2],), 0),
             c.Bind(root, "q", "key"),
             c.ChangeBatch(root, (c.Bind(root, "q", "other"),)),

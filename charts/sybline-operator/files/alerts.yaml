@@ -120,6 +120,13 @@ groups:
         annotations:
           summary: "The stream {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} may not grow, because disk space is low"
           runbook_url: docs/streams.md#limits
+      - alert: SyblineExpirySuspended
+        expr: max by (namespace, sybline_io_cluster) (sybline_expiry_suspended) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "TTLs and retention of {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} have been suspended since its restore"
+          runbook_url: docs/operations/backup.md#messages-that-have-expired-since
       - alert: SyblineStreamDeletionPending
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_stream_pending_deletion_messages) > 0
         labels: {severity: warning}

@@ -1753,6 +1753,10 @@ spec:
                         type: string
                         enum: [Fail, Empty]
                         default: Fail
+                      suspendExpiry:
+                        description: Keeps TTLs, queue expiry and retention from deleting messages until `sybline expiry resume`
+                          is run.
+                        type: boolean
                       timeout:
                         description: The Job fails after this time, and the next one resumes its download. Defaults to 6h.
                         type: string
@@ -1962,6 +1966,10 @@ spec:
                 description: The backup that this cluster began with. Absent if spec.bootstrap.from was not used.
                 type: object
                 properties:
+                  expiringMessages:
+                    description: Restored messages that were due for deletion by a TTL, a queue's expiry or a retention.
+                    type: integer
+                    format: int64
                   backup:
                     description: Id of the backup. Empty if there was none, and the cluster began empty.
                     type: string

@@ -49,6 +49,8 @@ REQUESTS = {
     "RecordBackup": pb.RecordBackupRequest(id="backup"),
     "ListLostMessages": pb.ListLostMessagesRequest(),
     "DiscardLostMessages": pb.DiscardLostMessagesRequest(fingerprint="0"),
+    "GetExpiry": pb.GetExpiryRequest(),
+    "ResumeExpiry": pb.ResumeExpiryRequest(),
     "MayStop": pb.MayStopRequest(id=2),
     "UpdateSettings": pb.UpdateSettingsRequest(values={"queues.lease_s": "5"}),
 }

@@ -85,6 +85,8 @@ class Machine:
     def exchange_count(self) -> int:
         return 2
 
+    is_expiry_suspended = False
+
     def binding_count(self) -> int:
         return 5
 

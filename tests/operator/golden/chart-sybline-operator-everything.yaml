@@ -386,6 +386,15 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: SyblineExpirySuspended
+      annotations:
+        runbook_url: https://git.example/sybline/docs/operations/backup.md#messages-that-have-expired-since
+        summary: TTLs and retention of {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} have been suspended since
+          its restore
+      expr: max by (namespace, sybline_io_cluster) (sybline_expiry_suspended) == 1
+      for: 1h
+      labels:
+        severity: warning
     - alert: SyblineStreamDeletionPending
       annotations:
         runbook_url: https://git.example/sybline/docs/streams.md#lowering-a-retention

@@ -5,7 +5,7 @@ import contextlib
 import hashlib
 import os
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -17,10 +17,12 @@ from sybline import limits
 from sybline.auth.first_admin import load_or_create_password_file
 from sybline.auth.passwords import PasswordHasher
 from sybline.backup.encryption import Cipher
+from sybline.backup.expiring import describe_expiring, load_state
 from sybline.backup.manifest import Manifest, name_pepper_checks
 from sybline.backup.repository import Progress, Repository, map_ahead
 from sybline.backup.store import BackupError
 from sybline.backup.verify import check_version, describe_damage
+from sybline.clock import SystemClock
 from sybline.config.loader import Loaded
 from sybline.config.member_settings import journal_options, member_settings
 from sybline.errors import FailStop
@@ -36,7 +38,7 @@ from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.machine_state import check_stored_state
 from sybline.replication.raft.member_changes import draw_cluster_uid
 from sybline.state_machine import versions
-from sybline.state_machine.commands import AnyCommand, RaiseVersion, ResetAccess
+from sybline.state_machine.commands import AnyCommand, RaiseVersion, ResetAccess, SuspendExpiry
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse
 from sybline.storage.files import RealFiles, replace_file
 from sybline.storage.identity import Identity, draw_member
@@ -53,6 +55,8 @@ class Restoration:
 
     loaded: Loaded
     voters: int  # The new cluster accepts publishes once it has this many.
+    notify: Callable[[str], None]
+    suspends_expiry: bool = False
 
     def earlier_result(self) -> dict[str, Any] | None:
         """Return the result of the restore that has filled the data directory, or None if none has."""
@@ -95,6 +99,7 @@ class Restoration:
                     staged.assemble(source, identity, index=manifest.index, term=manifest.term)
                     with contextlib.closing(self._open(staged, identity, alone)) as journal:
                         _begin_cluster(journal, alone, commands)
+                        result |= self._report_expiring(journal)
                 replace_file(files, staged.root / RECORD_NAME, [msgspec.json.encode(result)])
                 staged.commit()
         except CorruptData as error:
@@ -102,6 +107,16 @@ class Restoration:
         except (BadSnapshot, DirectoryInUse, DirectoryNotEmpty, FailStop, OSError) as error:
             raise BackupError(str(error)) from error
         return result
+
+    def _report_expiring(self, journal: Journal) -> dict[str, Any]:
+        machine, now_ms = load_state(journal), SystemClock().wall_ms()
+        found = [each for number in machine.queue_names() for each in machine.count_expiring(number, now_ms)]
+        for line in describe_expiring(found, is_suspended=machine.is_expiry_suspended):
+            self.notify(line)
+        return {
+            "expiring_messages": sum(each.messages for each in found),
+            "expiry_suspended": machine.is_expiry_suspended,
+        }
 
     def _open(self, staged: StagedRestore, identity: Identity, first: Configuration) -> Journal:
         return Journal.open(
@@ -133,7 +148,8 @@ class Restoration:
             if admin.generate_password and admin.password_file is not None:
                 password = load_or_create_password_file(admin.password_file)
             hashed = asyncio.run(hasher.hash(password, deadline_s=_HASHING_S)) if password else None
-        return RaiseVersion(versions.KNOWN), ResetAccess(admin.username, hashed)
+        suspension = [SuspendExpiry()] if self.suspends_expiry else []
+        return RaiseVersion(versions.KNOWN), *suspension, ResetAccess(admin.username, hashed)
 
 
 def _download(repository: Repository, manifest: Manifest, staged: StagedRestore, progress: Progress) -> None:

@@ -77,6 +77,7 @@ _COMMANDS: tuple[Any, ...] = (
     bench,
     backup,
     recover,
+    _Deferred("expiry", "resume the TTLs and the retention that a restore has suspended", "expiry"),
     _Deferred("lost-messages", "list or discard the messages of which no member has a good copy", "lost_messages"),
     log_files,
     config_check,

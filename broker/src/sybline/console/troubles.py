@@ -30,6 +30,7 @@ class TroubleKind(StrEnum):
     READER_OVERTAKEN = "reader overtaken"
     READER_LAGS = "reader lags"
     ALMOST_FULL = "almost full"
+    EXPIRY_SUSPENDED = "expiry suspended"
     OLD_UNACKED = "old unacked"
     NO_CONSUMER = "no consumer"
     GROWING = "growing"
@@ -62,7 +63,7 @@ def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
         queue: The queue as GetQueue or ListQueues returned it.
         trend: Its recent history. Without one, growth is not detected.
     """
-    found = (*_capacity_troubles(queue, trend), *_retention_troubles(queue.stream), *_consumer_troubles(queue, trend))
+    found = (*_capacity_troubles(queue, trend), *_retention_troubles(queue), *_consumer_troubles(queue, trend))
     return sorted(found, key=lambda each: _RANKS[each.kind])
 
 
@@ -114,8 +115,11 @@ def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
         yield Trouble(TroubleKind.ALMOST_FULL, holds)
 
 
-def _retention_troubles(stream: pb.StreamCounts) -> Iterator[Trouble]:
-    pending, reader = stream.pending_deletion, stream.slowest_reader
+def _retention_troubles(queue: pb.Queue) -> Iterator[Trouble]:
+    if queue.expiry_suspended:
+        text = "A restore has suspended its TTL, expiry and retention, until `sybline expiry resume`."
+        yield Trouble(TroubleKind.EXPIRY_SUSPENDED, text)
+    pending, reader = queue.stream.pending_deletion, queue.stream.slowest_reader
     if pending.messages:
         messages = format_count(pending.messages, "message")
         if pending.HasField("left_ms"):

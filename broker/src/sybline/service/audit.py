@@ -51,6 +51,7 @@ _AUDITED: Final = frozenset(
         commands.UnassignRole,
         commands.EndSessions,
         commands.ChooseSettings,
+        commands.ResumeExpiry,
         commands.DiscardLost,
         commands.SetUserTags,
         commands.SetIdentities,

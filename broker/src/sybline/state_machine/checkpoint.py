@@ -66,6 +66,7 @@ class Root(Stored, frozen=True):
     vhosts: tuple[VhostPages, ...] = ()
     next_vhost: int = 1
     shares: tuple[tuple[int, int], ...] = ()  # The virtual hosts that have `max_share`.
+    is_expiry_suspended: bool = False
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -80,6 +81,7 @@ class Root(Stored, frozen=True):
         "vhosts": 4,
         "next_vhost": 4,
         "shares": versions.SHARES,
+        "is_expiry_suspended": versions.SUSPENDED_EXPIRY,
     }
 
 
@@ -120,6 +122,7 @@ def begin_capture(state: State, capture: Capture) -> Capture:
         else (),
         next_vhost=state.next_vhost,
         shares=_shares(state),
+        is_expiry_suspended=state.is_expiry_suspended,
     )
     capture.set_root(_encoder.encode(versions.trimmed(root)))
     return capture
@@ -180,6 +183,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.settings = CommonSettings.decode(root.settings)
     state.ownership.load(root.ownership, reader)
     state.calendar = Calendar.decode(root.calendar)
+    state.is_expiry_suspended = root.is_expiry_suspended
     state.subscribing = dict(root.subscribing)
     state.waits.load(root.waits)
     for timers, served in zip(state.timers, root.turns, strict=False):
@@ -261,7 +265,8 @@ def _dump_later_parts(state: State, expand: Expand, vhosts: object) -> tuple[obj
     third = *second, state.ownership.dump(expand), state.calendar.encode(), exchanges, sorted(state.subscribing.items())
     if state.version < versions.VHOSTS:
         return third
-    return *third, state.waits.encode(), _turns(state), state.next_vhost, vhosts, *_shares(state)
+    suspension = filter(None, (state.is_expiry_suspended,))
+    return *third, state.waits.encode(), _turns(state), state.next_vhost, vhosts, *_shares(state), *suspension
 
 
 def _shares(state: State) -> tuple[tuple[int, int], ...]:

@@ -78,7 +78,8 @@ def _dues(state: State) -> Iterator[int]:
         yield lease[0]
     if unparking.is_due(state) or state.busy_vhosts:
         yield state.now_ms
-    for timers in (state.timers.delays, state.timers.schedules, state.timers.expiries, state.timers.trims):
+    deleting = () if state.is_expiry_suspended else (state.timers.expiries, state.timers.trims)
+    for timers in (state.timers.delays, state.timers.schedules, *deleting):
         if (due_ms := timers.next_due_ms()) is not None:
             yield due_ms - state.calendar.timer_offset_ms
     if (due_ms := subscriptions.next_due_ms(state)) is not None:

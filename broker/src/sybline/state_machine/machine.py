@@ -8,7 +8,7 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import Any, get_args
 
-from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned, versions
+from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned, suspension, versions
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, lease_sessions, login, permission_admin, restore
 from sybline.state_machine.invariants import check_invariants
@@ -154,13 +154,15 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.ResetAccess: restore.decide_reset_access,
     commands.DiscardLost: lost_messages.decide_discard_lost,
     commands.RaiseVersion: cluster.decide_raise_version,
+    commands.SuspendExpiry: suspension.decide_suspend_expiry,
+    commands.ResumeExpiry: suspension.decide_resume_expiry,
     commands.SetClock: cluster.decide_set_clock,
     commands.AdoptSettings: cluster.decide_adopt_settings,
     commands.ChooseSettings: cluster.decide_choose_settings,
 }
 
 
-class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads):
+class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, suspension.ExpiryReads):
     """A deterministic function of the committed log."""
 
     def __init__(self) -> None:

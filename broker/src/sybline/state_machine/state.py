@@ -98,6 +98,7 @@ class State:
         "idempotency",
         "index",
         "internal_errors",
+        "is_expiry_suspended",
         "losses",
         "moved_dead_letters",
         "named_vhosts",
@@ -134,6 +135,7 @@ class State:
         self.version = versions.FIRST  # The state version, which never decreases.
         self.calendar = Calendar()
         self.settings = CommonSettings()
+        self.is_expiry_suspended = False  # See `suspension.py`.
         self.accounts = Accounts()
         self.sessions = Sessions()
         self.outside = Revocations()

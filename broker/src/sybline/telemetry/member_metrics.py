@@ -30,6 +30,10 @@ class MachineReads(Protocol):
     def stream(self, number: int) -> StreamView | None:
         """The queries of a queue, if it is a stream."""
 
+    @property
+    def is_expiry_suspended(self) -> bool:
+        """Whether a restore has suspended TTLs, queue expiry and retention."""
+
     def session_count(self) -> int:
         """Live sessions."""
 
@@ -303,6 +307,9 @@ _SESSIONS: Final = Family("sybline_sessions", "gauge", "Active sessions in the c
 _CONSUMERS: Final = Family("sybline_consumers", "gauge", "Sessions that consumed recently, counted once per queue.")
 _EXCHANGES: Final = Family("sybline_exchanges", "gauge", "Named exchanges in the cluster.")
 _BINDINGS: Final = Family("sybline_bindings", "gauge", "Bindings in the cluster, including the routing keys of queues.")
+_SUSPENDED: Final = Family(
+    "sybline_expiry_suspended", "gauge", "1 while a restore has suspended TTLs, queue expiry and retention."
+)
 _DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages deleted with their queues.")
 
 
@@ -351,6 +358,7 @@ def write_clients(machine: MachineReads, queues: list[QueueStats]) -> str:
         (_CONSUMERS, sum(queue.consumers for queue in queues)),
         (_EXCHANGES, machine.exchange_count()),
         (_BINDINGS, machine.binding_count()),
+        (_SUSPENDED, int(machine.is_expiry_suspended)),
         (_DELETED, machine.deleted_messages),
     )
     return "".join(write_family(family, [("", value)]) for family, value in values)

@@ -505,3 +505,39 @@ class UpdateSettingsResponse(_message.Message):
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     settings: _containers.RepeatedCompositeFieldContainer[Setting]
     def __init__(self, settings: _Optional[_Iterable[_Union[Setting, _Mapping]]] = ...) -> None: ...
+
+class GetExpiryRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetExpiryResponse(_message.Message):
+    __slots__ = ("suspended", "queues", "messages")
+    SUSPENDED_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    suspended: bool
+    queues: _containers.RepeatedCompositeFieldContainer[ExpiringMessages]
+    messages: int
+    def __init__(self, suspended: _Optional[bool] = ..., queues: _Optional[_Iterable[_Union[ExpiringMessages, _Mapping]]] = ..., messages: _Optional[int] = ...) -> None: ...
+
+class ExpiringMessages(_message.Message):
+    __slots__ = ("vhost", "queue", "cause", "messages")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    queue: str
+    cause: str
+    messages: int
+    def __init__(self, vhost: _Optional[str] = ..., queue: _Optional[str] = ..., cause: _Optional[str] = ..., messages: _Optional[int] = ...) -> None: ...
+
+class ResumeExpiryRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ResumeExpiryResponse(_message.Message):
+    __slots__ = ("unchanged",)
+    UNCHANGED_FIELD_NUMBER: _ClassVar[int]
+    unchanged: bool
+    def __init__(self, unchanged: _Optional[bool] = ...) -> None: ...

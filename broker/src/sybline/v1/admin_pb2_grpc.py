@@ -94,6 +94,16 @@ class AdminStub:
                 request_serializer=sybline_dot_v1_dot_admin__pb2.UpdateSettingsRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_admin__pb2.UpdateSettingsResponse.FromString,
                 _registered_method=True)
+        self.GetExpiry = channel.unary_unary(
+                '/sybline.v1.Admin/GetExpiry',
+                request_serializer=sybline_dot_v1_dot_admin__pb2.GetExpiryRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_admin__pb2.GetExpiryResponse.FromString,
+                _registered_method=True)
+        self.ResumeExpiry = channel.unary_unary(
+                '/sybline.v1.Admin/ResumeExpiry',
+                request_serializer=sybline_dot_v1_dot_admin__pb2.ResumeExpiryRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_admin__pb2.ResumeExpiryResponse.FromString,
+                _registered_method=True)
         self.SetPassword = channel.unary_unary(
                 '/sybline.v1.Admin/SetPassword',
                 request_serializer=sybline_dot_v1_dot_admin__pb2.SetPasswordRequest.SerializeToString,
@@ -204,6 +214,21 @@ class AdminServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetExpiry(self, request, context):
+        """Say whether a restore has suspended TTLs, queue expiry and retention, and what they would delete now. This and the
+        next method need ManageCluster, and release 0.6.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ResumeExpiry(self, request, context):
+        """End that suspension. Also OK if there is none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def SetPassword(self, request, context):
         """Sets another user's password without the old one, and revokes that user's sessions. Requires CreateUser, DeleteUser
         and AssignRole instead of ManageCluster, and the role ROOT if that user has it. To change your own password, use
@@ -296,6 +321,16 @@ def add_AdminServicer_to_server(servicer, server):
                     servicer.UpdateSettings,
                     request_deserializer=sybline_dot_v1_dot_admin__pb2.UpdateSettingsRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_admin__pb2.UpdateSettingsResponse.SerializeToString,
+            ),
+            'GetExpiry': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetExpiry,
+                    request_deserializer=sybline_dot_v1_dot_admin__pb2.GetExpiryRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_admin__pb2.GetExpiryResponse.SerializeToString,
+            ),
+            'ResumeExpiry': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResumeExpiry,
+                    request_deserializer=sybline_dot_v1_dot_admin__pb2.ResumeExpiryRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_admin__pb2.ResumeExpiryResponse.SerializeToString,
             ),
             'SetPassword': grpc.unary_unary_rpc_method_handler(
                     servicer.SetPassword,
@@ -642,6 +677,60 @@ class Admin:
             '/sybline.v1.Admin/UpdateSettings',
             sybline_dot_v1_dot_admin__pb2.UpdateSettingsRequest.SerializeToString,
             sybline_dot_v1_dot_admin__pb2.UpdateSettingsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetExpiry(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Admin/GetExpiry',
+            sybline_dot_v1_dot_admin__pb2.GetExpiryRequest.SerializeToString,
+            sybline_dot_v1_dot_admin__pb2.GetExpiryResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResumeExpiry(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Admin/ResumeExpiry',
+            sybline_dot_v1_dot_admin__pb2.ResumeExpiryRequest.SerializeToString,
+            sybline_dot_v1_dot_admin__pb2.ResumeExpiryResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -104,6 +104,8 @@ class Restore:
     def _finish(self, claim: ClaimSeen, result: Json) -> None:
         backup = result.get("backup") or {}
         row = {"backup": backup.get("id", ""), "time": backup.get("time"), "clusterId": backup.get("cluster_id")}
+        if expiring := result.get("expiring_messages"):
+            row["expiringMessages"] = expiring
         self._record({"restoredFrom": row})
         reach("after-RecordRestore")
         self._delete_job()  # Even a completed pod would block the deletion of the claim.

@@ -107,6 +107,7 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
         f"--if-none={source.if_none.lower()}",
         f"--voters={voters}",
         "--skip-if-restored",
+        *(["--suspend-expiry"] if source.suspend_expiry else []),
         *(f"--set={key}={value}" for key, value in settings.items()),
     ]
     template = _pod(wanted, RESTORE, s3, arguments, [_secret_volume("peer", names.peer_secret)])

@@ -172,6 +172,9 @@ class RestoreSource(Part):
         "manifest serves for the first installation. An unreachable store always fails.",
         "Fail",
     )
+    suspend_expiry: bool | None = field(
+        "Keeps TTLs, queue expiry and retention from deleting messages until `sybline expiry resume` is run.", None
+    )
     timeout: Duration = field(
         "The Job fails after this time, and the next one resumes its download. Defaults to 6h.",
         timedelta(hours=6),

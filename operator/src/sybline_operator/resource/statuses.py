@@ -47,6 +47,9 @@ class Backups(Part):
 class RestoredFrom(Part):
     """The origin of a restored cluster."""
 
+    expiring_messages: Int64 | None = field(
+        "Restored messages that were due for deletion by a TTL, a queue's expiry or a retention.", None
+    )
     backup: str | None = field("Id of the backup. Empty if there was none, and the cluster began empty.", None)
     time: Time | None = field("Later publishes and acks are not in the backup.", None)
     cluster_id: str | None = field("The cluster that the backup was taken from.", None)

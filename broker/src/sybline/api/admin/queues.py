@@ -99,6 +99,7 @@ class QueueAdministration:
             )
             shown.stream.first_offset, shown.stream.next_offset = stream.first_offset, stream.next_offset
             shown.stream.first_ms = 0 if stream.first_ms is None else machine.calendar.timer_to_wall(stream.first_ms)
+        shown.expiry_suspended = machine.is_spared(stats.number)
         if (view := machine.stream(stats.number)) is not None:
             shown.stream.MergeFrom(show_risks(view, self._log.now_ms(), self._settings.retention_grace_ms()))
         if (owner := machine.queue_owner(key)) is not None:

@@ -7,6 +7,7 @@ from sybline.api.accounts import AccountMethods
 from sybline.api.admin.accounts import AccountAdministration
 from sybline.api.admin.changes import ChangeAdministration
 from sybline.api.admin.exchanges import ExchangeAdministration
+from sybline.api.admin.expiry import ExpiryMethods
 from sybline.api.admin.identities import IdentityMethods
 from sybline.api.admin.lost_messages import LostMessageMethods
 from sybline.api.admin.members import Members
@@ -50,7 +51,9 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
         Service(
             ADMIN_SERVICE_NAME,
             dispatcher,
-            _member_methods(members, settings, accounts, LostMessageMethods(api_context, gate)),
+            _member_methods(
+                members, settings, accounts, LostMessageMethods(api_context, gate), ExpiryMethods(api_context, gate)
+            ),
         ),
         Service(QUEUES_SERVICE_NAME, dispatcher, queues),
         Service(
@@ -158,7 +161,11 @@ def _account_methods(
 
 
 def _member_methods(
-    members: Members, settings: SettingsAdministration, accounts: AccountMethods, lost: LostMessageMethods
+    members: Members,
+    settings: SettingsAdministration,
+    accounts: AccountMethods,
+    lost: LostMessageMethods,
+    expiry: ExpiryMethods,
 ) -> Iterator[Method[Any]]:
     """Yield all methods, in the order of the contract."""
     yield Method("ListMembers", admin.ListMembersRequest.FromString, members.list_members, takes_password=True)
@@ -173,6 +180,8 @@ def _member_methods(
     yield Method("MayStop", admin.MayStopRequest.FromString, members.may_stop, takes_password=True)
     yield Method("ListSettings", admin.ListSettingsRequest.FromString, settings.list_settings)
     yield Method("UpdateSettings", admin.UpdateSettingsRequest.FromString, settings.update_settings)
+    yield Method("GetExpiry", admin.GetExpiryRequest.FromString, expiry.get_expiry)
+    yield Method("ResumeExpiry", admin.ResumeExpiryRequest.FromString, expiry.resume_expiry)
     yield Method("SetPassword", admin.SetPasswordRequest.FromString, accounts.set_password)
     yield Method("RecordBackup", admin.RecordBackupRequest.FromString, members.record_backup)
     yield Method("ListLostMessages", admin.ListLostMessagesRequest.FromString, lost.list_lost)

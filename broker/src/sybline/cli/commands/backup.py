@@ -122,6 +122,8 @@ def _add_restore(commands: Any) -> None:
         default="fail",
         help="if the store has no backup of this cluster id, fail or create an empty cluster (default: %(default)s)",
     )
+    text = "keep TTLs, queue expiry and retention from deleting messages until `sybline expiry resume`"
+    parser.add_argument("--suspend-expiry", action="store_true", help=text)
     parser.add_argument(
         "--skip-if-restored", action="store_true", help="succeed if an earlier restore has filled the directory"
     )

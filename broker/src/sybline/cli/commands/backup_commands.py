@@ -236,7 +236,9 @@ def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
     from sybline.config import ConfigError
 
     try:
-        restoration = Restoration(load_settings_or_raise(arguments), arguments.voters)
+        restoration = Restoration(
+            load_settings_or_raise(arguments), arguments.voters, _notify, arguments.suspend_expiry
+        )
     except ConfigError as error:
         raise UsageError("; ".join(error.problems)) from error
     member = restoration.loaded.settings.member

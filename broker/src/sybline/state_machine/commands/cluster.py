@@ -54,4 +54,17 @@ class DiscardLost(Command, frozen=True, tag=190):
     since = versions.LOST_MESSAGES
 
 
-ClusterCommand: TypeAlias = DiscardLost | RaiseVersion | SetClock | ResetAccess | AdoptSettings | ChooseSettings
+class SuspendExpiry(Command, frozen=True, tag=69):
+    """Keep TTLs, queue expiry and retention from deleting messages. Only a restore writes this."""
+
+    since = versions.SUSPENDED_EXPIRY
+
+
+class ResumeExpiry(Command, frozen=True, tag=70):
+    caller: Caller
+    since = versions.SUSPENDED_EXPIRY
+
+
+ClusterCommand: TypeAlias = (
+    SuspendExpiry | ResumeExpiry | DiscardLost | RaiseVersion | SetClock | ResetAccess | AdoptSettings | ChooseSettings
+)

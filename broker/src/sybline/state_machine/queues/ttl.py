@@ -16,11 +16,17 @@ EXPIRED_PER_ENTRY_MAX: Final = 300  # A unit is a range, or a message that costs
 
 def has_expired(state: State, queue: Queue) -> bool:
     """Return whether the queue may have expired messages among its ready ones."""
-    return queue.marked is not None and queue.marked.expiries.first_due(state.timer_ms) is not None
+    return (
+        queue.marked is not None
+        and queue.marked.expiries.first_due(state.timer_ms) is not None
+        and not state.is_expiry_suspended
+    )
 
 
 def expire_due(state: State) -> None:
     """Remove expired messages as far as the entry's budget goes. Queues take turns; before version 4, time decides."""
+    if state.is_expiry_suspended:
+        return
     timers = state.timers.expiries
     if state.version >= versions.QUEUES_TAKE_TURNS:
         timers.take_turns(state.timer_ms, EXPIRED_PER_ENTRY_MAX - state.expired_units, partial(_expire, state))

@@ -39,6 +39,8 @@ def append(
 
 def trim_due(state: State) -> None:
     """Delete the segments that have been outside the retention of their streams longest."""
+    if state.is_expiry_suspended:
+        return
     for _ in range(TRIMMED_PER_TICK_MAX):
         if (stream := state.timers.trims.first_due(state.timer_ms)) is None:
             return
@@ -51,11 +53,11 @@ def trim_due(state: State) -> None:
         state.waits.wake(stream.number)
 
 
-def may_grow(stream: Queue) -> bool:
+def may_grow(state: State, stream: Queue) -> bool:
     """Return whether neither a hold nor its retention by bytes keeps a stream at its size."""
     assert stream.history is not None
     size = stream.retained_bytes + stream.history.header_bytes * stream.history.counts_headers
-    return not stream.is_held and not 0 < stream.options.retention_bytes <= size
+    return not stream.is_held and (state.is_expiry_suspended or not 0 < stream.options.retention_bytes <= size)
 
 
 # --- grace periods ---

@@ -231,6 +231,8 @@ def decide_trim_stream(state: State, meta: Meta, command: TrimStream) -> Decisio
     def change() -> AnyReply:
         stream = state.numbers[command.number]
         end_grace_period(state, stream)
+        if state.is_expiry_suspended:
+            return Moved(0)
         return Moved(history.count_outside(history.retention_of(stream.options), state.timer_ms))
 
     return change
@@ -259,7 +261,7 @@ def decide_end_grace_periods(state: State, meta: Meta, command: EndGracePeriods)
 def list_to_hold(state: State, *, is_held: bool) -> list[Queue]:
     """Return the streams that `HoldStreams` would change."""
     if is_held:
-        return list(filter(may_grow, state.streams.values()))
+        return [each for each in state.streams.values() if may_grow(state, each)]
     return [each for each in state.streams.values() if each.is_held]
 
 

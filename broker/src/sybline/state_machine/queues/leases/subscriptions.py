@@ -21,6 +21,7 @@ from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 
 ENDED_PER_TICK_MAX: Final = 200  # Each may delete a queue.
+_SUSPENDED_MS: Final = 60_000  # While expiry is suspended, an unused queue causes a tick at most this often.
 _UNNOTED_SHARE: Final = 4  # Empty fetches write to the log at most this often per `expires_ms`.
 
 
@@ -218,7 +219,9 @@ def expire(state: State) -> None:
             left = _end_some(state, _subscribers(queue).ended(now_ms), left)
             continue
         left -= 1
-        if _is_in_use(state, queue):
+        if state.is_expiry_suspended and queue.options.expires_ms:
+            note_use(state, queue, grace_ms=_SUSPENDED_MS)
+        elif _is_in_use(state, queue):
             note_use(state, queue)
         else:
             _retire(state, queue, removal.QUEUE_EXPIRED if queue.options.expires_ms else removal.QUEUE_DELETED)

@@ -1,0 +1,43 @@
+"""The methods of sybline.v1.Admin about the expiry that a restore has suspended."""
+
+import asyncio
+from typing import Final
+
+from sybline.api.admin.removals import encode_removal
+from sybline.service.call import Call
+from sybline.service.context import ApiContext
+from sybline.service.gate import Gate
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import ResumeExpiry
+from sybline.state_machine.suspension import Expiring
+from sybline.v1 import admin_pb2 as pb
+
+_LISTED_MAX: Final = 100
+
+
+class ExpiryMethods:
+    """The handlers."""
+
+    def __init__(self, api_context: ApiContext, gate: Gate) -> None:
+        self._context, self._gate = api_context, gate
+
+    async def get_expiry(self, call: Call, _: pb.GetExpiryRequest) -> bytes:
+        """Return whether expiry is suspended, and what it would delete now."""
+        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        await self._gate.catch_up(call)
+        context, found = self._context, list[Expiring]()
+        for number in context.machine().queue_names():
+            if own := context.machine().count_expiring(number, context.clock.wall_ms()):
+                found += own
+                await asyncio.sleep(0)
+        found.sort(key=lambda each: -each.messages)
+        return pb.GetExpiryResponse(
+            suspended=context.machine().is_expiry_suspended,
+            queues=[each._replace(vhost=each.vhost or context.default_vhost)._asdict() for each in found[:_LISTED_MAX]],
+            messages=sum(each.messages for each in found),
+        ).SerializeToString()
+
+    async def resume_expiry(self, call: Call, _: pb.ResumeExpiryRequest) -> bytes:
+        """Let TTLs, queue expiry and retention delete messages again."""
+        await self._gate.admit(call, Action.MANAGE_CLUSTER)
+        return encode_removal(pb.ResumeExpiryResponse, await self._gate.execute(call, ResumeExpiry(call.caller)))

@@ -1,0 +1,45 @@
+"""Says what TTLs, queue expiry and retention delete once a restored member starts."""
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from sybline.replication.calls.machine_state import MachineState
+from sybline.replication.counters import Counters
+from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.suspension import Expiring
+from sybline.storage.journal import COMMAND, Journal
+from sybline.util.text import format_count
+
+_QUEUES_SHOWN: Final = 20
+
+
+def load_state(journal: Journal) -> StateMachine:
+    """Return the state after all entries of a restored log."""
+    state = MachineState(
+        factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=journal.checkpoints.read_page
+    )
+    if (saved := journal.load_checkpoint()) is not None:
+        with contextlib.closing(saved):
+            state.restore(saved)
+    for index in range(journal.checkpoint_index + 1, journal.last + 1):
+        entry = journal.stored(index)
+        assert entry is not None, "the log was verified"
+        if entry.kind == COMMAND:
+            state.apply(index, entry.term, entry.payload)
+    return state.machine
+
+
+def describe_expiring(found: Sequence[Expiring], *, is_suspended: bool) -> Iterator[str]:
+    """Yield a line for each of the largest losses, and what to do about them."""
+    for each in sorted(found, key=lambda each: -each.messages)[:_QUEUES_SHOWN]:
+        where = f"vhost {each.vhost}: " * bool(each.vhost)
+        yield f"{where}queue {each.queue}: {format_count(each.messages, 'message')} due for deletion by {each.cause}"
+    total = format_count(sum(each.messages for each in found), "message")
+    if is_suspended:
+        yield f"expiry is suspended, which keeps {total} until `sybline expiry resume`"
+    elif found:
+        yield (
+            f"warning: {total} will expire once the member runs; to prevent that, empty the directory, and "
+            "restore again with --suspend-expiry"
+        )

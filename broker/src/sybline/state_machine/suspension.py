@@ -1,0 +1,72 @@
+"""Suspends and resumes TTLs, queue expiry and retention, and counts what they would delete (ADR-0038).
+
+The clock goes on meanwhile, so delays end on time, and a message whose time has passed goes at the resumption.
+"""
+
+from functools import partial
+from itertools import compress
+from typing import NamedTuple
+
+from sybline.state_machine.access import authorise
+from sybline.state_machine.actions import Action
+from sybline.state_machine.commands import ResumeExpiry, SuspendExpiry
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.queues.structures.key_table import END
+from sybline.state_machine.replies import AnyReply, Done
+from sybline.state_machine.state import State
+
+
+class Expiring(NamedTuple):
+    """The messages of a queue that are about to be deleted or dead-lettered."""
+
+    vhost: str  # It is empty for the default one.
+    queue: str
+    cause: str
+    messages: int
+
+
+def decide_suspend_expiry(state: State, _meta: Meta, _command: SuspendExpiry) -> Decision:
+    """Decide the suspension with which a restored cluster begins."""
+    return partial(_set, state, is_suspended=True)
+
+
+def decide_resume_expiry(state: State, _meta: Meta, command: ResumeExpiry) -> Decision:
+    """Decide the end of the suspension."""
+    return authorise(state, command.caller, Action.MANAGE_CLUSTER, ()) or partial(_set, state, is_suspended=False)
+
+
+def _set(state: State, *, is_suspended: bool) -> AnyReply:
+    before, state.is_expiry_suspended = state.is_expiry_suspended, is_suspended
+    return Done(changed=before != is_suspended)
+
+
+class ExpiryReads:
+    """The queries of `StateMachine`, which provides the state."""
+
+    _state: State
+
+    @property
+    def is_expiry_suspended(self) -> bool:
+        return self._state.is_expiry_suspended
+
+    def is_spared(self, number: int) -> bool:
+        """Return whether the suspension affects a queue."""
+        if not self._state.is_expiry_suspended:
+            return False
+        queue = self._state.numbers[number]
+        return bool(queue.options.expires_ms) or (queue.expiry_due_ms(), queue.trim_due_ms()) != (None, None)
+
+    def count_expiring(self, number: int, wall_ms: int) -> list[Expiring]:
+        """Return what a queue loses at a wall time without a suspension. Each message counts for one cause."""
+        if (queue := self._state.numbers.get(number)) is None:
+            return []
+        now_ms, counts = self._state.calendar.wall_to_timer(wall_ms), {}
+        if queue.history is not None:
+            counts["retention"] = queue.history.count_outside(queue.history.retention_of(queue.options), now_ms)
+        elif queue.marked is not None and queue.marked.expiries.first_due(now_ms) is not None:
+            chunks = queue.marked.expiries.columns_between(0, END)
+            counts["TTL"] = sum(sum(compress(sizes, map(now_ms.__ge__, times_ms))) for _, sizes, times_ms in chunks)
+        if queue.options.expires_ms:
+            counts["queue expiry"] = queue.total - sum(counts.values())
+        vhost = self._state.vhosts[queue.vhost].name
+        return [Expiring(vhost, queue.name, cause, messages) for cause, messages in counts.items() if messages]
