@@ -180,6 +180,7 @@ def test_what_is_bound_when_a_listener_or_the_log_is_opened_is_not_live() -> Non
         "queues.deliveries",
         "queues.lease_s",
         "queues.retention_grace_s",
+        "member.max_state_version",
         "queues.messages",
         "sessions.token_duration_s",
         "limits.disk_low_mark_bytes",

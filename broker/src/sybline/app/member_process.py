@@ -5,6 +5,7 @@ Every component is built once and passed on through constructors.
 
 import asyncio
 import contextlib
+from dataclasses import replace
 from importlib.metadata import version
 from typing import TYPE_CHECKING
 
@@ -265,8 +266,9 @@ class MemberProcess:
 
     def _build_member(self, polls: RecentPolls, earlier_secrets: tuple[str, ...]) -> Member:
         peer_tls = None if self._tls is None else self._tls.peers
+        settings = member_settings(self._settings, peer_tls, earlier_secrets=earlier_secrets)
         return Member(
-            member_settings(self._settings, peer_tls, earlier_secrets=earlier_secrets),
+            replace(settings, max_state_version=lambda: self._live.effective.member.max_state_version),
             clock=self._clock,
             on_note=polls.on_note,
             observer=self._metrics,

@@ -135,6 +135,11 @@ class Restoration:
         """
         check_version(manifest)
         settings = self.loaded.settings
+        version = min(versions.KNOWN, settings.member.max_state_version or versions.KNOWN)
+        if self.suspends_expiry and max(version, manifest.state_version) < SuspendExpiry.since:
+            raise BackupError(
+                f"--suspend-expiry needs state version {SuspendExpiry.since}; remove member.max_state_version"
+            )
         hasher = PasswordHasher(
             pepper=settings.passwords.pepper.get_secret_value().encode(),
             earlier_peppers=[each.encode() for each in self.loaded.earlier_secrets.get("passwords.pepper", ())],
@@ -149,7 +154,7 @@ class Restoration:
                 password = load_or_create_password_file(admin.password_file)
             hashed = asyncio.run(hasher.hash(password, deadline_s=_HASHING_S)) if password else None
         suspension = [SuspendExpiry()] if self.suspends_expiry else []
-        return RaiseVersion(versions.KNOWN), *suspension, ResetAccess(admin.username, hashed)
+        return RaiseVersion(version), *suspension, ResetAccess(admin.username, hashed)
 
 
 def _download(repository: Repository, manifest: Manifest, staged: StagedRestore, progress: Progress) -> None:

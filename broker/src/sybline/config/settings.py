@@ -41,6 +41,11 @@ class MemberSection(Section):
         "cluster that others join. If a file `voters` beside it contains a number, the cluster accepts "
         "messages only once it has that many voters.",
     )
+    max_state_version: values.Live[values.StateVersion] = Field(
+        default=None,
+        description="Hold the state version and the disk format at this version, so that an upgrade can be rolled "
+        "back. The leader's value applies, so set it on every member.",
+    )
     recovery_file: values.OptionalFile = Field(
         default=None,
         description="A recovery order in this file restarts this member as a single-member cluster, once, after "

@@ -343,6 +343,7 @@ QueueBytes: TypeAlias = Annotated[
 QueueDeliveries: TypeAlias = Annotated[
     int | None, Field(ge=1, le=limits.QUEUE_NUMBER_MAX), Allowed(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}")
 ]
+StateVersion: TypeAlias = Annotated[int | None, Field(ge=5, le=1_000), Allowed("a state version from 5 to 1000")]
 BodyBytes: TypeAlias = Annotated[
     int,
     BeforeValidator(_parse_bytes),

@@ -100,6 +100,7 @@ class Membership(Struct, frozen=True):
     view_age_s: float  # how long ago this view was last confirmed; inf if no leader was heard from
     members: tuple[MemberView, ...]  # in the order of the configuration
     state_version: int = 1  # the effective version of the replicated state
+    max_state_version: int | None = None  # the setting of the member whose view this is
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,9 @@ class StateVersion:
         if now_s < self._next_check_s or effective >= versions.KNOWN:
             return None
         self._next_check_s = now_s + CHECK_INTERVAL_S
-        common = min((member.known_state_version for member in self._membership().members), default=0)
+        view = self._membership()
+        common = min((member.known_state_version for member in view.members), default=0)
+        common = min(common, view.max_state_version or common)
         return common if common > effective else None
 
     async def wait_for(self, command: AnyCommand, *, deadline_s: float) -> None:
@@ -53,6 +55,8 @@ class StateVersion:
         needed = versions.needed_by(command)
         ends_s = self._clock.monotonic_s() + min(deadline_s / 2, RAISED_S)
         while self._state.machine.version < needed:
+            if hold := _describe_hold(self._membership(), needed):
+                raise MembersTooOld(hold)
             behind = [member for member in self._membership().members if member.known_state_version < needed]
             is_certain = any(member.connected for member in behind)
             if is_certain or self._clock.monotonic_s() >= ends_s:
@@ -61,13 +65,18 @@ class StateVersion:
 
 
 def held_back_because(view: Membership) -> str:
-    """Return which members block a version upgrade, or "" if the state has the newest version known here."""
+    """Return what blocks a version upgrade, or "" if the state has the newest version known here."""
     if view.state_version >= versions.KNOWN:
         return ""
     behind = [member for member in view.members if member.known_state_version <= view.state_version]
     # A leader of release 0.1.0 reports no version for any member, including itself.
     silent = [member for member in behind if member.info.id == view.leader and not member.known_state_version]
-    return _describe(silent or behind)
+    return ", ".join(filter(None, (_describe_hold(view, view.state_version + 1), _describe(silent or behind))))
+
+
+def _describe_hold(view: Membership, needed: int) -> str:
+    held_at = view.max_state_version
+    return f"the setting member.max_state_version is {held_at}" if held_at and held_at < needed else ""
 
 
 def _describe(members: list[MemberView]) -> str:
