@@ -174,6 +174,16 @@ spec:
                 description: Broker image. Defaults to the operator's brokerImage.
                 type: string
                 default: ''
+              maxStateVersion:
+                description: Holds the state version and the disk format, so that the image can be rolled back. Set it to
+                  status.stateVersion before an upgrade, and remove it to finish. It restarts no member.
+                type: integer
+                minimum: 5
+                maximum: 1000
+              runAsPlatformUser:
+                description: Leaves the user and the groups of all pods to the platform, as OpenShift requires. The platform
+                  must assign an fsGroup. By default, they are 10001.
+                type: boolean
               imagePullPolicy:
                 description: Pull policy of the broker image.
                 type: string
@@ -2886,6 +2896,18 @@ spec:
                 format: int64
               deadLetters:
                 description: Messages in the dead-letter queue.
+                type: integer
+                format: int64
+              retained:
+                description: Messages that a stream retains.
+                type: integer
+                format: int64
+              readerLag:
+                description: Retained messages that a stream's slowest named reader has not acked.
+                type: integer
+                format: int64
+              pendingDeletion:
+                description: Messages that a lowered retention deletes after its grace period.
                 type: integer
                 format: int64
               warnings:

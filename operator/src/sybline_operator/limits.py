@@ -56,6 +56,7 @@ RECOVERY_TAKEN_S: Final = 30.0  # a survivor that has run for so long has not se
 TOPOLOGY_ROUND_S: Final = 20.0  # Between two checks of a cluster's queues and users for drift.
 TOPOLOGY_RECONCILE_S: Final = 10.0  # After this time a reconcile of queues and users lists again and continues.
 TOPOLOGY_RETRY_S: Final = 5.0  # A cluster that does not respond for this long is unreachable; an election takes less.
+CRD_CHECK_S: Final = 60.0  # Between two checks whether the CRDs have become newer than the operator.
 ORPHAN_DELAY_S: Final = 3.0  # A resource must be gone for this long before its queue or user is deleted or released.
 TENANT_ENTRY_DELAY_S: Final = 30.0  # A resource may be applied this long before its entry in spec.tenants.
 DELETIONS_REMEMBERED_MAX: Final = 20_000  # Final specs of deleted resources, for each cluster.

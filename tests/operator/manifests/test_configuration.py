@@ -148,3 +148,9 @@ def test_a_live_key_that_does_not_fit_what_members_start_with_waits_for_the_rest
 
 def test_the_file_is_what_the_config_map_holds() -> None:
     assert config_map(wanted(queues={"lease_s": 5}), "text")["data"][CONFIG_KEY] == "text"
+
+
+def test_a_hold_restarts_no_member_and_stops_none_of_an_earlier_release() -> None:
+    held = desired.wanted(maxStateVersion=5)
+    assert (workload.pod_template(held), written(held)) == (workload.pod_template(wanted()), written(wanted()))
+    assert yaml.safe_load(config_map(held, "")["data"][f"{CONFIG_KEY}.optional"])["member"] == {"max_state_version": 5}

@@ -85,6 +85,32 @@ async def test_a_missing_namespace_does_not_prevent_watches_of_the_others(stub: 
     await asyncio.wait_for(running, HANG_S)
 
 
+async def test_it_takes_no_lease_while_the_crds_are_newer_and_stops_when_they_become_so(
+    stub: ApiStub, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "CRD_CHECK_S", 0.01)
+    schema = {"title": "SyblineQueue 0.100.0"}
+    stub.objects["/openapi/v3/apis/sybline.io/v1alpha1"] = {"components": {"schemas": {"queue": schema}}}
+    one = process(lease=Candidate("here", "operator", "one"))
+    running = asyncio.create_task(one.run())
+    await until(lambda: len(stub.asked) > 2)
+    assert (one.readiness()["ready"], LEASE in stub.objects) == (False, False)
+    schema["title"] = "SyblineQueue 0.5.99"
+    await until(lambda: LEASE in stub.objects)
+    schema["title"] = "SyblineQueue 100.0.0"
+    await asyncio.wait_for(running, HANG_S)
+
+
+async def test_it_is_not_ready_without_the_permission_for_its_lease(stub: ApiStub) -> None:
+    stub.instead = lambda _, path: (403, {}) if path == LEASE else None
+    one = process(lease=Candidate("here", "operator", "one"))
+    running = asyncio.create_task(one.run())
+    await until(lambda: stub.asked.count(("GET", LEASE)) > 1)
+    assert one.readiness()["ready"] is False
+    os.kill(os.getpid(), signal.SIGTERM)
+    await asyncio.wait_for(running, HANG_S)
+
+
 async def test_it_can_be_stopped_while_it_waits(stub: ApiStub, watches: Watches) -> None:
     running = asyncio.create_task(process().run())
     await until(lambda: bool(stub.asked))
@@ -97,7 +123,9 @@ async def test_a_signal_that_comes_while_the_clusters_are_listed_counts(stub: Ap
     stub.objects[CLUSTERS] = {"items": [], "metadata": {}}
     asked, answers = threading.Event(), threading.Event()
 
-    def hold(*_: str) -> None:
+    def hold(_: str, path: str) -> None:
+        if path != CLUSTERS:
+            return
         asked.set()
         answers.wait(HANG_S)
 

@@ -216,6 +216,11 @@ class KubernetesApi:
         reach("after-write")
         return answer
 
+    def read_schemas(self, api_version: str) -> tuple[Json, ...]:
+        """Return the published schemas of an API group. Unlike its CRDs, every ServiceAccount may read them."""
+        document = self._call("get", f"/openapi/v3/apis/{api_version}")
+        return tuple(document.get("components", {}).get("schemas", {}).values())
+
     def _call(
         self,
         verb: str,

@@ -7,7 +7,7 @@ from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import is_more
 from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata, pod_metadata
 from sybline_operator.manifests.configuration import ADMIN_DIRECTORY, DATA_DIRECTORY, PEER_DIRECTORY, SECRET_KEY
-from sybline_operator.manifests.workload import RESTRICTED, RESTRICTED_POD, pepper_variables
+from sybline_operator.manifests.workload import RESTRICTED, pepper_variables, pod_security
 from sybline_operator.names import BACKUP_KIND, CLIENT_PORT, GROUP, RESTORE_ANNOTATION, TEMPLATE_ANNOTATION, VERSION
 from sybline_operator.resource.backup import S3, Backup, RestoreSource
 from sybline_operator.resource.pod_rules import APPARMOR_PREFIX
@@ -112,7 +112,7 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
     ]
     template = _pod(wanted, RESTORE, s3, arguments, [_secret_volume("peer", names.peer_secret)])
     pod = template["spec"]
-    pod["securityContext"] = {**RESTRICTED_POD, "fsGroupChangePolicy": "OnRootMismatch"}
+    pod["securityContext"] = {**pod_security(wanted), "fsGroupChangePolicy": "OnRootMismatch"}
     pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": names.claim(0)}})
     pod["containers"][0]["volumeMounts"].append({"name": "data", "mountPath": "/data"})
     pod["containers"][0]["env"] += pepper_variables(wanted)
@@ -250,7 +250,7 @@ def _pod(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: 
             "restartPolicy": "Never",
             "automountServiceAccountToken": False,
             "enableServiceLinks": False,
-            "securityContext": RESTRICTED_POD,
+            "securityContext": pod_security(wanted),
             "containers": [container],
             "volumes": volumes,
             **{key: value for key, value in optional.items() if value},

@@ -19,7 +19,7 @@ CONFIG_KEY: Final = "sybline.yaml"
 # Members find this file by its name, beside the other one. It has the keys that the operator sets by itself and that
 # earlier releases would reject, because `spec.image` may name any release. They never cause a restart.
 OPTIONAL_CONFIG_KEY: Final = f"{CONFIG_KEY}.optional"
-_OPTIONAL_KEYS: Final = (("listen", "rest_port"), ("rest", "on_http_port"))
+_OPTIONAL_KEYS: Final = (("listen", "rest_port"), ("rest", "on_http_port"), ("member", "max_state_version"))
 # These sections are in that file too, so that they stop no member of an earlier release. They do cause a restart.
 _LISTENERS: Final = ("amqp", "management")
 CONFIG_DIRECTORY: Final = "/etc/sybline/config"
@@ -51,6 +51,7 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
             "data_dir": DATA_DIRECTORY,
             "bootstrap_seed_file": f"{SEED_DIRECTORY}/{SEED_KEY}",
             "recovery_file": f"{RECOVERY_DIRECTORY}/{ORDER_KEY}",
+            **({"max_state_version": spec.max_state_version} if spec.max_state_version else {}),
         },
         "peer": {"secret_file": f"{PEER_DIRECTORY}/{SECRET_KEY}"},
         "admin": {"password_file": f"{ADMIN_DIRECTORY}/password"},

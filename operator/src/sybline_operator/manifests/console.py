@@ -5,7 +5,7 @@ from typing import Final
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, metadata, pod_metadata
-from sybline_operator.manifests.workload import RESTRICTED, RESTRICTED_POD
+from sybline_operator.manifests.workload import RESTRICTED, pod_security
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.resource.part import SecretKeyRef
 
@@ -43,7 +43,7 @@ def deployment(wanted: Wanted) -> Json:
                     "imagePullSecrets": spec.image_pull_secrets,
                     "tolerations": spec.scheduling.tolerations,
                     **({"nodeSelector": selector} if (selector := spec.scheduling.node_selector) else {}),
-                    "securityContext": RESTRICTED_POD,
+                    "securityContext": pod_security(wanted),
                     "containers": [_container(wanted)],
                     "volumes": _volumes(wanted),
                 },

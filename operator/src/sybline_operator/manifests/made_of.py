@@ -54,6 +54,8 @@ def made_of(wanted: Wanted, settings: Json) -> MadeOf:
         extras["pepper"] = spec.pepper_secret_ref.model_dump()
     if spec.sessions.used_redis is not None:
         extras["sessions"] = spec.sessions.model_dump(exclude_defaults=True)
+    if spec.run_as_platform_user:
+        extras["platformUser"] = True
     if spec.logins:
         extras["logins"] = [spec.logins, spec.oidc and spec.oidc.model_dump(exclude_defaults=True)]
     if spec.tls.client_ca_secret_ref is not None:

@@ -196,7 +196,7 @@ def _pod(wanted: Wanted) -> Json:
         "automountServiceAccountToken": False,
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": STOP_S + math.ceil(drain_s(wanted)),
-        "securityContext": {**RESTRICTED_POD, "fsGroupChangePolicy": "OnRootMismatch"},
+        "securityContext": {**pod_security(wanted), "fsGroupChangePolicy": "OnRootMismatch"},
         "topologySpreadConstraints": _spread(wanted) if spread is None else spread,
         "containers": [_container(wanted), *(restricted(extra) for extra in spec.pod_template.containers)],
         "volumes": [
@@ -372,13 +372,12 @@ def _projected(name: str, sources: list[Json]) -> Json:
     return {"name": name, "projected": {"defaultMode": 0o440, "sources": sources}}
 
 
-RESTRICTED_POD: Final[Json] = {
-    "runAsNonRoot": True,
-    "runAsUser": USER_ID,
-    "runAsGroup": USER_ID,
-    "fsGroup": USER_ID,
-    "seccompProfile": {"type": "RuntimeDefault"},
-}
+def pod_security(wanted: Wanted) -> Json:
+    """Return the security context of every kind of pod."""
+    ids = () if wanted.spec.run_as_platform_user else ("runAsUser", "runAsGroup", "fsGroup")
+    return {"runAsNonRoot": True, **dict.fromkeys(ids, USER_ID), "seccompProfile": {"type": "RuntimeDefault"}}
+
+
 RESTRICTED: Final[Json] = {
     "allowPrivilegeEscalation": False,
     "readOnlyRootFilesystem": True,

@@ -55,6 +55,7 @@ class Lease:
         self._seen = ""  # the version that was last seen
         self._seen_s = 0.0  # when it was first seen
         self.holder = ""
+        self.is_forbidden = False  # The last request was denied, so this replica cannot take over.
 
     @property
     def is_held(self) -> bool:
@@ -73,10 +74,10 @@ class Lease:
     def _try(self) -> bool:
         sent_s = _now_s()
         try:
-            taken = self._take(sent_s)
+            taken, self.is_forbidden = self._take(sent_s), False
         except ApiError as error:
             log.warning("lease_not_answered", reason=str(error))
-            taken = False
+            taken, self.is_forbidden = False, error.status == HTTPStatus.FORBIDDEN
         if taken:
             self._held_until_s = sent_s + limits.LEASE_RENEW_WITHIN_S
             self.holder = self._candidate.identity

@@ -20,6 +20,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi, new
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key, Metrics
 from sybline_operator.names import GROUP, KIND, VERSION
+from sybline_operator.process.crd_release import are_crds_newer
 from sybline_operator.process.handlers import watch
 from sybline_operator.process.lease import Candidate, Lease, acquire, keep
 from sybline_operator.process.probes import serve
@@ -90,12 +91,33 @@ class _Process:
             follow=self._silence.follow,
         )
         self._queue: ReconcileQueue | None = None  # Set while this replica is active.
+        self._knows_crds = False
 
     async def run(self) -> None:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):  # kopf replaces these handlers when it starts.
             loop.add_signal_handler(number, stop.set)
+        while await asyncio.to_thread(are_crds_newer, self.api) is not False:  # It must not even take the Lease.
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(stop.wait(), limits.DEFINITION_RETRY_S)
+                return
+        self._knows_crds = True
+        guard = asyncio.create_task(self._stop_at_newer_crds(), name="release of the CRDs")
+        try:
+            await self._lead(stop)
+        finally:
+            guard.cancel()
+
+    async def _stop_at_newer_crds(self) -> None:
+        """Stop as for a rollout, which releases the Lease. The restarted process then waits."""
+        while True:
+            await asyncio.sleep(limits.CRD_CHECK_S)
+            if await asyncio.to_thread(are_crds_newer, self.api):
+                signal.raise_signal(signal.SIGTERM)
+                return
+
+    async def _lead(self, stop: asyncio.Event) -> None:
         if self._lease is None:
             await self._act(stop)
         elif await acquire(self._lease, stop):
@@ -149,7 +171,11 @@ class _Process:
 
     def readiness(self) -> dict[str, Any]:
         """Return whether the process is ready, and whether it is the active replica."""
+        if not self._knows_crds:
+            return {"ready": False, "acts": False, "waits_for": "CRDs that are not newer than this operator"}
         if self._lease is not None and not self._lease.is_held:
+            if self._lease.is_forbidden:
+                return {"ready": False, "acts": False, "waits_for": "the permission for its Lease"}
             return {"ready": True, "acts": False, "holder": self._lease.holder}
         if self._queue is None:
             return {"ready": False, "acts": True, "waits_for": "the resource definition"}

@@ -416,6 +416,18 @@ class ClusterSpec(Part):
         "Allows an even number of members, which tolerates no more failures than the odd number below it.", False
     )
     image: str = field("Broker image. Defaults to the operator's brokerImage.", "", stored_default="")
+    max_state_version: int | None = field(
+        "Holds the state version and the disk format, so that the image can be rolled back. Set it to "
+        "status.stateVersion before an upgrade, and remove it to finish. It restarts no member.",
+        None,
+        minimum=5,
+        maximum=1_000,
+    )
+    run_as_platform_user: bool | None = field(
+        "Leaves the user and the groups of all pods to the platform, as OpenShift requires. The platform must assign "
+        "an fsGroup. By default, they are 10001.",
+        None,
+    )
     image_pull_policy: Literal["Always", "IfNotPresent", "Never"] = field(
         "Pull policy of the broker image.", "IfNotPresent"
     )

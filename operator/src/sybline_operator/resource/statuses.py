@@ -340,6 +340,9 @@ class QueueStatus(DeclaredStatus):
     ready: Int64 | None = field("Messages that can be delivered now.", None)
     unacked: Int64 | None = field("Messages that are delivered and not acked yet.", None)
     dead_letters: Int64 | None = field("Messages in the dead-letter queue.", None)
+    retained: Int64 | None = field("Messages that a stream retains.", None)
+    reader_lag: Int64 | None = field("Retained messages that a stream's slowest named reader has not acked.", None)
+    pending_deletion: Int64 | None = field("Messages that a lowered retention deletes after its grace period.", None)
     warnings: list[str] | None = field("Options that have no effect, or name something that does not exist.", None)
     counts_changed_at: Time | None = field("When the counts were last written.", None)
 

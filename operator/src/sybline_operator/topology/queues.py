@@ -17,7 +17,8 @@ from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.observed import Outcome, Topology, Vhost
 from sybline_operator.topology.resources import NotReady, Reason, Resource
 
-COUNTS = ("backlog", "ready", "unacked", "deadLetters")  # The fields of the status that follow the traffic.
+# The fields of the status that follow the traffic.
+COUNTS = ("backlog", "ready", "unacked", "deadLetters", "retained", "readerLag", "pendingDeletion")
 # A change that can lose messages, such as a lower limit, follows those that a limit of the broker may reject.
 _ORDER = {"Queues.SetQueueAccess": -2, "Queues.BindQueue": -1, "Queues.UnbindQueue": 1}
 
@@ -209,4 +210,7 @@ def _count(vhost: Vhost, queue: pb.Queue) -> Json:
         "ready": queue.counts.ready,
         "unacked": queue.counts.leased,
         "deadLetters": dead_letters if queue.dead_letter_queue else None,
+        "retained": queue.counts.retained if queue.HasField("stream") else None,
+        "readerLag": queue.stream.slowest_reader.lag if queue.stream.HasField("slowest_reader") else None,
+        "pendingDeletion": queue.stream.pending_deletion.messages or None,
     }

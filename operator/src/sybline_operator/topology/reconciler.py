@@ -14,6 +14,7 @@ from typing import Final
 import structlog
 
 from sybline.definitions.claims import ClaimNoun
+from sybline.definitions.model import SIDES
 from sybline.v1 import accounts_pb2
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError
@@ -44,7 +45,7 @@ from sybline_operator.topology.restored_users import hold_back
 from sybline_operator.topology.status import Reporter
 from sybline_operator.topology.user_privileges import undo_promotion
 from sybline_operator.topology.user_secret import Listeners
-from sybline_operator.topology.users import apply_user, check_user_scope, confine_user
+from sybline_operator.topology.users import apply_user, check_user_scope, confine_user, create_without_secret
 
 log = structlog.get_logger(__name__)
 _CHECKS: Final = {QUEUE_KIND: check_queue_scope, USER_KIND: check_user_scope}  # The other kinds are claims.
@@ -57,6 +58,7 @@ class _Round:
 
     checked: set[object] = field(default_factory=set)  # The resources that are done, each with the cluster's spec.
     failed: set[object] = field(default_factory=set)  # Those of them that the next reconcile tries again.
+    slow: dict[str, float] = field(default_factory=dict)  # When the last call of a resource timed out. They go last.
     next_s: float | None = None  # When the next round begins. It is None until this one is complete.
     missing_since_s: dict[Owned, float] = field(default_factory=dict)
     deferred_since_s: dict[str, float] = field(default_factory=dict)  # See `_Reconcile._apply_batches`.
@@ -100,6 +102,7 @@ class _Reconcile:
         self._cluster: Json | None = None
         self._listed: set[tuple[str, str]] = set()  # The kinds and namespaces whose lists succeeded.
         self._failed_users: set[str] = set()  # The SyblineUsers that could not be applied, as owners.
+        self._pending: dict[str, Resource] = {}  # By owner, those that new users of their namespace wait for.
         self._batched: set[str] = set()  # The virtual hosts whose batch is done, so that their orphans may go.
 
     def run(self) -> float | None:
@@ -196,14 +199,20 @@ class _Reconcile:
                 resource.kind == USER_KIND
                 and isinstance(problem, NotReady)
                 and not isinstance(problem, ClusterUnavailable)
+                and problem.reason is not Reason.WAITING
             ):
                 self._failed_users.add(resource.owner)
                 self._hold_back(resource.target)
             if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
                 is_stale = True
                 continue
-            if isinstance(problem, ClusterUnavailable):  # Every further call would wait for its timeout, too.
-                return limits.TOPOLOGY_RETRY_S
+            was_slow = progress.slow.pop(resource.owner, None) is not None
+            if isinstance(problem, ClusterUnavailable):
+                progress.slow[resource.owner] = self._index.clock()
+                if not was_slow:  # The whole cluster may be away, and every further call would wait too.
+                    return limits.TOPOLOGY_RETRY_S
+            else:
+                self._pending.pop(resource.owner, None)
             progress.checked.add(mark)
             if problem is not None:
                 progress.failed.add(mark)
@@ -211,6 +220,8 @@ class _Reconcile:
         progress.failed.clear()
         if progress.next_s is None:
             progress.next_s = self._index.clock() + limits.TOPOLOGY_ROUND_S
+        if progress.slow and not is_stale:
+            return limits.TOPOLOGY_RETRY_S
         return limits.REQUEUE_S if is_stale else max(0.0, progress.next_s - self._index.clock())
 
     def _mark(self, resource: Resource) -> object:
@@ -218,16 +229,46 @@ class _Reconcile:
         return resource.version, about["uid"], about["generation"]
 
     def _take_turns(self, resources: list[Resource]) -> Iterator[Resource]:
-        """Yield the due resources: new objects, then the edits after their batch, and then those without a change."""
+        """Yield the due resources: new objects, edits, new users, those without a change, and the slow ones."""
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
         due = sorted((each for each in live if self._mark(each) not in self._round.checked), key=_rank)
         edits = {
             each.owner: each for each in due if joins_batch(self._topology, each) and self._check_scope(each) is None
         }
-        others = [each for each in due if each.owner not in edits]
-        yield from (each for each in others if not each.was_applied)
-        yield from self._apply_batches([*edits.values()], resources)
+        slow = {each.owner: self._round.slow[each.owner] for each in due if each.owner in self._round.slow}
+        self._round.slow = dict(slow)
+        self._pending = {each.owner: each for each in due if each.kind != USER_KIND and not each.was_applied}
+        listed = {name for each in self._pending.values() for side in SIDES for name in each.spec.get(side) or ()}
+        others = [each for each in due if each.owner not in edits and each.owner not in slow]
+        for each in (each for each in others if not each.was_applied):
+            if not _is_new_user(each):
+                yield each
+            elif each.target in listed and self._index.clock() < self._ends_s:
+                self._create_without_secret(each)
+        yield from (each for each in self._apply_batches([*edits.values()], resources) if each.owner not in slow)
+        yield from filter(_is_new_user, others)
         yield from (each for each in others if each.was_applied)
+        for each in sorted((each for each in due if each.owner in slow), key=lambda each: slow[each.owner]):
+            if each.owner not in edits or self._topology.resolve(each.vhost) in self._batched:
+                yield each
+
+    def _create_without_secret(self, resource: Resource) -> None:
+        if resource.target in self._topology.users or self._check_scope(resource) is not None:
+            return
+        self._may_act()
+        try:
+            create_without_secret(self._api, self._topology, resource)
+        except ClusterUnavailable:
+            self._round.slow[resource.owner] = self._index.clock()
+            raise
+        except NotReady:
+            return  # Its own turn reports that.
+
+    def _check_pending(self, resource: Resource) -> None:
+        """Raise NotReady for a new user whose programs would publish before their queues and bindings exist."""
+        if _is_new_user(resource):
+            for each in (each for each in self._pending.values() if each.namespace == resource.namespace):
+                raise NotReady(Reason.WAITING, f"its Secret is written once {each.owner} is applied or rejected")
 
     def _apply_batches(self, edits: list[Resource], resources: list[Resource]) -> Iterator[Resource]:
         """Apply the edits of each virtual host together with its deletions, and yield them.
@@ -284,6 +325,7 @@ class _Reconcile:
             if resource.kind == QUEUE_KIND:
                 apply_queue(topology, resource, outcome)
             elif resource.kind == USER_KIND:
+                self._check_pending(resource)
                 apply_user(self._api, topology, resource, outcome, self._listeners)
             else:
                 apply_claimed(topology, resource, outcome)
@@ -387,6 +429,10 @@ class _Reconcile:
         if event is not None and event != self._round.reported.get(owned):
             self._round.reported[owned] = event
             self._reporter.record_event(topology.cluster, event.type, event.reason, event.message)
+
+
+def _is_new_user(resource: Resource) -> bool:
+    return resource.kind == USER_KIND and "appliedGeneration" not in resource.status
 
 
 def _rank(resource: Resource) -> tuple[bool, int, str]:

@@ -41,6 +41,7 @@ class Reason(StrEnum):
     SECRET_CONFLICT = "SecretConflict"  # noqa: S105 - a reason
     SECRET_NOT_WRITTEN = "SecretNotWritten"  # noqa: S105 - a reason
     PASSWORD_MISSING = "PasswordMissing"  # noqa: S105 - a reason
+    WAITING = "Waiting"
     DISABLED = "Disabled"
 
 

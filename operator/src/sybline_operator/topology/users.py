@@ -172,6 +172,22 @@ def apply_user(
         raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
 
 
+def create_without_secret(api: KubernetesApi, topology: Topology, resource: Resource) -> None:
+    """Create a new user, so that access lists can name it before it has a Secret. The errors are `apply_user`'s."""
+    spec = UserSpec.model_validate(resource.spec)
+    _check_spec(topology, resource, spec)
+    vhost = topology.find_vhost(resource.vhost).name
+    secret = UserSecret(api, resource, spec, vhost)
+    _send(
+        topology,
+        resource,
+        vhost,
+        None,
+        "" if spec.service_account_name else _choose_password(api, resource, spec, secret),
+        "",
+    )
+
+
 def _send(
     topology: Topology, resource: Resource, vhost: str, restored: pb.User | None, password: str, version: str
 ) -> None:

@@ -1,0 +1,56 @@
+"""The order in which resources are applied: a new user's Secret comes late, and a slow resource last."""
+
+from typing import Any
+
+import pytest
+
+from sybline_operator.topology.brokers import Broker, unreachable
+from tests.operator.topology_world import World
+
+
+def time_out(monkeypatch: pytest.MonkeyPatch, *methods: str) -> set[str]:
+    """Let some methods fail until they are removed from the result."""
+    slow, call = {*methods}, Broker.call
+
+    def fail(broker: Broker, method: str, *more: Any, **named: Any) -> Any:
+        if method in slow:
+            raise unreachable(broker.names, "no response")
+        return call(broker, method, *more, **named)
+
+    monkeypatch.setattr(Broker, "call", fail)
+    return slow
+
+
+async def test_a_secret_waits_for_pending_bindings_but_not_for_rejected_ones(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slow = time_out(monkeypatch, "Exchanges.Bind")
+    user, queue = world.user("app"), world.queue("orders", producers=["shop.app"])
+    world.exchange("events")
+    world.binding("all")
+    await world.settle()
+    assert (world.reason(queue), world.reason(user)) == ("Applied", "Waiting")
+    assert world.secret_path("app") not in world.kube.objects
+    slow.clear()
+    typo = world.binding("typo", source="shop.evnets")
+    await world.settle()
+    assert (world.reason(typo), world.reason(user), bool(world.secret("app"))) == ("Rejected", "Applied", True)
+
+
+async def test_a_user_and_the_access_list_that_names_it_are_applied_together(world: World) -> None:
+    paths = world.user("app"), world.queue("orders", producers=["shop.app"])
+    await world.settle()
+    assert ({*map(world.reason, paths)}, world.events()) == ({"Applied"}, [])
+
+
+async def test_a_slow_resource_blocks_neither_the_others_nor_later_rounds(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    time_out(monkeypatch, "Exchanges.CreateExchange")
+    exchange, stream = world.exchange("events"), world.queue("ledger", type="stream")
+    await world.settle()
+    assert (world.reason(exchange), world.reason(stream)) == ("ClusterUnreachable", "Applied")
+    world.publish("shop.ledger")
+    del world.status(stream)["countsChangedAt"]
+    await world.settle()
+    assert world.status(stream)["retained"] == 1
