@@ -154,6 +154,10 @@ test-permissions: sync  ## random permissions on all interfaces, and beside rele
 test-logins: sync  ## token logins with Keycloak, oidc-provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
 	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/keycloak.py tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
 
+.PHONY: test-rollback
+test-rollback: sync  ## an upgrade with a held state version, and back to the last release after load, compaction and a repair
+	$(BIN)/pytest -rP --show-capture stdout tests/integration/held_upgrade.py
+
 # Ansible is large, and only the suite `management` needs it.
 test-amqp: sync .venv-tools/.synced  ## suites of AMQP clients, and a comparison with RabbitMQ (needs Go, Maven, npm and micromamba); ONLY="go kombu", BROKER=rabbitmq, K=expression, FAILED=1, RELEASE=commit; for ONLY=sequences, queues, permissions or streams: SEED=n, N=sequences
 	.venv-tools/bin/uv venv -q --allow-existing --python $(BIN)/python build/amqp-suites/venv

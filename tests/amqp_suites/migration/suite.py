@@ -178,7 +178,7 @@ class _Migration:
 
     def _move_back(self) -> None:
         self._type(
-            "sybline vhosts create later; sybline users assign mover ADMIN --vhost later;"
+            "sybline vhosts create later; sybline users assign mover CONSUMER --vhost later;"
             """sybline queues create urgent --vhost later --type quorum --arguments '{"x-max-priority": 5}';"""
             """sybline queues create urgent --arguments '{"x-queue-type": "quorum", "x-max-priority": 5}';"""
             "sybline publish urgent first --vhost later"

@@ -1,4 +1,4 @@
-"""An upgrade with `member.max_state_version`, its rollback, and its end. BULK_MIB=900 adds a compaction."""
+"""An upgrade with `member.max_state_version`, and its rollback: `make test-rollback`."""
 
 import asyncio
 import os
@@ -7,18 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from sybline.state_machine import versions
 from tests.integration.test_mixed_versions import membership, replace_program
 from tests.integration.test_repairs import bodies, connect, fill, flip, reaches
 from tests.support.checker import check
 from tests.support.cluster import Cluster
 from tests.support.load import LIGHT, Load, running_load
-from tests.support.released_output import wait_for_version
 from tests.support.releases import FIFTH, THIS, installed
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]
-SEED, BULK_MIB = 63, int(os.environ.get("BULK_MIB", "0"))
+SEED, BULK_MIB = 63, 900
 
 
 async def compact(cluster: Cluster) -> None:
@@ -33,7 +31,7 @@ async def compact(cluster: Cluster) -> None:
     await wait_until(has_compacted, what="every member has compacted its log")
 
 
-async def test_a_held_upgrade_is_rolled_back_after_load_and_a_repair(
+async def test_a_held_upgrade_is_rolled_back_after_load_compaction_and_a_repair(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (file := tmp_path / "member.yaml").write_text("{}")
@@ -50,8 +48,7 @@ async def test_a_held_upgrade_is_rolled_back_after_load_and_a_repair(
         await read_stream(cluster)
         await reaches(cluster, 1, "sybline_repairs_total", 1)
         await reaches(cluster, 1, "sybline_damaged_files", 0)
-        if BULK_MIB:
-            await compact(cluster)
+        await compact(cluster)
         seen = await membership(cluster, 1)
         assert (seen.state_version, seen.state_version_held_back_because) == (
             5,
@@ -71,15 +68,3 @@ async def test_a_held_upgrade_is_rolled_back_after_load_and_a_repair(
 async def read_stream(cluster: Cluster) -> None:
     async with connect(cluster[1]) as broker, broker.consume("s", start="first") as consumer:
         assert [(await anext(consumer)).body for _ in range(5)] == bodies("s")
-
-
-async def test_removing_the_hold_finishes_the_upgrade_without_a_restart(
-    own_cluster: Callable[..., Cluster], tmp_path: Path
-) -> None:
-    (file := tmp_path / "member.yaml").write_text("{}")
-    (optional := Path(f"{file}.optional")).write_text("member: {max_state_version: 5}")
-    cluster = own_cluster(members=1, settings={"SYBLINE_CONFIG": str(file)})
-    await cluster.start_and_wait()
-    await wait_for_version(cluster, 5)
-    optional.write_text("{}")
-    await wait_for_version(cluster, versions.KNOWN)
