@@ -1,4 +1,4 @@
-"""One queue comes back from a backup although its TTL has passed, as docs/operations/backup.md describes."""
+"""A purged queue comes back from a backup with suspended expiry, as docs/operations/backup.md describes."""
 
 import json
 from collections.abc import Callable
@@ -10,29 +10,27 @@ from tests.integration.test_repairs import run
 from tests.support.backups import Store, succeeded
 from tests.support.cluster import Cluster
 from tests.support.moves import Side, move, numbered
-from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
 
-async def test_expired_messages_are_announced_kept_and_moved_back(
+async def test_expiring_messages_are_announced_kept_and_moved_back(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (tmp_path / "store").mkdir()
     store, production = Store(str(tmp_path / "store")), own_cluster(members=1, amqp=True, management=True)
     await production.start_and_wait()
     target = Side(production.amqp_url(1), production[1].management_port)
-    target.fill("invoices", numbered(5), message_ttl=12_000)
+    target.fill("invoices", numbered(5), expires=3_600_000)
     succeeded(await (await store.start_backup(production)).end())
-    if not target.depth("invoices"):
-        pytest.skip("the backup took longer than the TTL")
-    await wait_for(lambda: not target.depth("invoices"), what="the messages expire", poll_s=0.5)
+    with target.channel() as channel:
+        channel.queue_purge("invoices")
 
     (tmp_path / "rescue").mkdir()
     with Cluster(tmp_path / "rescue", members=1, amqp=True, management=True) as rescue:
         restored = await store.restore(rescue[1], "--suspend-expiry")
         assert succeeded(restored)["expiring_messages"] == 5
-        assert "queue invoices: 5 messages due for deletion by TTL" in restored.err
+        assert "queue invoices: 5 messages due for deletion by queue expiry" in restored.err
         await rescue.start_and_wait()
         shown = json.loads((await run(rescue[1], "expiry", "show", "--output", "json")).stdout)
         assert (shown["suspended"], int(shown["messages"])) == (True, 5)

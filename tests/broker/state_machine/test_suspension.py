@@ -19,6 +19,7 @@ def test_nothing_expires_until_an_administrator_resumes() -> None:
         each[1:] for number in log.machine.queue_names() for each in log.machine.count_expiring(number, log.now_ms)
     ]
     assert found == [("s", "retention", 3), ("timed", "TTL", 3), ("unused", "queue expiry", 3)]
+    assert log.fetch(log.root, "timed"), "consumers get the expired messages"
     assert log.machine.has_streams_to_hold(is_held=True), "its retention no longer bounds the stream"
     assert reason_of(log.apply(c.ResumeExpiry(log.user("ann", "CONSUMER")))) is Reason.FORBIDDEN
     log.apply(c.ResumeExpiry(log.root))
