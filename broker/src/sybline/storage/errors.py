@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 DAMAGE_ERRORS = frozenset({errno.EIO, errno.ENOENT, errno.EBADMSG})  # Unlike, for example, too many open files.
-REPAIR_ADVICE = "Start the member, which then fetches good copies from its peers (docs/operations/damaged-data.md)."
+REPAIR_ADVICE = "Start the member: it repairs this if a good copy exists (docs/operations/damaged-data.md)."
 REJOIN_ADVICE = (
     "Restore the disk, or remove this member from the cluster and add it again as a new one with an empty "
     "directory; never empty the directory of a member that stays, it would forget its votes."

@@ -138,7 +138,7 @@ def test_all_members_repair_each_other_and_fetch_only_the_damaged_records(kind):
         harm(member, *scene.place(member, kind, nth))
     scene.scrub()
     scene.require_everything()
-    assert SIZE < max(each.node.repairs.copies.received_bytes for each in scene.members) < 10 * SIZE
+    assert max(each.node.repairs.copies.received_bytes for each in scene.members) < 10 * SIZE
 
 
 @pytest.mark.parametrize("has_sidecar", [True, False])
@@ -432,4 +432,30 @@ def test_a_member_starts_with_an_unreadable_sector(kind, monkeypatch):
     member.start(OnDamage.RECOVER)
     assert member.node.recovery.is_recovering
     scene.until(lambda: not member.node.recovery.is_recovering)
+    scene.require_everything()
+
+
+def test_a_single_member_repairs_an_entry_that_it_still_has_in_memory():
+    scene = Scene(size=1)
+    harm(scene.leader, *scene.place(scene.leader, "log", 1))
+    scene.scrub()
+    scene.require_everything()
+
+
+def test_members_without_any_usable_checkpoint_go_on_once_a_file_is_put_back():
+    scene = Scene()
+    for member in scene.members:
+        path, _ = scene.place(member, "pages")
+        data = member.disk.peek(path)
+        member.stop()
+        harm(member, path, 0, "delete")
+    for member in scene.members:
+        member.start(OnDamage.RECOVER)
+    scene.tick(200)
+    assert not any(each.node.ready for each in scene.members)
+    [remains] = member.journal.salvage.generations.values()
+    member.stop()
+    member.disk.create(remains.path / path.name).close()
+    member.disk.poke(remains.path / path.name, data)
+    member.start(OnDamage.RECOVER)
     scene.require_everything()

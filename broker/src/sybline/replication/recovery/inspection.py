@@ -196,7 +196,11 @@ class Finding(Struct, frozen=True):
     def of(cls, error: CorruptData) -> "Finding":
         # Replacing the member would throw away its intact records, which others may need.
         is_in_generation = any(part.startswith(GENERATION_PREFIX) for part in error.path.parts[-2:])
-        can_heal = is_in_generation and error.advice == REJOIN_ADVICE and not isinstance(error, ForeignData)
+        can_heal = (
+            (is_in_generation or error.path.name in ("CURRENT", "MEMBERS"))
+            and error.advice == REJOIN_ADVICE
+            and not isinstance(error, ForeignData)
+        )
         return cls(str(error.path), error.offset, error.reason, REPAIR_ADVICE if can_heal else error.advice)
 
 

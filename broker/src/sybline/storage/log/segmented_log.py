@@ -212,6 +212,10 @@ class SegmentedLog(ABC):
         """
         return self._terms.start_of_run(index)
 
+    def recent(self, index: int) -> Entry | None:
+        """Return an entry if it is still in memory, which it may be even after it has left the log."""
+        return self._recent.get(index)
+
     def entry(self, index: int) -> Entry:
         """Return an entry from memory, or from disk after verifying it.
 

@@ -129,7 +129,18 @@ class Startup:
             damage = CorruptData(min(remains.readable.unreadable), 0, f"a block cannot be read: {error.strerror}")
             self._rebuild(damage, current, remains)
             return verify_contents(self._place, self._load_state)
-        return self._check_last_write(contents)
+        return self._take_back_checkpoint(self._check_last_write(contents))
+
+    def _take_back_checkpoint(self, contents: Contents) -> Contents:
+        """Use a checkpoint that was set aside and is intact now, because its files were put back. The floor stays."""
+        remains = max(self._salvage.generations.values(), key=lambda each: each.checkpoint.index, default=None)
+        recovered, number = contents.recovered, contents.current.generation
+        if remains is None or recovered.checkpoint.index or remains.checkpoint.index <= recovered.terms.last:
+            return contents
+        self._place.remove_leftovers(number)
+        self._place.save_current(Current(number + 1, self._build(number + 1, remains)))
+        log.info("checkpoint_taken_back", index=remains.checkpoint.index, path=str(remains.path))
+        return verify_contents(self._place, self._load_state)
 
     def _finish_switch(self) -> None:
         """Do the last step of an earlier start that has crashed before it."""

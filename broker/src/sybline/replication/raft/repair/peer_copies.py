@@ -41,7 +41,8 @@ class PeerCopies:
         """Return the first of these entries, at least one. An entry is None if no peer has all its needed bodies."""
         found: dict[int, Entry | None] = dict.fromkeys(list(needed)[:ENTRIES_PER_REQUEST])
         for index in found:
-            found[index] = next((each for each in self._salvaged(index) if self._fits(each, needed)), None)
+            own = (self._core.journal.recent(index), *self._salvaged(index))
+            found[index] = next((each for each in own if each and self._fits(each, needed)), None)
         for peer in self._peers():
             wanted = tuple(index for index, entry in found.items() if entry is None)
             if wanted and (reply := (yield from self._ask(peer, indexes=wanted))) is not None:
