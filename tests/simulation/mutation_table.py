@@ -378,10 +378,10 @@ MUTATIONS: tuple[Mutation, ...] = (
             Edit(
                 Follower,
                 "on_chunk",
-                "if message.index <= core.commit_index:",
-                "if message.index <= core.journal.checkpoint_index:",
+                "if message.index <= core.commit_index",
+                "if message.index <= core.journal.checkpoint_index",
             ),
-            Edit(Follower, "_take_over", "if installation.index <= core.commit_index:", "if False:"),
+            Edit(Follower, "_take_over", "if installation.index <= core.commit_index", "if False"),
         ),
         ("image behind the state",),
     ),
