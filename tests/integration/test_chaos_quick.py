@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.chaos.guarantees.run import QUICK_FAULTS, run_guarantees
 from tests.chaos.rounds import QUICK
 from tests.chaos.run import run_chaos
 
@@ -14,3 +15,9 @@ SEED = 3
 async def test_a_short_chaos_run_is_clean(tmp_path: Path) -> None:
     outcome = await run_chaos(tmp_path, QUICK, SEED)
     assert outcome.is_clean, outcome.summary()
+
+
+async def test_the_guarantees_hold_through_outages_and_damaged_files(tmp_path: Path) -> None:
+    done = await run_guarantees(tmp_path, SEED, damages=8, faults=QUICK_FAULTS)
+    assert done["running"]
+    assert done["stopped"]

@@ -189,6 +189,14 @@ def test_a_voter_that_lags_is_named_although_its_pod_is_ready() -> None:
     assert trouble.text == "orders-2 lags"
 
 
+def test_a_voter_that_reports_a_problem_is_named_with_it() -> None:
+    seen = well()
+    stalled = replace(seen.members[2], healthy=False, unhealthy_because="the disk hangs or is very slow")
+    seen = replace(seen, membership=replace(seen.membership, members=(*seen.members[:2], stalled)))
+    [trouble] = troubles(seen, 3)
+    assert trouble.text == "orders-2 is unhealthy: the disk hangs or is very slow"
+
+
 def test_the_worst_is_the_reason_and_all_are_reported() -> None:
     seen = with_pod(well(5), 1, ready=False, running=False)
     seen = with_pod(seen, 4, ready=False, is_lost=True, trouble="node3 does not respond")
