@@ -5,7 +5,6 @@ the work in a tick, the model makes that of the state machine. `queue_model.py` 
 """
 
 from dataclasses import replace
-from itertools import takewhile
 
 from sybline import limits
 from sybline.state_machine import commands as c
@@ -14,7 +13,7 @@ from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS
 from sybline.state_machine.replies import Reason
 from tests.support.delivery_model.messages import Messages, moved_copy
 from tests.support.delivery_model.permissions import Role
-from tests.support.delivery_model.queue import LEASED, READY, SCHEDULED, Message, Queue
+from tests.support.delivery_model.queue import LEASED, PARKED, READY, Message, Queue
 from tests.support.delivery_model.routing import Binding
 from tests.support.delivery_model.subscriptions import Subscriptions
 
@@ -274,13 +273,12 @@ class Model(Messages):
     def _purge(self, queue: Queue, command: c.Purge) -> int:
         purged = [message for message in queue.messages if command.include_leased or message.state != LEASED]
         ids = [each.position + number for each in command.positions for number in range(each.count)]
-        lines = [queue.line(first.lane) for first in queue.firsts()]
-        first_parked = [each for line in lines for each in takewhile(lambda message: message.id in ids, line)]
         if ids:
-            purged = [message for message in queue.in_state(READY, SCHEDULED) if message.id in ids] + first_parked
+            purged = [message for message in purged if message.id in ids]
+        had_parked = ids and any(message.state == PARKED for message in purged)
         for message in purged:
             self.remove(queue, message, "purged")
-        if first_parked:
+        if had_parked:
             self.unpark(queue)
         if purged and not command.positions:
             self.watch(queue)
