@@ -36,6 +36,7 @@ spec:
         - namespaceSelector:
             matchLabels:
               kubernetes.io/metadata.name: keda
+
 ---
 # Source: sybline-operator/templates/deployment.yaml
 apiVersion: policy/v1
@@ -54,6 +55,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: sybline-operator
       app.kubernetes.io/instance: sybline-operator
+
 ---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: v1
@@ -4089,6 +4091,7 @@ spec:
             : self.metadata.name)'
           message: it cannot be renamed; create another resource
         required: [spec]
+
 ---
 # Source: sybline-operator/templates/access.yaml
 # Users who may view or edit a namespace may also view or edit its Sybline resources.
@@ -4134,6 +4137,7 @@ rules:
   - apiGroups: [sybline.io]
     resources: [syblinevhosts, syblineexchanges, syblinebindings, syblinepolicies]
     verbs: [create, update, patch, delete, deletecollection]
+
 ---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -4270,6 +4274,7 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sybline-operator-lease}
 subjects:
   - {kind: ServiceAccount, name: sybline-operator, namespace: "sybline-system"}
+
 ---
 # Source: sybline-operator/templates/network.yaml
 apiVersion: v1
@@ -4458,12 +4463,15 @@ spec:
         resources: [customresourcedefinitions, deployments, serviceaccounts, services, configmaps, networkpolicies,
           poddisruptionbudgets, roles, rolebindings, clusterroles, clusterrolebindings, podmonitors, prometheusrules]
   variables:
-    # The versions of the new and the stored object. A new object is compared with this chart.
+    # The versions of the new and the stored object. A new object is compared with this chart. Of a Deployment, the pod
+    # template counts, because `kubectl rollout undo` changes nothing else.
     - name: versions
       expression: >-
         [object, oldObject].map(each, each == null ? '0.5.0'
         : request.kind.kind == 'CustomResourceDefinition'
         ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue('0.0'))
+        : request.kind.kind == 'Deployment'
+        ? string(each.spec.template.metadata.?labels[?'app.kubernetes.io/version'].orValue(''))
         : string(each.metadata.?labels[?'app.kubernetes.io/version'].orValue('')))
     # Patch releases have the same fields, so only the major and the minor version count.
     - name: releases

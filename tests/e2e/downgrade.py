@@ -64,6 +64,9 @@ def try_downgrades(kube: Kube) -> None:
         deadline_s=COMMAND_S,
     )
     apply = ["kubectl", "apply", "--server-side", "--force-conflicts", "-f", manifest]
+    _expect_denied(
+        kube, ["kubectl", "rollout", "undo", f"deployment/{RELEASE}", "--to-revision=1", "-n", OPERATOR_NAMESPACE]
+    )
     # Helm's second attempt starts from the failed revision, and so sends other patches.
     _expect_denied(
         kube, _helm("rollback", "1"), _helm("rollback", "1"), _helm("upgrade", chart, "--reset-values", NOWHERE), apply

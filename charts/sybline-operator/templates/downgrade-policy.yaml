@@ -20,12 +20,15 @@ spec:
         resources: [customresourcedefinitions, deployments, serviceaccounts, services, configmaps, networkpolicies,
           poddisruptionbudgets, roles, rolebindings, clusterroles, clusterrolebindings, podmonitors, prometheusrules]
   variables:
-    # The versions of the new and the stored object. A new object is compared with this chart.
+    # The versions of the new and the stored object. A new object is compared with this chart. Of a Deployment, the pod
+    # template counts, because `kubectl rollout undo` changes nothing else.
     - name: versions
       expression: >-
         [object, oldObject].map(each, each == null ? '{{ .Chart.AppVersion }}'
         : request.kind.kind == 'CustomResourceDefinition'
         ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue('0.0'))
+        : request.kind.kind == 'Deployment'
+        ? string(each.spec.template.metadata.?labels[?'app.kubernetes.io/version'].orValue(''))
         : string(each.metadata.?labels[?'app.kubernetes.io/version'].orValue('')))
     # Patch releases have the same fields, so only the major and the minor version count.
     - name: releases

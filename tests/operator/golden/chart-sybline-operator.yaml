@@ -665,7 +665,8 @@ spec:
     reason: Forbidden
   variables:
   - expression: '[object, oldObject].map(each, each == null ? ''0.5.0'' : request.kind.kind == ''CustomResourceDefinition''
-      ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue(''0.0'')) : string(each.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')))'
+      ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue(''0.0'')) : request.kind.kind == ''Deployment''
+      ? string(each.spec.template.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')) : string(each.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')))'
     name: versions
   - expression: variables.versions.map(each, each.find('[0-9]{1,6}[.][0-9]{1,6}')).filter(each, each != '') .map(each, int(each.split('.')[0])
       * 1000000 + int(each.split('.')[1]))
