@@ -28,6 +28,10 @@ log = structlog.get_logger(__name__)
 
 # Programs with another number may encode an equal state differently.
 RELEASE: Final = crc32(f"{version('sybline')} {versions.KNOWN} {msgspec.__version__}".encode())
+# A large slice takes milliseconds, so a busy cluster waits this many intervals after one.
+BUSY_INTERVALS: Final = 10
+BUSY_ENTRIES: Final = 20  # per interval
+LARGE_SLICE_BYTES: Final = 16 * limits.KIB
 _MANUAL: Final = "docs/operations/state-checks.md"
 
 
@@ -64,6 +68,7 @@ class StateCheck:
         self._cursor = Cursor(node.journal.last)
         self._is_reported = False  # the current series of mismatches
         self._has_failed = False
+        self._intervals = 0  # since this leader began its last round
         self.due_s = node.now_s() + limits.STATE_CHECK_S
         self.is_disputed = False  # its last digest differed from another, and no majority shared it
         self.is_fenced = self._evidence.is_marked
@@ -82,10 +87,21 @@ class StateCheck:
             node.wants_snapshot = node.is_state_diverged = False
             self._lift_fence()
         if node.is_ready_leader and node.others and not self.is_fenced:
+            self._intervals += 1
+            if self._should_rest():
+                return
+            self._intervals = 0
             self._end_round()
             request = DigestRequest(node.term, self._newest[1] + 1, node.journal.last, *self._cursor)
             self._broadcast(request)
             self._join(request)
+
+    def _should_rest(self) -> bool:
+        last = self._round
+        if last is None or not last.is_unanimous or self._intervals >= BUSY_INTERVALS:
+            return False
+        is_busy = self._node.journal.last - last.request.index >= BUSY_ENTRIES * self._intervals
+        return is_busy and sum(map(len, last.state_slice.parts)) >= LARGE_SLICE_BYTES
 
     def receive(self, peer: int, message: DigestRequest | DigestReport) -> None:
         """Handle a peer's message."""
