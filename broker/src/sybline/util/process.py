@@ -36,7 +36,7 @@ def open_files() -> int:
         OSError: the system does not report it.
     """
     try:
-        return sum(1 for _ in OPEN_FILES.iterdir())
+        return len(os.listdir(OPEN_FILES))  # noqa: PTH208 - a Path for each of thousands of connections is slow
     except OSError as error:
         if error.errno == errno.EMFILE:  # the limit is reached, so the directory cannot be opened
             return open_files_max()

@@ -18,6 +18,8 @@ from sybline.replication.calls.reads import Reads
 from sybline.replication.pressure import Pressure, Resource
 from sybline.replication.raft.messages import (
     AlarmReport,
+    Append,
+    AppendReply,
     BadFrame,
     ClockReport,
     DigestReport,
@@ -148,6 +150,8 @@ class PeerCalls:
     def _take(self, peer: int, message: Message) -> bool:
         """Act on a message and return whether a turn must follow."""
         match message:
+            case Append() | AppendReply():  # the most frequent by far
+                return self._node.receive(peer, message)
             case Propose():
                 self._node.on_caller_waiting(peer)
                 self._intake.forwarded(peer, message.payload)
