@@ -46,6 +46,7 @@ class Checker:
         self._votes: defaultdict[int, dict[int, int]] = defaultdict(dict)
         # By whose majority the newest commit was made.
         self._electorate: frozenset[int] = frozenset()
+        self.damaged_since_start: set[int] = set()
         self._knows: dict[int, int] = {}  # member -> up to where it knows what is committed
         self._asked_to_vote: set[int] = set()
         # After a restore, the cluster's history is undecided until a leader commits. What it lacks then is abandoned.
@@ -103,6 +104,7 @@ class Checker:
 
     def started(self, member: int, journal: Journal) -> None:
         """What a member finds at start is what was added once, and all that it promised."""
+        self.damaged_since_start.discard(member)
         self.holds_now(member, journal)
         for index in range(journal.first, journal.last + 1):
             entry = journal.entry(index)
@@ -134,6 +136,8 @@ class Checker:
     def recovered(self, member: int) -> None:
         """A damaged member votes freely again, so its disk must again have the committed entries that it had."""
         self.totals["logs recovered"] += 1
+        if member in self.damaged_since_start:  # The recovered files may be damaged again, which is for the repair.
+            return
         disk = self.disks[member]
         for index, term in disk.forget():
             if self.committed.get(index) == term == self._committed_in[index] and not disk.holds(index, term):

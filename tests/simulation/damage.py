@@ -156,6 +156,7 @@ class Damage:
             return False
         self._checker.totals.update(("damaged files", f"files {kind}"))
         self._checker.totals["files damaged while running"] += host.is_up
+        self._checker.damaged_since_start.add(host.member)
         return True
 
     def _damaged(self, data: bytes, kind: str, at: int) -> bytes | None:

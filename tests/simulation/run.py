@@ -15,11 +15,14 @@ from pathlib import Path
 from tests.simulation.audit import COUNTED
 from tests.simulation.configurations import CONFIGURATIONS
 from tests.simulation.simulation import simulate
+from tests.simulation.violation import PROVES_NOTHING
 
 PROGRESS_S = 20.0
 INTERRUPTED = 130  # The exit status that shells use for SIGINT.
 _DEATHS = ("expired", "overflow", "discarded", "delivery_limit")
+NOT_COUNTED = "runs not counted"
 REPORTED = (
+    NOT_COUNTED,
     "acknowledged",
     "unknown",
     "refused",
@@ -86,7 +89,7 @@ class Sums:
     last_seeds: dict[str, int] = field(default_factory=dict)  # by configuration
 
     def add(self, result: Result) -> None:
-        self.runs += 1
+        self.runs += NOT_COUNTED not in result.totals
         self.virtual_s += result.virtual_s
         self.totals.update(result.totals)
         self.totals["runs with delivery commands"] += bool(result.totals.get("messages with marks"))
@@ -114,6 +117,8 @@ def run_one(work: Work) -> Result:
     """Run one configuration with one seed."""
     name, seed, seconds = work
     outcome = simulate(name, seed, seconds)
+    if outcome.violation is not None and outcome.violation.kind == PROVES_NOTHING:
+        return Result(name, seed, None, {NOT_COUNTED: 1}, 0.0)
     violation = None if outcome.violation is None else str(outcome.violation)
     return Result(name, seed, violation, dict(outcome.totals), outcome.virtual_s)
 

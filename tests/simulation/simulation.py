@@ -33,7 +33,7 @@ from tests.simulation.impostor import Unheard
 from tests.simulation.memberships import Memberships
 from tests.simulation.network import Frame, Habits, Network
 from tests.simulation.tags import TagClients, Tags
-from tests.simulation.violation import Violation
+from tests.simulation.violation import PROVES_NOTHING, Violation
 
 FIRST_FAULT_S = 0.8
 SETTLE_S = 20.0  # after the last fault: by then everybody agrees
@@ -193,7 +193,7 @@ class Simulation:
     def _go_on_until_it_counts(self, end_s: float) -> None:
         while missing := [name for name in self._configuration.must_happen if not self.totals[name]]:
             if end_s >= EXTENDED_S_MAX:
-                raise Violation("proves nothing", f"no {' and no '.join(missing)}: {self._describe()}")
+                raise Violation(PROVES_NOTHING, f"no {' and no '.join(missing)}: {self._describe()}")
             end_s += 1.0
             self.plan_client(end_s)
             self._fault(end_s)

@@ -1,5 +1,7 @@
 """What a run ends with when an invariant is broken."""
 
+PROVES_NOTHING = "proves nothing"  # the kind for a run that has not reached what its configuration is about
+
 
 class Violation(BaseException):
     """An invariant is broken. A BaseException, so that no handler of the product takes it."""

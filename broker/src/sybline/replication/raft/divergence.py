@@ -37,7 +37,7 @@ def check_append(journal: Journal, leader: int, message: Append) -> None:
             raise Diverged(leader, entry.index)
         # A leader whose VM was restored together with its memory continues its term, and reuses indexes.
         is_known = entry.index >= journal.first and journal.term(entry.index) == entry.term
-        if is_known and journal.entry(entry.index) != entry:
+        if is_known and journal.stored(entry.index) not in (entry, None):  # None: damaged, and reported for repair
             raise Diverged(leader, entry.index)
 
 
