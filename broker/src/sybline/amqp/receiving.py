@@ -63,10 +63,16 @@ class ReceivingMethods:
         tag = method.consumer_tag or random_name("amq.ctag-")
         if tag in consumers.active:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {quote(tag)}")
-        with checking_arguments(self._client.describe("consumer of queue", queue)):
-            priority = arguments.consumer_priority(method.arguments)
-            timeout_ms = arguments.consumer_timeout_ms(method.arguments)
         is_reply_consumer = queue == limits.DIRECT_REPLY_TO
+        try:
+            with checking_arguments(self._client.describe("consumer of queue", queue)):
+                priority = arguments.consumer_priority(method.arguments)
+                timeout_ms = arguments.consumer_timeout_ms(method.arguments)
+        except AmqpError:
+            if not is_reply_consumer:  # As in RabbitMQ, an error about the queue comes first.
+                await self._client.catch_up()
+                self._check_access(queue)
+            raise
         if is_reply_consumer:
             queue = await self._declare_reply_queue(method)
         owner = await self._open(queue, tag, method, timeout_ms)
