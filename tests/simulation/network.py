@@ -91,6 +91,8 @@ class Network:
     def leave(self, member: int) -> None:
         """A machine is gone for good; its process has ended."""
         del self._ends[member]
+        for peer in self.peers_of(member):  # machines that left before it, whose frames may still be under way
+            del self._links[member, peer]
 
     def is_connected(self, member: int, peer: int) -> bool:
         """Return whether a member believes in a connection to a peer."""
