@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Final
 
 from docs.hooks.permission_table import list_rows
-from sybline.state_machine.actions import OPERATIONS, Action
+from sybline.state_machine.permissions.actions import OPERATIONS, Action
 
 DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
 MODEL_PAGES: Final = ("queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md")

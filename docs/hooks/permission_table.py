@@ -6,21 +6,28 @@ from typing import Final, TypeAlias
 
 from sybline.auth.rabbitmq_hashes import NO_PASSWORD
 from sybline.state_machine import versions
-from sybline.state_machine.access import decide
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.expressions import VhostPermissions, escape_name
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import ANY, ENTITY_ACTIONS, IMPERSONATOR, MANAGEMENT_TAGS, NAMED_ACTIONS, Action
 from sybline.state_machine.commands import Caller, DeclareQueue, Expressions, Permission
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.permissions.access import decide
+from sybline.state_machine.permissions.actions import (
+    ANY,
+    ENTITY_ACTIONS,
+    IMPERSONATOR,
+    MANAGEMENT_TAGS,
+    NAMED_ACTIONS,
+    Action,
+)
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.permissions.questions import Question
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.permissions.topology import DefineExchange, DefineQueue, change_policy
-from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 _Pairs: TypeAlias = Sequence[tuple[str, str]]  # An action or an expression, and a name.
 
@@ -28,7 +35,7 @@ _NAMES: Final = (ANY, "QUEUE", "QUEUE-dlq", "EXCHANGE", "EXCHANGE/KEY", "KEY", "
 _NAMED: Final = (*ENTITY_ACTIONS, *NAMED_ACTIONS)
 
 
-def _declare(*, dead_letter: bool = False, policy: QueuePolicy | None = None) -> DefineQueue:
+def _declare(*, dead_letter: bool = False, policy: QueueFeatures | None = None) -> DefineQueue:
     return DefineQueue(DeclareQueue(Caller("", b""), "QUEUE", "QUEUE", 0, 0, dead_letter, 0, policy))
 
 
@@ -42,7 +49,7 @@ _OPERATIONS: Final[Mapping[str, Sequence[GuardedOperation]]] = {
     "Redrive to another queue": [Question(Action.REDRIVE_QUEUE, "QUEUE-dlq", "TARGET")],
     "Declare or change a queue": [_declare()],
     "Declare it with a dead-letter queue": [_declare(dead_letter=True)],
-    "Declare it with a dead-letter exchange": [_declare(policy=QueuePolicy(dead_letter_exchange="TARGET"))],
+    "Declare it with a dead-letter exchange": [_declare(policy=QueueFeatures(dead_letter_exchange="TARGET"))],
     "Declare or change an exchange": [DefineExchange("EXCHANGE", "")],
     "Declare it with an alternate exchange": [DefineExchange("EXCHANGE", "TARGET")],
     "Delete a queue, or likewise an exchange": [Question(Action.DELETE_QUEUE, "QUEUE")],

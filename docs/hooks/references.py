@@ -15,8 +15,8 @@ from sybline import limits
 from sybline.cli.main import build_parser
 from sybline.config.settings import KEYS
 from sybline.queue_options import FIELDS, Duration, Limit, Number, QueueField
-from sybline.state_machine import actions
 from sybline.state_machine.accounts.roles import built_in_roles
+from sybline.state_machine.permissions import actions
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import KIND
 from sybline_operator.resource.definitions import build_crds

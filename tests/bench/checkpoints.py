@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from sybline.state_machine.checkpoints.pages import PageReader
 from sybline.state_machine.commands import (
     Ack,
     AnyCommand,
@@ -32,7 +33,6 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.pages import PageReader
 from sybline.state_machine.replies import AnyReply, Leased, Rejected, SessionOpened
 from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, StateCapture
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore, newest_checkpoint

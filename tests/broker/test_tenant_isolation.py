@@ -18,8 +18,8 @@ from msgspec import msgpack
 
 from sybline.management import app
 from sybline.state_machine import commands as c
-from sybline.state_machine.names import queue_key
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.vhosts.names import queue_key
 from tests.broker.management.management_site import serving_management
 from tests.broker.rest.rest_site import request, serving_rest_of
 from tests.support.amqp import serving_amqp
@@ -36,8 +36,8 @@ SPARED = ("LogOut", "EndSessions", "ChangePassword", "Login")  # They would end 
 
 def fill(api, caller, names, body):
     for name in names:
-        policy = QueuePolicy(dead_letter_exchange="amq.fanout")
-        api.log.apply(c.DeclareQueue(caller, name, name, 100, -1, name == "q", 0, None if name == "q" else policy))
+        features = QueueFeatures(dead_letter_exchange="amq.fanout")
+        api.log.apply(c.DeclareQueue(caller, name, name, 100, -1, name == "q", 0, None if name == "q" else features))
         api.log.apply(c.DeclareExchange(caller, name.replace("q", "x"), "fanout"))
         for exchange in ("x", "amq.fanout"):
             api.log.apply(c.AddBinding(caller, exchange, "", name))

@@ -9,12 +9,12 @@ from typing import Any
 
 from sybline import limits
 from sybline.state_machine import commands, replies, versions
-from sybline.state_machine.header_values import read_copies
-from sybline.state_machine.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.read import QueueStats
+from sybline.state_machine.metadata.header_values import read_copies
+from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
+from sybline.state_machine.metadata.sizes import has_own_sizes
+from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Reason
-from sybline.state_machine.sizes import has_own_sizes
 from sybline.util.binary import NUMBERS, column_from
 from tests.conservation.checker import Checker
 from tests.conservation.options import Options, read_arguments

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from sybline.state_machine import commands, versions
 from sybline.state_machine.commands import AnyCommand, DeliveryOptions, EnqueueFrame, EnqueueRun
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import AnyReply, Rejected
 from tests.conservation.checker import LOST, MISCOUNTED, STUCK, Finding
 from tests.conservation.observer import Observer
@@ -40,8 +40,8 @@ class Script:
         self._observer.applied(self.machine, command, reply)
         return reply
 
-    def create(self, name: str, size: int = 100, *, key: str = "", has_own: bool = False, **policy: Any) -> None:
-        self.do(commands.DeclareQueue(CALLER, name, key or name, size, -1, has_own, policy=QueuePolicy(**policy)))
+    def create(self, name: str, size: int = 100, *, key: str = "", has_own: bool = False, **features: Any) -> None:
+        self.do(commands.DeclareQueue(CALLER, name, key or name, size, -1, has_own, features=QueueFeatures(**features)))
 
     def declare(self, name: str, arguments: dict[str, Any]) -> None:
         self._arguments[name] = arguments
@@ -110,7 +110,7 @@ def a_dead_letter_exchange_is_added_later(script: Script) -> None:
         script.create(queue)
         script.do(commands.AddBinding(CALLER, exchange, "orders.#", queue))
     script.publish("orders.created", exchange="events")
-    script.do(commands.ConfigureQueue(CALLER, "billing", 100, -1, 0, QueuePolicy(dead_letter_exchange="failed")))
+    script.do(commands.ConfigureQueue(CALLER, "billing", 100, -1, 0, QueueFeatures(dead_letter_exchange="failed")))
     script.reject_all("billing")
     script.tick(1)
 

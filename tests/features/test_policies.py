@@ -6,7 +6,7 @@ import json
 import pytest
 
 from sybline.state_machine.commands import DeclareExchange, DeleteExchange, DeletePolicy, Tick
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
 from tests.broker.amqp.steps import pass_time, renew
 from tests.support.python_client import connect
 from tests.support.refusals import refused

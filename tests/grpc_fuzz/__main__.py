@@ -7,6 +7,6 @@ import sys
 
 from tests.support.fuzzing import fuzz
 
-MEASURED = ("sybline.api.engines.nghttp2", "sybline.api.dispatch", "sybline.api.preauth", "sybline.api.streams")
+MEASURED = ("sybline.api.engines.nghttp2", "sybline.api.dispatch", "sybline.api.preauth", "sybline.api.messaging")
 
 fuzz("grpc", "tests.grpc_fuzz.connection_target", MEASURED, sys.argv[1:])

@@ -347,7 +347,7 @@ async def test_a_queue_is_created_with_options_and_shows_what_steers_its_message
         await page.locator("[name=single_active_consumer]").uncheck()
         await fill(page, "Change", "The options were updated.", message_ttl_ms="", retry_delay_ms="5.0 sec")
         await expect(delivery).to_contain_text("Retry delay5s")
-        policy = (await broker.queue_info("jobs")).options.custom_policy()
+        policy = (await broker.queue_info("jobs")).options.custom_features()
     assert policy == {"overflow": "drop_oldest", "max_priority": 5, "retry_delay_ms": 5_000}
 
 

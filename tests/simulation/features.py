@@ -33,8 +33,8 @@ from sybline.state_machine.commands import (
     Tick,
     Unsubscribe,
 )
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.replies import Done, Leased, Reason, Rejected
 from tests.simulation.streams import Member, Program, positions_of
 
@@ -64,15 +64,15 @@ class Features:
         self._caller = caller
         self._missing = self._topology(rng)
         self._declaring: Member | None = None
-        policy = rng.choice(
-            (QueuePolicy(exclusive=True, overflow="skip"), QueuePolicy(auto_delete=True, overflow="skip"))
+        features = rng.choice(
+            (QueueFeatures(exclusive=True, overflow="skip"), QueueFeatures(auto_delete=True, overflow="skip"))
         )
-        self._replies = DeclareQueue(caller, REPLIES, REPLIES, 5, 0, False, policy=policy)
+        self._replies = DeclareQueue(caller, REPLIES, REPLIES, 5, 0, False, features=features)
         self._subscribers = [Subscriber(caller, queue, n) for n, queue in enumerate((JOBS, JOBS, AUDIT, REPLIES))]
 
     def _topology(self, rng: random.Random) -> list[AnyCommand]:
         caller = self._caller
-        jobs = QueuePolicy(
+        jobs = QueueFeatures(
             message_ttl_ms=rng.choice((300, 2_000)),
             overflow=rng.choice(("drop_oldest", "drop_oldest", "reject")),
             max_priority=2,
@@ -85,11 +85,11 @@ class Features:
             single_active_consumer=rng.random() < 0.3,
             expires_ms=3_600_000,
         )
-        audit = QueuePolicy(overflow="skip", dead_letter_exchange="dead")
+        audit = QueueFeatures(overflow="skip", dead_letter_exchange="dead")
         return [
             DeclareQueue(caller, GRAVES, GRAVES, rng.choice((10, 1_000, 1_000)), 0, False),
             DeclareQueue(caller, JOBS, JOBS, rng.choice((12, 100)), ATTEMPTS, False, rng.choice((0, 150)), jobs),
-            DeclareQueue(caller, AUDIT, AUDIT, 10, ATTEMPTS, False, policy=audit),
+            DeclareQueue(caller, AUDIT, AUDIT, 10, ATTEMPTS, False, features=audit),
             DeclareExchange(caller, "dead", "fanout", is_internal=True),
             DeclareExchange(caller, "other", "fanout", auto_delete=True, is_internal=True),
             DeclareExchange(caller, "events", "topic", "other"),

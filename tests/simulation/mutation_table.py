@@ -22,8 +22,8 @@ from sybline.replication.raft.snapshot_demand import SnapshotDemands
 from sybline.replication.raft.snapshot_transfer import SnapshotTransfer
 from sybline.replication.state_check import StateCheck
 from sybline.state_machine import batches
+from sybline.state_machine.checkpoints.pages import Paged
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.pages import Paged
 from sybline.state_machine.queues.enqueue import appending, publishing
 from sybline.storage import files, incremental, snapshot
 from sybline.storage.checkpoints import checkpoint

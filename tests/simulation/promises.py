@@ -21,8 +21,8 @@ from sybline.state_machine.commands import (
     SetClock,
     Tick,
 )
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.policy import QueuePolicy
 from sybline.state_machine.queues.peeking import Peeked
 from sybline.state_machine.replies import AckResult, Done, Enqueued, Leased, PartlyEnqueued, Reason, Rejected
 from tests.simulation.features import ATTEMPTS, GRAVES, ROUTES
@@ -56,7 +56,7 @@ class _Message:
 @dataclass
 class _Queue:
     name: str
-    options: QueuePolicy
+    options: QueueFeatures
     unacked: dict[int, _Message] = field(default_factory=dict)  # by position
 
 
@@ -82,8 +82,8 @@ class Promises:
                 self._set_time(applied.now_ms)
             case Tick(), _:
                 self._start_ttls()
-            case DeclareQueue(policy=QueuePolicy() as policy), Done(changed=True):
-                self._queues[command.name] = _Queue(command.name, policy)
+            case DeclareQueue(features=QueueFeatures() as features), Done(changed=True):
+                self._queues[command.name] = _Queue(command.name, features)
             case EnqueueFrame(), Enqueued() | PartlyEnqueued() if command.delivery_options:
                 self._publish(command, reply, applied.first_position)
             case LeaseMessages(), Leased() if command.queue in self._queues:
@@ -201,8 +201,8 @@ class Promises:
             elif is_held:  # Otherwise this may be a duplicate, which has no effect (G-4).
                 self._delay(queue.options, message, command.delays_ms[0] if command.delays_ms else 0)
 
-    def _delay(self, policy: QueuePolicy, message: _Message, own_delay_ms: int) -> None:
-        backoff_ms = min(policy.retry_delay_ms * policy.retry_factor**message.nacks, policy.retry_delay_max_ms)
+    def _delay(self, features: QueueFeatures, message: _Message, own_delay_ms: int) -> None:
+        backoff_ms = min(features.retry_delay_ms * features.retry_factor**message.nacks, features.retry_delay_max_ms)
         message.nacks += 1
         message.ready_ms, message.reached_ms = self._timer_ms + (own_delay_ms or backoff_ms), 0
 

@@ -13,9 +13,9 @@ from sybline.state_machine import commands, versions
 from sybline.state_machine.commands import AnyCommand, Caller, DeliveryOptions, EnqueueFrame, EnqueueRun, PositionRange
 from sybline.state_machine.declared.arguments import queue_options
 from sybline.state_machine.declared.declarations import write_declaration
-from sybline.state_machine.headers import join_headers
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import Reply
 from tests.conservation.observer import Observer
 from tests.conservation.routing import Binding
@@ -41,13 +41,13 @@ def _digest(binding: Binding) -> bytes:
 def declare_over_amqp(caller: Caller, name: str, arguments: Mapping[str, object]) -> AnyCommand:
     """Return the command that the AMQP listener makes of a declaration."""
     options = queue_options(arguments).with_defaults(_UNLIMITED).completed()
-    policy = QueuePolicy(**options.policy())
+    features = QueueFeatures(**options.features())
     return commands.DeclareQueue(
         caller,
         name,
         name,
         dead_letter=False,
-        policy=policy,
+        features=features,
         declaration=write_declaration({"durable": True}),
         **options.to_stored(),
     )
@@ -154,15 +154,17 @@ class RandomUsers:
             return declare_over_amqp(self._caller, name, self.scenario.arguments[name])
         key, has_own, drawn = self.scenario.draw_queue(name)
         options = QueueOptions(**drawn)
-        policy = QueuePolicy(**options.completed().policy())
-        return commands.DeclareQueue(self._caller, name, key, dead_letter=has_own, policy=policy, **options.to_stored())
+        features = QueueFeatures(**options.completed().features())
+        return commands.DeclareQueue(
+            self._caller, name, key, dead_letter=has_own, features=features, **options.to_stored()
+        )
 
     def _configure(self, machine: StateMachine, queue: str) -> AnyCommand | None:
         stats = machine.queue(queue)
         assert stats is not None
         changes = self.scenario.draw_target() if self._rng.random() < 0.4 else self.scenario.draw_changes()
         old = QueueOptions.from_stored(stats, dead_letters=bool(stats.dead_letters))
-        options = replace(old.with_defaults(QueueOptions.from_policy(stats.options)), **changes)
+        options = replace(old.with_defaults(QueueOptions.from_features(stats.options)), **changes)
         if stats.source:
             options = replace(options, max_attempts=0, expires_ms=0)
         try:
@@ -172,8 +174,8 @@ class RandomUsers:
         except InvalidOption:
             return None  # The API would reject it.
         expected = stats.size, stats.retry_limit, stats.max_bytes, stats.options
-        policy = QueuePolicy(**options.policy())
-        return commands.ConfigureQueue(self._caller, queue, policy=policy, expected=expected, **options.to_stored())
+        features = QueueFeatures(**options.features())
+        return commands.ConfigureQueue(self._caller, queue, features=features, expected=expected, **options.to_stored())
 
     def _redrive(self, machine: StateMachine, existing: list[str]) -> AnyCommand | None:
         rng = self._rng

@@ -2,8 +2,8 @@
 
 from array import array
 
+from sybline.state_machine.checkpoints.pages import PageReader
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.pages import PageReader
 from sybline.storage.checkpoints.checkpoint import PAGE_NUMBERS, Page
 
 

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, KINDS
-from sybline.state_machine import lineage, versions
+from sybline.state_machine import versions
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Ack,
     AddBinding,
@@ -113,12 +113,13 @@ from sybline.state_machine.commands import (
     VhostSettings,
 )
 from sybline.state_machine.declared.declarations import write_declaration
-from sybline.state_machine.headers import join_headers
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.metadata.headers import join_headers
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import SessionOpened
-from tests.support.delivery_options import changed_policy, random_marks, random_policy
+from tests.support.delivery_options import changed_features, random_features, random_marks
 from tests.support.queue_definitions import declaration_of, random_definition, stream_declaration
 from tests.support.replicas import PASSWORD, START_MS, batch, consumer_named, frame_of, ranges_of
 
@@ -220,7 +221,7 @@ class CommandLog:
         offset = rng.randint(stream.first_offset, stream.next_offset)
         found = (ReplayedMessage(each.position + each.shift, 1, 0, 1, "g") for each in stream.read(offset, 1, 1))
         if self._machine.version >= versions.RETENTION_GRACE and len(self.log) % 30 == 3:
-            options = QueuePolicy(retention_ms=rng.choice((1_000, 60_000)))
+            options = QueueFeatures(retention_ms=rng.choice((1_000, 60_000)))
             ending = EndGracePeriods((stream.number,), self._now_ms)
             return rng.choice((ConfigureQueue(caller, "s", 1_000, -1, 0, options), TrimStream(*named), ending))
         return rng.choice(
@@ -397,10 +398,10 @@ class CommandLog:
         # A connection is short-lived here, so it takes several steps in a row.
         login, queue = rng.choice(self._connections), rng.choice(("own", "own", "a"))
         if not self._has("own"):
-            policy = QueuePolicy(exclusive=True, auto_delete=rng.random() < 0.3, overflow="skip")
+            features = QueueFeatures(exclusive=True, auto_delete=rng.random() < 0.3, overflow="skip")
             self._append(
                 DeclareQueue(
-                    login, "own", rng.choice(KEYS), 50, 2, False, 0, policy, write_declaration({"durable": True})
+                    login, "own", rng.choice(KEYS), 50, 2, False, 0, features, write_declaration({"durable": True})
                 )
             )
         if self._machine.vhost(0).exchange("z") is None:
@@ -427,13 +428,13 @@ class CommandLog:
         rng, caller, queue = self._rng, self._caller(), self._rng.choice("ab")
         stats = self._machine.queue(queue)
         if stats is None:
-            policy = random_policy(rng, TARGETS)
-            has_dlq = not policy.routes_dead_letters and rng.random() < 0.7
-            return DeclareQueue(caller, queue, rng.choice(KEYS), rng.choice((4, 50)), 2, has_dlq, 0, policy)
-        policy = changed_policy(rng, stats.options, () if stats.dead_letters else TARGETS)
+            features = random_features(rng, TARGETS)
+            has_dlq = not features.routes_dead_letters and rng.random() < 0.7
+            return DeclareQueue(caller, queue, rng.choice(KEYS), rng.choice((4, 50)), 2, has_dlq, 0, features)
+        features = changed_features(rng, stats.options, () if stats.dead_letters else TARGETS)
         return rng.choice(
             (
-                ConfigureQueue(caller, queue, stats.size, stats.retry_limit, rng.choice((0, 40)), policy),
+                ConfigureQueue(caller, queue, stats.size, stats.retry_limit, rng.choice((0, 40)), features),
                 SetClock(rng.choice((-2_000, 0, 300, 20_000))),
                 self._subscription(caller, self._stream_of(caller), queue),
                 RenewSubscriptions(PROCESS),
@@ -456,7 +457,7 @@ class CommandLog:
             return new
         change = ConfigureQueue(caller, name, new.size, new.retry_limit, new.max_bytes)
         return rng.choice(
-            (replace(change, policy=new.policy, definition=new.definition), replace(change, explicit=("overflow",)))
+            (replace(change, features=new.features, definition=new.definition), replace(change, explicit=("overflow",)))
         )
 
     def _declare(self) -> AnyCommand:

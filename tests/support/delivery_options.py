@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from sybline.state_machine.commands import DeliveryOptions
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 
 
-def random_policy(rng: random.Random, targets: Sequence[tuple[str, str]]) -> QueuePolicy:
-    """Return a policy. `targets` has the exchanges and routing keys to which it may send dead letters."""
+def random_features(rng: random.Random, targets: Sequence[tuple[str, str]]) -> QueueFeatures:
+    """Return random features. `targets` has the exchanges and routing keys for dead letters."""
     exchange, key = rng.choice([("", ""), *targets])
     is_exclusive, deletes_itself = rng.random() < 0.1, rng.random() < 0.1
-    return QueuePolicy(
+    return QueueFeatures(
         message_ttl_ms=rng.choice((0, 0, 10, 4_000, 40_000)),
         overflow=rng.choice(("skip", "drop_oldest", "reject")[: 2 if is_exclusive or deletes_itself else 3]),
         max_priority=rng.choice((0, 2)),
@@ -32,11 +32,15 @@ def random_policy(rng: random.Random, targets: Sequence[tuple[str, str]]) -> Que
     )
 
 
-def changed_policy(rng: random.Random, policy: QueuePolicy, targets: Sequence[tuple[str, str]]) -> QueuePolicy:
-    """Return a policy that an existing queue may change to."""
-    new = random_policy(rng, targets)
-    overflow = policy.overflow if policy.exclusive or policy.auto_delete else new.overflow
-    fixed = {"max_priority": policy.max_priority, "exclusive": policy.exclusive, "auto_delete": policy.auto_delete}
+def changed_features(rng: random.Random, features: QueueFeatures, targets: Sequence[tuple[str, str]]) -> QueueFeatures:
+    """Return features that an existing queue may change to."""
+    new = random_features(rng, targets)
+    overflow = features.overflow if features.exclusive or features.auto_delete else new.overflow
+    fixed = {
+        "max_priority": features.max_priority,
+        "exclusive": features.exclusive,
+        "auto_delete": features.auto_delete,
+    }
     return replace(new, overflow=overflow, **fixed)
 
 

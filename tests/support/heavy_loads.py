@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 from sybline import limits
 from sybline.state_machine import commands as c
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.patterns.matcher import compile_pattern
-from sybline.state_machine.policy import QueuePolicy
 from tests.support.plain_log import PlainLog
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import FOR_EVER_MS, PASSWORD, ranges_of, token_named
@@ -31,8 +31,10 @@ def take_step(log: PlainLog, step: Step) -> None:
         log.apply(c.Tick())
 
 
-def declare(log, name, size=NO_LIMIT, *, by=None, max_bytes=0, attempts=-1, dead_letter=False, **policy):
-    log.apply(c.DeclareQueue(by or log.root, name, name, size, attempts, dead_letter, max_bytes, QueuePolicy(**policy)))
+def declare(log, name, size=NO_LIMIT, *, by=None, max_bytes=0, attempts=-1, dead_letter=False, **features):
+    log.apply(
+        c.DeclareQueue(by or log.root, name, name, size, attempts, dead_letter, max_bytes, QueueFeatures(**features))
+    )
 
 
 def declare_many(log, count, size=NO_LIMIT, **options):
@@ -197,7 +199,7 @@ def many_queues_wait_for_one_queue_of_a_large_fanout(log, size):
 def dead_letters_lack_their_keys(log, size):
     declare(log, "q")
     ids = log.publish("q", size)
-    log.apply(c.ConfigureQueue(log.root, "q", NO_LIMIT, -1, 0, QueuePolicy(dead_letter_exchange="amq.default")))
+    log.apply(c.ConfigureQueue(log.root, "q", NO_LIMIT, -1, 0, QueueFeatures(dead_letter_exchange="amq.default")))
     log.discard(log.root, "q", log.fetch(log.root, "q", len(ids)))
 
     def supply():
@@ -293,7 +295,7 @@ def small_commands_in_a_large_cluster(log, size):
         declare(log, "q", dead_letter=True, single_active_consumer=True)
         log.apply(c.Subscribe(root, "q", connection.consumer[::-1], ""))
         log.apply(c.Unsubscribe("q", connection.consumer[::-1], 0))
-        log.apply(c.ConfigureQueue(root, "q", 100, -1, 0, QueuePolicy()))
+        log.apply(c.ConfigureQueue(root, "q", 100, -1, 0, QueueFeatures()))
         log.apply(c.EnqueueBatch((single, single, single)))
         ids = log.fetch(root, "q")
         log.apply(c.ConsumerBatch((c.Ack(root, "q", ranges_of(ids[:1])),)))

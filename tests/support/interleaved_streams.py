@@ -1,9 +1,9 @@
 """A state with streams that got their messages in turn. It bypasses apply, so that millions take seconds."""
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import ReadPage
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.pages import ReadPage
 from sybline.state_machine.streams.segments import Run
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import Replicas

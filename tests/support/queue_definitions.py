@@ -57,8 +57,8 @@ def random_definition(rng):
 
 
 def declaration_of(caller, name, definition, key=""):
-    config, policy = derive_own(definition)
-    return DeclareQueue(caller, name, key or name, policy=policy, definition=definition, **structs.asdict(config))
+    config, features = derive_own(definition)
+    return DeclareQueue(caller, name, key or name, features=features, definition=definition, **structs.asdict(config))
 
 
 def stream_declaration(caller, name, key="", **options):

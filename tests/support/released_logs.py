@@ -11,9 +11,9 @@ import subprocess
 import msgspec
 
 from sybline.replication.calls import codec
+from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.policy import DEFAULT_POLICY
 from tests.support.cluster import ROOT
 from tests.support.releases import FOURTH, installed
 
@@ -102,7 +102,7 @@ import hashlib, sys, msgspec
 from sybline.replication.calls import codec
 from sybline.state_machine.machine import StateMachine
 
-from sybline.state_machine.policy import DEFAULT_POLICY
+from sybline.state_machine.policy import DEFAULT_POLICY as DEFAULT_FEATURES
 
 machine, entries = StateMachine(), []
 for meta, command in log:
@@ -116,7 +116,7 @@ sys.stdout.buffer.write(msgspec.msgpack.encode(entries))
 
 def _dump(machine: "StateMachine") -> bytes:
     """Return a dump without default options. Whether it has one depends on which objects the process has cached."""
-    defaults = msgspec.structs.asdict(DEFAULT_POLICY)
+    defaults = msgspec.structs.asdict(DEFAULT_FEATURES)
 
     def strip(value: object) -> object:
         if isinstance(value, dict):

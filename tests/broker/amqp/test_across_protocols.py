@@ -9,7 +9,7 @@ import pytest
 
 from sybline import limits
 from sybline.addresses import format_amqp_url
-from sybline.api.streams import consume as consume_stream
+from sybline.api.messaging import consume as consume_stream
 from sybline.delivery.rows import RESPONSE_BYTES, Rows
 from sybline.service.wall_time import ToWall
 from sybline.v1 import messaging_pb2, messaging_pb2_grpc

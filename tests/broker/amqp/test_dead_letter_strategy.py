@@ -3,7 +3,7 @@
 import pytest
 
 from sybline.state_machine.commands import DeclareQueue
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from tests.support.amqp import Amqp
 
 STRATEGY = "x-dead-letter-strategy"
@@ -43,9 +43,9 @@ async def test_a_redeclaration_must_repeat_the_strategy(amqp: Amqp) -> None:
 
 
 async def test_a_declaration_matches_an_administrators_queue_that_parks(amqp: Amqp) -> None:
-    policy = QueuePolicy(dead_letter_exchange="missing")
-    amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 100, -1, False, policy=policy))
+    features = QueueFeatures(dead_letter_exchange="missing")
+    amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 100, -1, False, features=features))
     await (await amqp.channel()).call("queue.declare", queue="q", arguments=TARGET)
     queue = amqp.api.log.machine.queue("q")
     assert queue is not None
-    assert queue.options == policy
+    assert queue.options == features

@@ -11,7 +11,7 @@ from sybline.amqp_codec.fields import encode_table
 from sybline.amqp_codec.properties import join_properties
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun, Tick
-from sybline.state_machine.headers import join_headers
+from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.queues.routing.matching import choose_by_hash
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.vhost import Vhost

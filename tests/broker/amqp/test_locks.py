@@ -20,14 +20,14 @@ from sybline.state_machine.commands import (
     RenewSubscriptions,
     Subscribe,
 )
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from tests.broker.amqp.steps import ending, pass_time, ping, proposed, until, with_queue
 from tests.support.amqp import Amqp, Channel, Method
 from tests.support.cluster import ADMIN
 
 PROCESS = b"process2"
 LOGIN, CONSUMER = Caller(ADMIN, b"login   " + PROCESS), b"consumer" + PROCESS
-OWN_QUEUE = DeclareQueue(LOGIN, "own", "own", 10, 0, False, policy=QueuePolicy(exclusive=True))
+OWN_QUEUE = DeclareQueue(LOGIN, "own", "own", 10, 0, False, features=QueueFeatures(exclusive=True))
 # For each kind of lock, the method that meets it and its error.
 LOCKS: dict[str, tuple[str, dict[str, Any], int]] = {
     "queue": ("queue.declare", {"queue": "own", "exclusive": True}, 405),

@@ -4,7 +4,7 @@ import pytest
 
 from sybline.console.troubles import REJECTED_WITHIN_S, TroubleKind, count_rejected, find_troubles
 from sybline.state_machine.commands import DeclareQueue
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.telemetry.queue_metrics import _fill_samples
 from tests.support.amqp import Amqp
 from tests.support.refusals import refused
@@ -34,7 +34,7 @@ async def test_a_reject_publish_queue_is_full_and_rejecting(amqp: Amqp, argument
 
 
 async def test_a_skipping_queue_is_rejecting_once_it_has_nacked(amqp: Amqp) -> None:
-    amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 1, -1, False, policy=QueuePolicy(overflow="skip")))
+    amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 1, -1, False, features=QueueFeatures(overflow="skip")))
     async with amqp.api.client() as client:
         for _ in range(2):
             await call(client, "", "PublishMessage", routing_key="q", body=b"1")

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, ConfigureQueue
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import AnyReply
 from tests.broker.api.test_queues_service import call_as
 from tests.support.api_server import Api
@@ -34,7 +34,7 @@ async def test_concurrent_changes_of_different_options_all_take_effect(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     limit = ConfigureQueue(api.admin, "q", 7, -1, 0)
-    overtake(api, monkeypatch, [limit, replace(limit, policy=QueuePolicy(retry_factor=5))])
+    overtake(api, monkeypatch, [limit, replace(limit, features=QueueFeatures(retry_factor=5))])
     changed = await call_as(client, "ConfigureQueue", name="q", options={"max_bytes": 900, "message_ttl_ms": 60})
     options = changed.queue.options
     assert (options.max_messages, options.retry_factor, options.max_bytes, options.message_ttl_ms) == (7, 5, 900, 60)
@@ -43,7 +43,7 @@ async def test_concurrent_changes_of_different_options_all_take_effect(
 async def test_concurrent_changes_cannot_combine_to_conflicting_options(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    overtake(api, monkeypatch, [ConfigureQueue(api.admin, "q", 7, -1, 0, QueuePolicy(retry_delay_ms=9_000))])
+    overtake(api, monkeypatch, [ConfigureQueue(api.admin, "q", 7, -1, 0, QueueFeatures(retry_delay_ms=9_000))])
     with refused("INVALID_ARGUMENT", "retry_delay_max_ms must be at least retry_delay_ms, which is 9s, not 5s"):
         await call_as(client, "ConfigureQueue", name="q", options={"retry_delay_max_ms": 5_000})
 

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.api.streams import consume as consume_stream
+from sybline.api.messaging import consume as consume_stream
 from sybline.delivery import consumers
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueRun, LeaseMessages, Purge

@@ -8,7 +8,7 @@ import pytest
 from sybline import limits
 from sybline.api import fetching
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue, SetClock
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.replies import Done
 from sybline.v1 import mq_pb2, mq_pb2_grpc, queues_pb2, queues_pb2_grpc
@@ -21,8 +21,8 @@ from tests.support.waiting import HANG_S, wait_for
 pytestmark = pytest.mark.usefixtures("queue")
 
 
-def declare(api: Api, name: str, key: str = "", *, dead_letters: bool = False, **policy: Any) -> None:
-    command = DeclareQueue(api.admin, name, key or name, 100_000, -1, dead_letters, policy=QueuePolicy(**policy))
+def declare(api: Api, name: str, key: str = "", *, dead_letters: bool = False, **features: Any) -> None:
+    command = DeclareQueue(api.admin, name, key or name, 100_000, -1, dead_letters, features=QueueFeatures(**features))
     assert api.log.apply(command) == Done()
 
 

@@ -7,9 +7,9 @@ from typing import Any, cast
 
 import pytest
 
-from sybline.api.streams import consume as consume_stream
-from sybline.api.streams.consume import ConsumeStream
-from sybline.api.streams.publish import PublishStream
+from sybline.api.messaging import consume as consume_stream
+from sybline.api.messaging.consume import ConsumeStream
+from sybline.api.messaging.publish import PublishStream
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.service.call import Call, Context
 from sybline.v1 import streams_pb2 as pb

@@ -6,7 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.versions import needed_by
 from sybline.v1 import accounts_pb2, mq_pb2, queues_pb2
 from sybline.v1 import exchanges_pb2 as pb
@@ -174,6 +174,6 @@ async def test_names_that_rabbitmq_accepts_are_bound_and_listed_page_by_page(cli
 def test_a_name_that_earlier_members_reject_waits_for_their_upgrade(api: Api, name: str, version: int) -> None:
     assert needed_by(DeclareExchange(api.admin, name, "topic")) == version
     for names in ((name, "k", ""), ("q", name, ""), ("q", "k", name)):
-        policy = QueuePolicy(dead_letter_routing_key=names[2])
-        assert needed_by(DeclareQueue(api.admin, *names[:2], 10, -1, False, policy=policy)) == version
+        features = QueueFeatures(dead_letter_routing_key=names[2])
+        assert needed_by(DeclareQueue(api.admin, *names[:2], 10, -1, False, features=features)) == version
     assert needed_by(AddBinding(api.admin, "x", name, "q")) == (3 if name == "*" else version)

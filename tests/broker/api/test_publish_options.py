@@ -6,9 +6,9 @@ import grpc
 import pytest
 
 from sybline import limits
-from sybline.api.streams import publish_options
-from sybline.api.streams.publish_frame import RejectedMessages
-from sybline.api.streams.publish_outcome import find_unstored
+from sybline.api.messaging import publish_options
+from sybline.api.messaging.publish_frame import RejectedMessages
+from sybline.api.messaging.publish_outcome import find_unstored
 from sybline.delivery.scheduler import ready_runs
 from sybline.service.validation import invalid
 from sybline.state_machine import versions
@@ -20,9 +20,9 @@ from sybline.state_machine.commands import (
     EnqueueFrame,
     EnqueueRun,
 )
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.metadata.sizes import OWN_SIZES
 from sybline.state_machine.replies import KeyRejected, PartRejected, Reason, Rejected
-from sybline.state_machine.sizes import OWN_SIZES
 from sybline.v1 import streams_pb2 as pb
 from tests.support.api_server import Api
 from tests.support.client import Client
@@ -164,7 +164,7 @@ async def test_a_first_consume_request_is_validated(client: Client) -> None:
 
 
 async def test_a_full_queue_that_skips_is_named_in_the_confirm(api: Api, client: Client) -> None:
-    api.log.apply(DeclareQueue(api.admin, "small", "q", 1, -1, False, policy=QueuePolicy(overflow="skip")))
+    api.log.apply(DeclareQueue(api.admin, "small", "q", 1, -1, False, features=QueueFeatures(overflow="skip")))
     response = await publish_frame(client, frame(1, b"1", b"2", b"3"))
     assert response == pb.PublishResponse(confirmed=3, skips=[pb.PublishSkip(sequence=2, count=2, queue="small")])
     assert len(await client.fetch("q")) == 3

@@ -5,7 +5,7 @@ import pytest
 from sybline import limits
 from sybline.errors import OutcomeUnknown
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import Done
 from sybline.v1 import streams_pb2 as pb
 from tests.support.api_server import Api, serving_api
@@ -18,8 +18,8 @@ SIZES = {"all": 100, "rejects": 20, "skips": 5}
 def subscribe(api: Api) -> None:
     assert api.log.apply(DeclareExchange(api.admin, "events", "fanout")) == Done()
     for name, size in SIZES.items():
-        policy = QueuePolicy(overflow="skip" if name == "skips" else "reject")
-        assert api.log.apply(DeclareQueue(api.admin, name, name, size, 0, False, policy=policy)) == Done()
+        features = QueueFeatures(overflow="skip" if name == "skips" else "reject")
+        assert api.log.apply(DeclareQueue(api.admin, name, name, size, 0, False, features=features)) == Done()
         assert api.log.apply(AddBinding(api.admin, "events", "", name)) == Done()
 
 

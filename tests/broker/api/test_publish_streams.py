@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from sybline import limits
-from sybline.api.streams.publish import PublishStream
+from sybline.api.messaging.publish import PublishStream
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine.commands import EnqueueFrame
 from sybline.v1 import streams_pb2 as pb

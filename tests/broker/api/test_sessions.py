@@ -30,7 +30,7 @@ from sybline.state_machine.commands import (
     RenewPasswordHash,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.read_accounts import Credential
+from sybline.state_machine.reads.accounts import Credential
 from sybline.v1 import mq_pb2
 from tests.support.api_server import LEASE_S, TOKEN_S, Api, serving_api
 from tests.support.balancer import Balancer

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sybline.api.streams import publish_frame
+from sybline.api.messaging import publish_frame
 from sybline.service.errors import CallError
 from sybline.state_machine.commands import Caller
 from sybline.v1 import streams_pb2 as pb

@@ -15,8 +15,8 @@ from sybline.auth.role_documents import (
     write_role_document,
 )
 from sybline.service.errors import build_text
-from sybline.state_machine.actions import ADMIN_ACTIONS, Action
 from sybline.state_machine.commands import Permission
+from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, Action
 
 
 def document(actions: object, *, role: object = "narrow") -> str:

@@ -9,7 +9,7 @@ from sybline.definitions.file import parse_text
 from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rules import check_rules
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue, DeleteExchange
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
 from tests.support.cluster import ROOT
@@ -32,8 +32,8 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-def declare_queue(api: Api, name: str, policy: QueuePolicy | None = None) -> None:
-    api.log.apply(DeclareQueue(api.admin, name, name, 10, -1, False, policy=policy))
+def declare_queue(api: Api, name: str, features: QueueFeatures | None = None) -> None:
+    api.log.apply(DeclareQueue(api.admin, name, name, 10, -1, False, features=features))
 
 
 @pytest.mark.slow
@@ -68,7 +68,7 @@ async def test_an_export_restores_exchanges_and_bindings_but_not_those_of_tempor
     api: Api, typed: Typed, file: Path
 ) -> None:
     assert (await typed(f"definitions apply {file}"))[0] == 0
-    declare_queue(api, "subscriber", QueuePolicy(auto_delete=True, overflow="skip"))
+    declare_queue(api, "subscriber", QueueFeatures(auto_delete=True, overflow="skip"))
     api.log.apply(AddBinding(api.admin, "events", "#", "subscriber"))
     exported, _, warning = (await typed("definitions export --output json"))[1].rpartition("\n")
     assert "leaves out exclusive and auto-delete queues (1)" in warning

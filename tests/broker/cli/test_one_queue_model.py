@@ -19,11 +19,11 @@ from sybline.client.declarations import declare_queue
 from sybline.config.settings import KEYS
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
-from sybline.queue_options import FIELDS, LIMITS, POLICY_FIELDS, QueueKeywords, QueueOptions
+from sybline.queue_options import FEATURE_FIELDS, FIELDS, LIMITS, QueueKeywords, QueueOptions
 from sybline.queue_options import options as queue_options
 from sybline.service import declarations
 from sybline.state_machine.commands import DeclareQueue
-from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS, Overflow
+from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS, Overflow
 from sybline.v1 import mq_pb2, queues_pb2
 from tests.broker.console.test_app import ask, log_in
 from tests.broker.rest.rest_site import Site, serving_rest
@@ -108,7 +108,7 @@ async def test_all_entry_points_give_a_queue_the_same_policy(
     api: Api, site: Site, typed: Typed, tmp_path: Path
 ) -> None:
     conflicting = {"exclusive", "auto_delete", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes"}
-    assert {each.name for each in POLICY_FIELDS} == {*POLICY, *conflicting}
+    assert {each.name for each in FEATURE_FIELDS} == {*POLICY, *conflicting}
     assert (await typed(SET_DEFAULTS))[0] == 0
     assert (await typed(f"queues create command {POLICY_FLAGS}"))[0] == 0
     (file := tmp_path / "queues.json").write_text(json.dumps({"queues": {"file": POLICY}}))
@@ -240,7 +240,7 @@ def test_every_option_is_in_the_protos_the_settings_the_log_and_the_client() -> 
     assert names == set(queues_pb2.QueueOptions.DESCRIPTOR.fields_by_name) == set(QueueKeywords.__annotations__)
     assert {each.name for each in LIMITS} == set(queues_pb2.PartialLimits.DESCRIPTOR.fields_by_name)
     assert {each.key for each in LIMITS} == set(queues_pb2.QueueLimits.DESCRIPTOR.fields_by_name)
-    assert {each.name: each.default for each in POLICY_FIELDS} == structs.asdict(DEFAULT_POLICY)
+    assert {each.name: each.default for each in FEATURE_FIELDS} == structs.asdict(DEFAULT_FEATURES)
     assert {each.name for each in FIELDS if each.is_fixed} == set(FIXED_FIELDS)
     assert get_args(Overflow) == get_args(queue_options.Overflow)
     assert [name for name in names if f"{name} (" not in (sybline.Broker.create_queue.__doc__ or "")] == []

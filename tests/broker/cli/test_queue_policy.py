@@ -19,7 +19,7 @@ from sybline.errors import MembersTooOld
 from sybline.service.errors import CallError
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import AnyReply
 from sybline.v1 import mq_pb2
 from sybline.v1 import queues_pb2 as pb
@@ -36,7 +36,7 @@ async def broker(api: Api) -> AsyncIterator[sybline.Broker]:
         yield connected
 
 
-def policy_of(api: Api, name: str) -> QueuePolicy:
+def policy_of(api: Api, name: str) -> QueueFeatures:
     queue = api.log.machine.queue(name)
     assert queue is not None, name
     return queue.options
@@ -58,7 +58,7 @@ async def test_a_declaration_matches_what_it_specifies_now_or_at_creation(api: A
         await broker.create_queue("q", message_ttl_ms=0)
     with pytest.raises(sybline.BrokerError, match="has exclusive false; you asked for true"):
         await broker.create_queue("q", exclusive=True)
-    assert policy_of(api, "q") == QueuePolicy(message_ttl_ms=2_000, max_priority=2)
+    assert policy_of(api, "q") == QueueFeatures(message_ttl_ms=2_000, max_priority=2)
 
 
 async def test_the_released_methods_accept_and_keep_a_policy(api: Api, broker: sybline.Broker, typed: Typed) -> None:
@@ -120,7 +120,7 @@ async def test_a_change_is_checked_against_the_options_that_stay(api: Api, broke
     for name, options, text in cases:
         with pytest.raises((ValueError, sybline.BrokerError), match=text):
             await broker.update_queue(name, **options)
-    assert (policy_of(api, "q"), policy_of(api, "q-dlq")) == (QueuePolicy(retry_delay_ms=5_000), QueuePolicy())
+    assert (policy_of(api, "q"), policy_of(api, "q-dlq")) == (QueueFeatures(retry_delay_ms=5_000), QueueFeatures())
 
 
 def test_a_member_checks_ranges_and_rejects_an_option_that_it_does_not_know() -> None:
@@ -177,7 +177,7 @@ async def test_commands_change_show_and_audit_options(api: Api, broker: sybline.
         status, text = await typed(
             "queues update q --message-ttl 90s --no-single-active-consumer --no-dead-letter-exchange"
         )
-    assert (status, policy_of(api, "q")) == (0, QueuePolicy(message_ttl_ms=90_000))
+    assert (status, policy_of(api, "q")) == (0, QueueFeatures(message_ttl_ms=90_000))
     assert "message-ttl 90s" in text
     (audited,) = (line for line in lines if line["event"] == "administered")
     assert audited.items() >= {"message_ttl_ms": 90_000, "single_active_consumer": False, "max_attempts": 3}.items()
@@ -239,8 +239,8 @@ async def test_an_export_keeps_every_option_and_skips_queues_that_end_with_their
     assert queues.keys() == {"q", "q-dlq"}
     await broker.delete_queue("q")
     assert (await apply(typed, tmp_path, queues, "--delete --yes"))[0] == 0
-    assert policy_of(api, "q") == QueuePolicy(retry_jitter_percent=0, expires_ms=60_000)
-    assert policy_of(api, "q-dlq") == QueuePolicy(message_ttl_ms=500, overflow="drop_oldest")
+    assert policy_of(api, "q") == QueueFeatures(retry_jitter_percent=0, expires_ms=60_000)
+    assert policy_of(api, "q-dlq") == QueueFeatures(message_ttl_ms=500, overflow="drop_oldest")
     assert api.log.machine.vhost(0).queue_names() == ["mine", "mine-dlq", "ours", "q", "q-dlq"]
 
 
@@ -249,7 +249,7 @@ async def test_a_file_resets_the_options_that_it_leaves_out(
 ) -> None:
     await broker.create_queue("q", message_ttl_ms=60_000, max_priority=2)
     status, text = await apply(typed, tmp_path, {"q": {"max_priority": 2, "overflow": "skip"}})
-    assert (status, policy_of(api, "q")) == (0, QueuePolicy(max_priority=2, overflow="skip"))
+    assert (status, policy_of(api, "q")) == (0, QueueFeatures(max_priority=2, overflow="skip"))
     assert "options of queue q (overflow: reject -> skip; message_ttl_ms: 1m -> 0)" in text
 
 

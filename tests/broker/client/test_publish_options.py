@@ -11,7 +11,7 @@ import pytest
 import sybline
 import sybline.testing
 from sybline import limits
-from sybline.api.streams import publish as publish_stream
+from sybline.api.messaging import publish as publish_stream
 from sybline.client.frame import Frame
 from sybline.client.publish_options import DEFAULT_OPTIONS, PublishOptions, read_options
 from sybline.errors import MembersTooOld

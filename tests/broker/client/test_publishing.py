@@ -11,8 +11,8 @@ import pytest
 
 import sybline
 from sybline import limits
+from sybline.api.messaging import publish as publish_stream
 from sybline.api.server import ApiServer
-from sybline.api.streams import publish as publish_stream
 from sybline.client import publisher
 from sybline.service.context import ApiContext
 from sybline.state_machine.commands import AnyCommand, EnqueueFrame

@@ -12,8 +12,8 @@ from sybline.config.common import COMMON_KEYS, EffectiveSettings, check_value
 from sybline.queue_options.setting_names import documented_setting
 from sybline.service.context import InvalidSetting, SettingSource
 from sybline.state_machine import versions
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, ChooseSettings
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Done, Reason, Rejected
 from tests.support.replicas import Replicas
 

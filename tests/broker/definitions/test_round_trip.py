@@ -18,8 +18,8 @@ from sybline.definitions.in_process_client import InProcessClient
 from sybline.definitions.model import Definitions
 from sybline.definitions.planning import fetch_definitions, plan_changes
 from sybline.service.errors import CallError
-from sybline.state_machine.actions import ADMIN_ACTIONS, KEY_ACTIONS, QUEUE_ACTIONS
 from sybline.state_machine.commands import OpenSession
+from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, KEY_ACTIONS, QUEUE_ACTIONS
 from sybline.state_machine.permissions.questions import Question
 from sybline.v1 import accounts_pb2 as accounts
 from sybline.v1 import admin_pb2, mq_pb2

@@ -22,8 +22,8 @@ from sybline.state_machine.commands import (
     LeaseMessages,
     Tick,
 )
-from sybline.state_machine.headers import join_headers
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import Delivery
 from sybline.v1 import mq_pb2
 from sybline.v1 import streams_pb2 as pb

@@ -27,7 +27,7 @@ from sybline.state_machine.commands import (
     RaiseVersion,
 )
 from sybline.state_machine.declared.binding_arguments import write_arguments
-from sybline.state_machine.headers import shared_headers
+from sybline.state_machine.metadata.headers import shared_headers
 from sybline.state_machine.replies import Enqueued, Reason, Rejected, Replies
 from tests.support.multiplexers import Scene
 from tests.support.replicas import batch, frame

@@ -6,15 +6,15 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import ConfigureQueue, DeclareQueue, DeleteQueue, Tick
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import Reason
 from tests.support.multiplexers import Scene
 from tests.support.waiting import wait_for
 
 
-def scene_with(**policy):
+def scene_with(**features):
     scene = Scene(members=2)
-    scene.log.apply(DeclareQueue(scene.root, "t", "t", 100, -1, False, policy=QueuePolicy(**policy)))
+    scene.log.apply(DeclareQueue(scene.root, "t", "t", 100, -1, False, features=QueueFeatures(**features)))
     return scene
 
 
@@ -121,7 +121,7 @@ async def test_a_standby_consumer_learns_that_its_queue_was_deleted():
 async def test_open_consumers_subscribe_when_their_queue_begins_to_track_them():
     scene = Scene()
     worker = await scene.consume(1, "r")
-    scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueuePolicy(expires_ms=1_000)))
+    scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueueFeatures(expires_ms=1_000)))
     await pass_time(scene, 2 * limits.SUBSCRIPTION_MS, alive=(0,))
     assert not worker.consumer.is_draining
     assert scene.log.machine.queue("r").consumers == 1
@@ -132,7 +132,7 @@ async def test_open_consumers_subscribe_when_their_queue_begins_to_track_them():
 async def test_only_the_first_open_consumer_goes_on_when_their_queue_gets_a_single_active_one():
     scene = Scene()
     first, second = await scene.consume(10, "r"), await scene.consume(10, "r")
-    scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueuePolicy(single_active_consumer=True)))
+    scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueueFeatures(single_active_consumer=True)))
     await asyncio.gather(scene.publish("r"), scene.publish("r"))
     await pass_time(scene, 4_000, alive=(0,))
     await wait_for(lambda: len(first.received) == 2, what="both messages")

@@ -20,12 +20,16 @@ from urllib.parse import quote
 import grpc
 
 from sybline.state_machine import commands as c
-from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS
 from sybline.state_machine.replies import Rejected
 from tests.broker.login.login_site import Site, serving_logins
 from tests.support.api_server import serving_api
 from tests.support.client import Client
 from tests.support.tenants import METHODS, add_vhost, call
+
+try:
+    from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS
+except ModuleNotFoundError:  # In release 0.5.0.
+    from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS
 
 ATTEMPTS = 25  # For each seed.
 VHOSTS = ("/", "eu")

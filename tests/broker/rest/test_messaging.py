@@ -9,7 +9,7 @@ import pytest
 import sybline
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine.commands import AddBinding, DeclareExchange, DeclareQueue
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from tests.broker.rest.rest_site import RestAnswer, Site
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.waiting import HANG_S
@@ -26,8 +26,8 @@ async def fetch(site: Site, queue: str = "orders", **headers: str) -> list[dict[
     return list(answer.data["messages"])
 
 
-def declare(site: Site, name: str, *, size: int = 100, dead_letters: bool = False, **policy: Any) -> None:
-    command = DeclareQueue(site.api.admin, name, "orders", size, 1, dead_letters, policy=QueuePolicy(**policy))
+def declare(site: Site, name: str, *, size: int = 100, dead_letters: bool = False, **features: Any) -> None:
+    command = DeclareQueue(site.api.admin, name, "orders", size, 1, dead_letters, features=QueueFeatures(**features))
     site.api.log.apply(command)
 
 

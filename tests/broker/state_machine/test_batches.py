@@ -25,8 +25,8 @@ from sybline.state_machine.commands import (
     RenewAll,
     plain_runs,
 )
-from sybline.state_machine.headers import HeaderRows, join_headers
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.headers import HeaderRows, join_headers
 from sybline.state_machine.queues.leases import acks
 from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnqueued, Reason, Rejected, Replies
 from tests.support.checkpoints import restarted

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from sybline.state_machine.checkpoints.pages import Capture, PageReader
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.pages import Capture, PageReader
 from sybline.state_machine.queues.structures import moves, parking, ranges, runs
 from tests.support.command_log import Log, build_log
 

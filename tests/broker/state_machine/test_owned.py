@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     ApplyUser,
     AssignRole,
@@ -22,6 +21,7 @@ from sybline.state_machine.commands import (
     SetPassword,
     SetQueueOwner,
 )
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.questions import Question
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from tests.support.replicas import PASSWORD, Replicas

@@ -5,7 +5,7 @@ import pytest
 from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
-from sybline.state_machine.headers import shared_headers
+from sybline.state_machine.metadata.headers import shared_headers
 from sybline.state_machine.replies import Done, Enqueued, Rejected
 from tests.support.replicas import Replicas, batch, frame, header_set
 

@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from sybline.replication.calls import codec
-from sybline.state_machine import rows, slices
+from sybline.state_machine.checkpoints import rows, slices
+from sybline.state_machine.checkpoints.pages import PageReader
+from sybline.state_machine.checkpoints.slices import Cursor
 from sybline.state_machine.commands import DeclareQueue
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.pages import PageReader
-from sybline.state_machine.policy import QueuePolicy
-from sybline.state_machine.slices import Cursor
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.streams.segments import IndexSegment, Summary
 from tests.support.checkpoints import restarted
@@ -105,8 +105,8 @@ def test_a_wrong_row_anywhere_in_a_backlog_shows_in_one_of_three_passes(row: int
 
 def test_an_option_that_equals_its_default_is_the_same_as_the_default() -> None:
     one, other = with_backlog(0), with_backlog(0)
-    one._state.numbers[1].set_options(QueuePolicy(retry_delay_ms=1))
-    other._state.numbers[1].set_options(QueuePolicy(retry_delay_ms=1, retry_delay_max_ms=int("3600000")))
+    one._state.numbers[1].set_options(QueueFeatures(retry_delay_ms=1))
+    other._state.numbers[1].set_options(QueueFeatures(retry_delay_ms=1, retry_delay_max_ms=int("3600000")))
     assert read_passes(one) == read_passes(other)
 
 
@@ -114,7 +114,7 @@ def test_only_the_options_of_queues_omit_their_defaults() -> None:
     """The bytes of such a structure depend on object identity. In the row of a table, it would cause false alarms."""
     sources = (ROOT / "broker/src/sybline/state_machine").rglob("*.py")
     assert {each.name for each in sources if "omit_defaults" in each.read_text()} == {
-        "policy.py",
+        "stored_options.py",
         "queue_definition.py",
     }
 

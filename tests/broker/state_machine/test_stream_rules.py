@@ -9,10 +9,10 @@ from sybline import limits
 from sybline.replication.calls.leader_commands import CLOCK_DRIFT_MS_MAX, CLOCK_LAG_MS
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.declared.stream_starts import Start
-from sybline.state_machine.headers import join_headers
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 from sybline.state_machine.streams import history
 from sybline.state_machine.streams.reads import StreamView
@@ -82,7 +82,7 @@ def test_a_retention_by_bytes_makes_room_in_a_stream_that_is_already_full(
 
 
 def set_retention(log: Replicas, **options: int) -> None:
-    assert log.apply(c.ConfigureQueue(log.root, "s", 1_000, -1, 0, QueuePolicy(**options))) == Done()
+    assert log.apply(c.ConfigureQueue(log.root, "s", 1_000, -1, 0, QueueFeatures(**options))) == Done()
 
 
 @pytest.mark.parametrize("lowered", [{"retention_ms": 1_000}, {"retention_ms": 60_000, "retention_bytes": 1}], ids=str)
@@ -189,7 +189,7 @@ def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free
     broker, expected = LoneBroker(SimulatedDisk(rng), options), []
     broker.apply(c.RaiseVersion(versions.KNOWN))
     broker.apply(stream_declaration(CALLER, "s"))
-    broker.apply(c.ConfigureQueue(CALLER, QUEUE, 10_000, -1, 0, QueuePolicy(dead_letter_routing_key="s")))
+    broker.apply(c.ConfigureQueue(CALLER, QUEUE, 10_000, -1, 0, QueueFeatures(dead_letter_routing_key="s")))
     bodies = [rng.randbytes(20) for _ in range(60)]
     letters = list(zip(broker.publish(*bodies), bodies, strict=True))
     broker.fetch(len(letters))
@@ -218,7 +218,7 @@ def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free
         assert list(map(broker.body, positions(broker.state.machine))) == expected
         assert len(pages) > 50, "the closed segments are on disk"
         broker.restart(power=True)
-    broker.apply(c.ConfigureQueue(CALLER, "s", 10_000, -1, 0, QueuePolicy(retention_ms=1_000)))
+    broker.apply(c.ConfigureQueue(CALLER, "s", 10_000, -1, 0, QueueFeatures(retention_ms=1_000)))
     broker.apply(c.TrimStream(CALLER, "s", view(broker.state.machine).number))
     compact()
     assert not broker.journal.cold.tier.files

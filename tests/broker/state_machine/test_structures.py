@@ -9,9 +9,9 @@ import pytest
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
 from sybline.state_machine.dedup.retries import RecentOutcomes
-from sybline.state_machine.pages import Capture, Paged, PageReader, Table
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures import moves, ranges, sorted_pairs

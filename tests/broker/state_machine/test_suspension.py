@@ -1,7 +1,7 @@
 """TTLs, queue expiry and retention while a restore has suspended them."""
 
 from sybline.state_machine import commands as c
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import Reason
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import Replicas, reason_of
@@ -10,8 +10,8 @@ from tests.support.replicas import Replicas, reason_of
 def test_nothing_expires_until_an_administrator_resumes() -> None:
     log = Replicas()
     log.apply(stream_declaration(log.root, "s", "k", retention_ms=1_000, retention_bytes=1))
-    for name, options in (("timed", QueuePolicy(message_ttl_ms=1_000)), ("unused", QueuePolicy(expires_ms=1_000))):
-        log.apply(c.DeclareQueue(log.root, name, "k", 100, -1, dead_letter=False, policy=options))
+    for name, options in (("timed", QueueFeatures(message_ttl_ms=1_000)), ("unused", QueueFeatures(expires_ms=1_000))):
+        log.apply(c.DeclareQueue(log.root, name, "k", 100, -1, dead_letter=False, features=options))
     log.publish("k", 3)
     log.apply(c.SuspendExpiry())
     log.tick(3_600_000)

@@ -14,7 +14,7 @@ from sybline.replication.calls import codec
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine import versions
-from sybline.state_machine.checkpoint import UnknownCheckpoint
+from sybline.state_machine.checkpoints.checkpoint import UnknownCheckpoint
 from sybline.state_machine.commands import Command, RaiseVersion, Tick
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta

@@ -3,7 +3,7 @@
 import pytest
 from structlog.testing import capture_logs
 
-from sybline.state_machine.losses import Loss
+from sybline.state_machine.queues.losses import Loss
 from sybline.telemetry import losses as losses_module
 from sybline.telemetry.losses import LOSS_LINES_MAX, log_losses, write_losses
 

@@ -16,8 +16,8 @@ from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.queue import QueueCounters
-from sybline.state_machine.read import QueueStats
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.telemetry.metrics import Metrics
 from tests.support.cluster import parse_metrics
 from tests.support.manual_clock import ManualClock

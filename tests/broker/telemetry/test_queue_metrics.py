@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine.commands import DeclareQueue, PutVhost, VhostSettings
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import QueueCounters
-from sybline.state_machine.read import QueueStats
+from sybline.state_machine.reads.state import QueueStats
 from sybline.telemetry.queue_metrics import QueueTable
 from sybline.telemetry.vhost_metrics import write_vhosts
 from tests.broker.telemetry.test_metrics import queue
@@ -34,16 +34,16 @@ def test_scheduled_messages_fill_a_queue_but_are_no_backlog() -> None:
 
 
 def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> None:
-    policy = QueuePolicy(limits_exclude_unacked=True)
-    page = scrape(queue("q", ready=3, leased=20, bytes=230, excluded_bytes=200, max_bytes=100, options=policy))
+    features = QueueFeatures(limits_exclude_unacked=True)
+    page = scrape(queue("q", ready=3, leased=20, bytes=230, excluded_bytes=200, max_bytes=100, options=features))
     assert page['sybline_queue_fill_ratio{queue="q",limit="messages"}'] == 0.3
     assert page['sybline_queue_fill_ratio{queue="q",limit="bytes"}'] == 0.3
 
 
 def test_temporary_queues_share_the_series_of_the_others_without_hiding_one_that_rejects() -> None:
     page = scrape(
-        queue("reply", number=1, ready=10, options=QueuePolicy(exclusive=True, overflow="skip")),
-        queue("idle", number=2, scheduled=2, options=QueuePolicy(expires_ms=1_000)),
+        queue("reply", number=1, ready=10, options=QueueFeatures(exclusive=True, overflow="skip")),
+        queue("idle", number=2, scheduled=2, options=QueueFeatures(expires_ms=1_000)),
     )
     assert [name for name in page if 'queue="_other"' not in name] == []
     assert page['sybline_queue_messages{queue="_other",state="scheduled"}'] == 2
@@ -55,15 +55,15 @@ def test_a_queue_that_becomes_temporary_brings_only_its_new_counts() -> None:
     table = QueueTable()
     scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
     page = scrape(
-        queue("q", counters=QueueCounters(published=5_007), options=QueuePolicy(expires_ms=1_000)), table=table
+        queue("q", counters=QueueCounters(published=5_007), options=QueueFeatures(expires_ms=1_000)), table=table
     )
     assert page['sybline_messages_published_total{queue="_other"}'] == 7
 
 
 def test_the_reasons_that_options_imply_begin_at_zero() -> None:
     page = scrape(
-        queue("a", options=QueuePolicy(message_ttl_ms=50, overflow="skip")),
-        queue("b", options=QueuePolicy(overflow="drop_oldest"), dead_letters="b-dlq"),
+        queue("a", options=QueueFeatures(message_ttl_ms=50, overflow="skip")),
+        queue("b", options=QueueFeatures(overflow="drop_oldest"), dead_letters="b-dlq"),
     )
     names = [name for name in page if "_other" not in name]
     assert {name for name in names if any(reason in name for reason in ('"expired"', '"skipped"', '="overflow"'))} == {
@@ -102,8 +102,8 @@ def test_what_temporary_queues_remove_between_two_scrapes_is_counted() -> None:
         return scrape(*machine.queue_stats(), table=table, deleted=machine.take_deleted_queues())
 
     def fill(name):
-        policy = QueuePolicy(expires_ms=1_000, overflow="drop_oldest")
-        replicas.apply(DeclareQueue(replicas.root, name, name, 2, -1, False, policy=policy))
+        features = QueueFeatures(expires_ms=1_000, overflow="drop_oldest")
+        replicas.apply(DeclareQueue(replicas.root, name, name, 2, -1, False, features=features))
         replicas.publish(name, 3)
 
     assert scrape_state()['sybline_messages_removed_total{queue="_other",reason="queue_expired"}'] == 0

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from sybline.queue_options import Duration, Limit, Number, OneOf
-from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS
+from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS
 from sybline.util.durations import parse_duration_ms
 from sybline_operator.resource.topology import QUEUE_KIND, QUEUE_OPTIONS, USER_KIND
 from sybline_operator.topology.resources import Reason

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeclareQueue, DeleteQueue, Purge, SetQueueAccess
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.v1 import queues_pb2
 from sybline_operator import limits
 from sybline_operator.topology.brokers import Brokers, unreachable
@@ -171,18 +171,18 @@ async def test_a_queue_gets_its_policy_and_a_change_by_hand_is_undone(world: Wor
     options = {"messageTtl": "1m30s", "overflow": "skip", "maxPriority": 3, "retryJitterPercent": 0}
     path = world.queue("orders", **options, deadLetters=True, deadLetterQueue={"messageTtl": "7d"})
     await world.settle()
-    policy = QueuePolicy(message_ttl_ms=90_000, overflow="skip", max_priority=3, retry_jitter_percent=0)
-    assert world.machine.queue(QUEUE).options == policy
-    assert world.machine.queue(f"{QUEUE}-dlq").options == QueuePolicy(message_ttl_ms=604_800_000)
-    world.by_hand(ConfigureQueue(world.api.admin, QUEUE, 100_000, -1, 0, QueuePolicy(max_priority=3, retry_factor=9)))
+    features = QueueFeatures(message_ttl_ms=90_000, overflow="skip", max_priority=3, retry_jitter_percent=0)
+    assert world.machine.queue(QUEUE).options == features
+    assert world.machine.queue(f"{QUEUE}-dlq").options == QueueFeatures(message_ttl_ms=604_800_000)
+    world.by_hand(ConfigureQueue(world.api.admin, QUEUE, 100_000, -1, 0, QueueFeatures(max_priority=3, retry_factor=9)))
     await world.settle()
-    assert world.machine.queue(QUEUE).options == policy
+    assert world.machine.queue(QUEUE).options == features
     assert "message_ttl_ms: 0 -> 90s" in world.status(path)["lastDrift"]["message"]
 
 
 async def test_options_that_cannot_apply_are_reported(world: World) -> None:
-    exclusive = QueuePolicy(exclusive=True, overflow="skip")
-    world.by_hand(DeclareQueue(world.api.admin, "shop.taken", "shop.taken", 5, -1, False, policy=exclusive))
+    exclusive = QueueFeatures(exclusive=True, overflow="skip")
+    world.by_hand(DeclareQueue(world.api.admin, "shop.taken", "shop.taken", 5, -1, False, features=exclusive))
     paths = (
         world.queue("short", messageTtl="1ms"),
         world.queue("slow", retryDelay="2h", retryDelayMax="1h"),
@@ -202,7 +202,7 @@ async def test_a_tenant_that_loses_a_prefix_loses_its_dead_letter_target_there(w
     assert world.machine.queue(QUEUE).options.dead_letter_exchange == "billing.failed"
     world.set_cluster(tenants=[shop])
     await world.settle()
-    assert world.machine.queue(QUEUE).options == QueuePolicy()
+    assert world.machine.queue(QUEUE).options == QueueFeatures()
 
 
 async def test_adoption_warns_of_what_it_changes(world: World) -> None:

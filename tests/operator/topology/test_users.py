@@ -6,7 +6,6 @@ import pika
 import pytest
 
 from sybline.client.url import parse_url
-from sybline.state_machine.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.commands import (
     AssignRole,
     ClientIdentity,
@@ -15,6 +14,7 @@ from sybline.state_machine.commands import (
     SetPassword,
     UnassignRole,
 )
+from sybline.state_machine.permissions.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.permissions.questions import Question
 from tests.operator.topology_world import World
 from tests.support.api_server import HANG_S

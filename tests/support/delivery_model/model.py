@@ -9,7 +9,7 @@ from dataclasses import replace
 from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine.commands.messages import NO_DELIVERY_OPTIONS, plain_runs
-from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS
+from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS
 from sybline.state_machine.replies import Reason
 from tests.support.delivery_model.messages import Messages, moved_copy
 from tests.support.delivery_model.permissions import Role
@@ -232,31 +232,33 @@ class Model(Messages):
     # --- administration ---
     def _declare(self, command: c.DeclareQueue) -> Reason | None:
         """Create a queue. The declaration of an existing one must be the one that created it."""
-        name, user, policy = command.name, command.caller.user, command.policy or DEFAULT_POLICY
+        name, user, features = command.name, command.caller.user, command.features or DEFAULT_FEATURES
         if (queue := self.queues.get(name)) is not None:
             if queue.options.exclusive and queue.user != user:
                 return Reason.QUEUE_LOCKED
         else:
-            queue = self.queues[name] = Queue(name, command.size, command.max_bytes, command.retry_limit, policy, user)
+            queue = self.queues[name] = Queue(
+                name, command.size, command.max_bytes, command.retry_limit, features, user
+            )
             queue.is_tracked = queue.tracks_consumers
             self.routing.bindings.add(Binding("", command.routing_key, name))
             if command.dead_letter:
-                letters = Queue(name + limits.DEAD_LETTER_SUFFIX, 0, 0, -1, DEFAULT_POLICY, user, is_dlq=True)
+                letters = Queue(name + limits.DEAD_LETTER_SUFFIX, 0, 0, -1, DEFAULT_FEATURES, user, is_dlq=True)
                 queue.own_dlq = self.queues.setdefault(letters.name, letters)
                 queue.own_dlq.size, queue.own_dlq.max_bytes = queue.size, queue.max_bytes
         self.subscriptions.use(queue)
         return None
 
     def _configure(self, queue: Queue, command: c.ConfigureQueue) -> Reason | None:
-        policy = command.policy or queue.options
-        if any(getattr(policy, name) != getattr(queue.options, name) for name in FIXED_FIELDS):
+        features = command.features or queue.options
+        if any(getattr(features, name) != getattr(queue.options, name) for name in FIXED_FIELDS):
             return Reason.OPTION_FIXED
         queue.size, queue.max_bytes = command.size, command.max_bytes
-        if policy != queue.options:
+        if features != queue.options:
             grace_ms = 0 if queue.tracks_consumers else limits.SUBSCRIPTION_MS
-            if policy.keeps_routing_keys and not queue.options.keeps_routing_keys:
+            if features.keeps_routing_keys and not queue.options.keeps_routing_keys:
                 queue.keys_kept_from = self.position
-            queue.options, queue.idle_until_ms = policy, 0
+            queue.options, queue.idle_until_ms = features, 0
             queue.is_tracked |= queue.tracks_consumers
             self.subscriptions.use(queue, grace_ms)
             self.watch(queue)

@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 
 from sybline import limits
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AddBinding,
     Bind,
@@ -18,6 +17,7 @@ from sybline.state_machine.commands import (
     RemoveBinding,
     Subscribe,
 )
+from sybline.state_machine.permissions.actions import Action
 from tests.support.delivery_model.messages import Messages
 from tests.support.delivery_model.routing import Binding, Routing
 
@@ -55,13 +55,13 @@ class Role:
     def verdict(self, command: object, state: Messages) -> bool | None:
         """Return whether the command must be allowed or denied, or None if a cautious denial is acceptable."""
         match command:
-            case DeclareQueue(name=name) if is_reply_queue(name) and command.policy and command.policy.exclusive:
-                is_plain = command.routing_key == name and not command.policy.routes_dead_letters
+            case DeclareQueue(name=name) if is_reply_queue(name) and command.features and command.features.exclusive:
+                is_plain = command.routing_key == name and not command.features.routes_dead_letters
                 return True if is_plain and not command.dead_letter else self._may_declare(command)
             case DeclareQueue():
                 return self._may_declare(command)
             case ConfigureQueue(queue=name):
-                forwards = command.policy is not None and command.policy.routes_dead_letters
+                forwards = command.features is not None and command.features.routes_dead_letters
                 return self.allows(Action.CREATE_QUEUE, name) and (None if forwards else True)
             case DeclareExchange(name=name) | ConfigureExchange(name=name):
                 return self.allows(Action.CREATE_QUEUE, name) and self._may_forward(command.alternate)
@@ -83,7 +83,7 @@ class Role:
             return False
         if self.denies(Action.ADD_ROUTING_KEY, key):
             return False
-        return None if command.policy is not None and command.policy.routes_dead_letters else True
+        return None if command.features is not None and command.features.routes_dead_letters else True
 
     def _may_forward(self, exchange: str) -> bool | None:
         if not exchange or self.allows(Action.CREATE_QUEUE, exchange):

@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from sybline import limits
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 
 SCHEDULED, READY, LEASED, DELAYED, PARKED = "scheduled", "ready", "leased", "delayed", "parked"
 BLOCKED = "blocked"  # A ready message is listed so while it is not the first of its group.
@@ -54,7 +54,7 @@ class Queue:
     size: int
     max_bytes: int
     attempts: int  # -1 means no limit.
-    options: QueuePolicy
+    options: QueueFeatures
     user: str
     own_dlq: "Queue | None" = None
     is_dlq: bool = False
@@ -124,14 +124,14 @@ class Queue:
 
     def enter(self, message: Message, timer_ms: int) -> None:
         """Append a message. It is scheduled until it is due (F-1), and its TTL starts then (F-3)."""
-        policy = self.options
-        message.is_key_known &= policy.keeps_routing_keys and message.key != self.name
-        if not (policy.max_priority or policy.routes_dead_letters or self.is_dlq):
+        features = self.options
+        message.is_key_known &= features.keeps_routing_keys and message.key != self.name
+        if not (features.max_priority or features.routes_dead_letters or self.is_dlq):
             message.priority = 0
         self.messages.append(message)
         self.has_entered = True
         message.state = SCHEDULED if message.due_ms > timer_ms else READY
-        ttls = [ttl_ms for ttl_ms in (message.own_ttl_ms, policy.message_ttl_ms) if ttl_ms]
+        ttls = [ttl_ms for ttl_ms in (message.own_ttl_ms, features.message_ttl_ms) if ttl_ms]
         if ttls and message.state == READY:
             message.expires_ms = timer_ms + max(min(ttls), limits.TTL_MS_MIN)
 
@@ -157,7 +157,7 @@ class Queue:
 
     def backoff_ms(self, failures: int) -> tuple[int, int]:
         """Return the shortest and the longest delay after this many failed attempts (F-5)."""
-        policy = self.options
-        delay_ms = policy.retry_delay_ms * policy.retry_factor ** (failures - 1)
-        longest_ms = delay_ms * (100 + policy.retry_jitter_percent) // 100
-        return min(delay_ms, policy.retry_delay_max_ms), min(longest_ms, policy.retry_delay_max_ms)
+        features = self.options
+        delay_ms = features.retry_delay_ms * features.retry_factor ** (failures - 1)
+        longest_ms = delay_ms * (100 + features.retry_jitter_percent) // 100
+        return min(delay_ms, features.retry_delay_max_ms), min(longest_ms, features.retry_delay_max_ms)

@@ -26,7 +26,7 @@ from sybline.service.activity import ClientDetails
 from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, ReplyCode, no_leader_error, token_expired
 from sybline.service.error_mapping import rejection_error
 from sybline.service.identity_logins import Proof
-from sybline.state_machine.read_accounts import Credential
+from sybline.state_machine.reads.accounts import Credential
 from sybline.util.tasks import ignore, note_outcome
 from sybline.util.turn_budget import UNDER_WAY
 

@@ -12,8 +12,8 @@ from sybline.amqp_codec.fields import encode_name
 from sybline.delivery.consumer import Consumer, merge_ranges
 from sybline.delivery.in_flight import LARGE_BYTES
 from sybline.state_machine.commands import Discard, Nack, PositionRange
+from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.replies import Delivery
-from sybline.state_machine.sizes import average_size
 
 # "unsent" requeues a message without counting a failed attempt.
 Verdict: TypeAlias = Literal["ack", "requeue", "reject", "unsent"]

@@ -20,7 +20,7 @@ from sybline.service.amqp_model.errors import AmqpError, Failure, ReplyCode
 from sybline.service.call import Call, Context
 from sybline.service.member import MemberServices
 from sybline.state_machine import versions
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.tasks import note_outcome
 from sybline.util.turn_budget import Lane
 

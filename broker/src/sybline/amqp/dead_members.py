@@ -15,8 +15,8 @@ from sybline.errors import SyblineError, Unreachable
 from sybline.service.amqp_model import exchanges
 from sybline.service.context import ApiContext
 from sybline.state_machine.commands import Caller, CloseSession, KeepExchange, Unsubscribe
-from sybline.state_machine.names import QueueKey
 from sybline.state_machine.replies import Rejected
+from sybline.state_machine.vhosts.names import QueueKey
 
 if TYPE_CHECKING:
     from sybline.amqp.context import AmqpContext, Client

@@ -15,10 +15,10 @@ from sybline.service.errors import CallError, escape, quote
 from sybline.service.identity_logins import Proof
 from sybline.state_machine.accounts.login import VHOST_CONNECTIONS
 from sybline.state_machine.commands import Caller, ConnectionInfo, OpenIdentitySession, OpenSession
-from sybline.state_machine.names import DEFAULT_VHOST
-from sybline.state_machine.read_accounts import Credential
+from sybline.state_machine.reads.accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.versions import MOVED_MESSAGES
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 _CAPABILITIES: Final = (
     "publisher_confirms",

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sybline import limits
 from sybline.amqp import dead_members
 from sybline.errors import SyblineError
-from sybline.state_machine.names import QueueKey
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
+from sybline.state_machine.vhosts.names import QueueKey
 
 if TYPE_CHECKING:
     from sybline.amqp.context import Client

@@ -28,7 +28,7 @@ from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMoved, EnqueueRun
-from sybline.state_machine.header_values import has_copies
+from sybline.state_machine.metadata.header_values import has_copies
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 

@@ -17,10 +17,10 @@ from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arg
 from sybline.service.amqp_model.names import random_name
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.errors import quote
-from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.policy_keys import CONSUMER_TIMEOUT
 from sybline.state_machine.declared.queue_definition import TYPES
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.replies import Reason, Rejected
 

@@ -35,13 +35,13 @@ from sybline.service.validation import (
 )
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import has_names
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     ChangePassword,
     CreateRole,
     PasswordHash,
 )
-from sybline.state_machine.read_accounts import Credential
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.reads.accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.v1 import admin_pb2, mq_pb2
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from sybline.delivery.rows import Row, Rows
 from sybline.service.header_sets import read_header_set
 from sybline.service.wall_time import ToWall
-from sybline.state_machine.header_values import is_amqp_set
+from sybline.state_machine.metadata.header_values import is_amqp_set
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.v1 import streams_pb2 as pb
 

@@ -24,9 +24,9 @@ from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import read_flag, read_wait_ms
 from sybline.state_machine.commands import Caller, LeaseMessages, Nack
-from sybline.state_machine.names import QueueKey
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.replies import Delivery, Rejected
+from sybline.state_machine.vhosts.names import QueueKey
 
 _NOTHING = b""  # A response without messages, encoded.
 _POLL_REPORT_S = 5.0  # A long poll is reported this often, before the leader forgets it (N-6).

@@ -22,9 +22,9 @@ from sybline.api.engines.interface import Listener
 from sybline.api.engines.selection import EngineName, select_engine
 from sybline.api.health import HealthService
 from sybline.api.legacy.service import SERVICE_NAME, build_mq_service
+from sybline.api.messaging.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
+from sybline.api.messaging.unary import MESSAGING_SERVICE_NAME, build_messaging_service
 from sybline.api.preauth import UnauthenticatedServices
-from sybline.api.streams.service import STREAMS_SERVICE_NAME, StreamsService, longest_stream_s
-from sybline.api.streams.unary import MESSAGING_SERVICE_NAME, build_messaging_service
 from sybline.delivery.dead_letter_keys import supply_routing_keys
 from sybline.service.call import Context
 from sybline.service.context import ApiContext

@@ -16,9 +16,9 @@ from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import Word
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, invalid, read_wait_ms
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import StoreOffset
 from sybline.state_machine.declared.stream_starts import ReadOptions, Start, parse_start
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
 from sybline.v1 import messaging_pb2 as pb

@@ -11,8 +11,8 @@ from sybline.auth.https import show
 from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
 from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, list_widest_expressions
 from sybline.state_machine.commands import Expressions, Scope
-from sybline.state_machine.names import TOKEN_ACCOUNT_PREFIX
 from sybline.state_machine.patterns.matcher import compile_pattern
+from sybline.state_machine.vhosts.names import TOKEN_ACCOUNT_PREFIX
 
 _SPECIAL: Final = re.compile(r"(\*+|\{[^{}*]+\})")
 _SHOWN_VALUES_MAX: Final = 30

@@ -22,8 +22,8 @@ from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.state_machine.accounts.expressions import matches
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
-from sybline.state_machine.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.commands import Expressions, Permission
+from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.permissions.subject import destination_entity
 
 _EVERYTHING: Final = NameSet(prefixes=frozenset({""}))

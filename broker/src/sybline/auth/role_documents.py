@@ -12,8 +12,8 @@ from typing import Any, Final
 from sybline import limits
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, NAMED_ACTIONS, Action, is_pattern
 from sybline.state_machine.commands import Permission
+from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, ANY, NAMED_ACTIONS, Action, is_pattern
 
 _ALLOW: Final = "allow"
 _DENY: Final = "deny"

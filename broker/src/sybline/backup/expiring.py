@@ -7,7 +7,7 @@ from typing import Final
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.suspension import Expiring
+from sybline.state_machine.timing.suspension import Expiring
 from sybline.storage.journal import COMMAND, Journal
 from sybline.util.text import format_count
 

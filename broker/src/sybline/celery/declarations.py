@@ -9,13 +9,13 @@ from sybline.celery import countdowns, results
 from sybline.celery.notices import log_once
 from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError
-from sybline.queue_options import POLICY_FIELDS
+from sybline.queue_options import FEATURE_FIELDS
 
 TEMPORARY: Final = "temporary/"  # The prefix of auto-delete queues.
 QUEUE_SIZE: Final = 1_000_000  # Unless `queue_size` or the cluster sets one. Released programs rely on it.
 # Of auto-delete queues, except for results. Release 0.2.0 cannot declare one that exists with another size.
 TEMPORARY_QUEUE_SIZE: Final = 10_000
-_FIXED: Final = {each.name for each in POLICY_FIELDS if each.is_fixed}
+_FIXED: Final = {each.name for each in FEATURE_FIELDS if each.is_fixed}
 
 
 @dataclass(slots=True)

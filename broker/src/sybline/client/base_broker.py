@@ -296,8 +296,8 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         """
         requested = QueueOptions.read(compat.rename_queue_options(options, dead_letters=dead_letters))
         call, unset, key = self._calls_within(timeout), QueueOptions.read(defaults or {}), key or name
-        if unset.policy():
-            raise ValueError(f"defaults can have only limits, not {', '.join(unset.policy())}")
+        if unset.features():
+            raise ValueError(f"defaults can have only limits, not {', '.join(unset.features())}")
         if queue_type or arguments:
             definition = build_definition(queue_type, arguments, requested, unset)
             request = queues_pb2.DefineQueueRequest(

@@ -16,8 +16,8 @@ from sybline.config.settings import KEYS, Settings, show_setting, value_of, with
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.setting_names import documented_setting
 from sybline.service.context import CommonSetting, InvalidSetting, SettingSource
-from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.settings.common_settings import CommonSettings
 
 log = structlog.get_logger(__name__)
 

@@ -12,7 +12,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 
-from sybline.queue_options import LIMITS, POLICY_FIELDS
+from sybline.queue_options import FEATURE_FIELDS, LIMITS
 from sybline.queue_options.combinations import RETENTION_OPTIONS
 from sybline.state_machine.declared import policy_keys
 
@@ -57,7 +57,7 @@ def _write_queue_fields() -> str:
         "LIMITS": [{name: getattr(each, name) for name in limit_keys} for each in LIMITS],
         "POLICY": [
             {**asdict(each), "kind": type(each).__name__, "flag": each.flags[0], "help": each.help}
-            for each in POLICY_FIELDS
+            for each in FEATURE_FIELDS
         ],
         "APPLY_TO": list(policy_keys.APPLY_TO),
         "POLICY_KEYS": [

@@ -32,7 +32,7 @@ from sybline.definitions.vhosts import change_policies, change_vhost, check_vhos
 from sybline.queue_options import QueueOptions
 from sybline.queue_options.advice import find_warnings
 from sybline.queue_options.setting_names import documented_setting
-from sybline.state_machine.access import NOBODY
+from sybline.state_machine.permissions.access import NOBODY
 from sybline.v1 import accounts_pb2, admin_pb2, queues_pb2
 
 

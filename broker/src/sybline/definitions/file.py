@@ -30,8 +30,8 @@ from sybline.documents.document import Document, DocumentError, KeyPath, cut_unk
 from sybline.documents.yaml_reader import Unquoted, read_json_or_yaml
 from sybline.exchange_kinds import HASH_PROPERTIES, KINDS
 from sybline.queue_options import (
+    FEATURE_FIELDS,
     LIMITS,
-    POLICY_FIELDS,
     Duration,
     Flag,
     InvalidOption,
@@ -276,7 +276,7 @@ _Schema = Mapping[str, Callable[[_Entry], Any]]
 _QUEUE: Final[_Schema] = {
     "routing_keys": _Entry.as_names,
     **{spelling: partial(_read_option, each) for each in LIMITS for spelling in (each.name, each.key)},
-    **{each.name: partial(_read_option, each) for each in POLICY_FIELDS},
+    **{each.name: partial(_read_option, each) for each in FEATURE_FIELDS},
     EXPORTED: _Entry.as_text,
     "type": lambda entry: entry.as_choice(QUEUE_TYPES),
     "durable": _Entry.as_boolean,

@@ -313,8 +313,8 @@ def _is_implied(dead_letters: Definition, owner: Definition) -> bool:
     """Return whether `dead_letters: true` fully describes a dead-letter queue. Earlier releases reject its entry."""
     has_own_limits = any(dead_letters[key] != owner[key] for key in DEAD_LETTER_LIMITS)
     is_restricted = "consumers" in owner or any(side in dead_letters for side in SIDES)
-    has_policy = bool(QueueOptions.from_keys(dead_letters).policy())
-    return not (has_own_limits or has_policy or is_restricted or dead_letters["routing_keys"])
+    has_features = bool(QueueOptions.from_keys(dead_letters).features())
+    return not (has_own_limits or has_features or is_restricted or dead_letters["routing_keys"])
 
 
 def define(
@@ -392,7 +392,7 @@ def _define_origins(definition: queues_pb2.QueueDefinition) -> Definition:
         "defaults": QueueOptions.from_proto(definition.defaults).limits(),
     }
     return {
-        **QueueOptions.from_proto(definition.options).policy(),
+        **QueueOptions.from_proto(definition.options).features(),
         **{key: value for key, value in origins.items() if value},
         **({} if definition.durable or not definition.type else {"durable": False}),
     }

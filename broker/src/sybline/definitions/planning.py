@@ -26,7 +26,7 @@ from sybline.definitions.model import (
     define_vhost_options,
 )
 from sybline.definitions.spellings import Spelling
-from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, MONITORING, Action
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, MONITORING, Action
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 
 

@@ -19,11 +19,11 @@ from sybline.definitions.model import (
     show_differences,
     show_names,
 )
-from sybline.queue_options import LIMITS, POLICY_FIELDS, InvalidOption, QueueOptions, check_dead_letter_queue
-from sybline.state_machine.access import NOBODY
+from sybline.queue_options import FEATURE_FIELDS, LIMITS, InvalidOption, QueueOptions, check_dead_letter_queue
 from sybline.state_machine.declared.arguments import STREAM, list_misspellings
 from sybline.state_machine.declared.queue_definition import BUILT_IN, QueueDefinition, derive_options
 from sybline.state_machine.declared.queue_requests import show_definition
+from sybline.state_machine.permissions.access import NOBODY
 from sybline.v1 import queues_pb2
 
 
@@ -106,7 +106,7 @@ def _create_queue(name: str, queue: Definition, definition: QueueDefinition | No
     if definition is not None:
         request = queues_pb2.DefineQueueRequest(**fields, definition=_build_definition(definition))
         yield Change(action, "Queues.DefineQueue", request)
-    elif options.custom_policy():
+    elif options.custom_features():
         declaration = queues_pb2.DeclareQueueRequest(**fields, options=options.specified())
         yield Change(action, "Queues.DeclareQueue", declaration)
     else:  # Members of release 0.2.0 have only this method.
@@ -160,7 +160,7 @@ def _change_queue(
             f"queue {name}: dead_letters cannot change; make another queue, or delete this one first"
         )
     yield from _change_access(name, has, queue)  # before a new routing key brings messages
-    changes = [*_change_limits(name, has, queue), *_change_policy(name, has, queue)]
+    changes = [*_change_limits(name, has, queue), *_change_features(name, has, queue)]
     yield from changes if definition is None else _redefine(name, has, definition, changes)
     bound, keys = {*has["routing_keys"]}, {*queue["routing_keys"]}
     for key in (key for key in queue["routing_keys"] if key not in bound):
@@ -205,10 +205,10 @@ def _change_limits(name: str, has: Definition, queue: Definition) -> Iterator[Ch
         yield Change(f"limits of queue {name}", "Queues.UpdateQueue", update, differences)
 
 
-def _change_policy(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
+def _change_features(name: str, has: Definition, queue: Definition) -> Iterator[Change]:
     """Yield the change of the options that are not limits. One that is left out returns to its default."""
-    old, new = (QueueOptions.from_keys(each).completed().policy() for each in (has, queue))
-    changed = [each for each in POLICY_FIELDS if old[each.name] != new[each.name]]
+    old, new = (QueueOptions.from_keys(each).completed().features() for each in (has, queue))
+    changed = [each for each in FEATURE_FIELDS if old[each.name] != new[each.name]]
     for each in (each for each in changed if each.is_fixed):
         raise InvalidDefinitions(
             f"queue {name}: {each.name} is {each.show(old[each.name])} and cannot change; make another queue, or "

@@ -26,12 +26,12 @@ from sybline.replication.interface import ReplicatedLog
 from sybline.rest.calls import Dispatch
 from sybline.service.errors import CallError
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, Caller, CloseSession, OpenSession
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.replies import SessionOpened
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 log = structlog.get_logger(__name__)
 

@@ -12,7 +12,7 @@ from sybline.definitions.model import (
     show_names,
 )
 from sybline.state_machine.accounts.roles import DENY, ROOT
-from sybline.state_machine.actions import ADMINISTRATOR
+from sybline.state_machine.permissions.actions import ADMINISTRATOR
 from sybline.v1 import accounts_pb2 as pb
 
 

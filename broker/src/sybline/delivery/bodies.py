@@ -19,14 +19,14 @@ from sybline.errors import DataDamaged, DeadlinePassed
 from sybline.replication.calls.codec import decode_command, decode_header, thin
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, plain_runs
-from sybline.state_machine.headers import NO_HEADERS, HeaderRows
-from sybline.state_machine.labels import LabelRows
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import QueueKey, name_of
+from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
+from sybline.state_machine.metadata.labels import LabelRows
+from sybline.state_machine.metadata.sizes import has_own_sizes
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.replies import Delivery
-from sybline.state_machine.sizes import has_own_sizes
+from sybline.state_machine.vhosts.names import QueueKey, name_of
 from sybline.util.binary import NUMBERS
 from sybline.util.ranges import parts_outside
 

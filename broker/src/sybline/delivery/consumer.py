@@ -19,7 +19,6 @@ from sybline.delivery.fetch import Fetch
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Ack,
     Caller,
@@ -30,6 +29,7 @@ from sybline.state_machine.commands import (
     PositionRange,
 )
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AckResult, Delivery, Done, Leased, Reason, Rejected
 from sybline.util.tasks import ignore
 

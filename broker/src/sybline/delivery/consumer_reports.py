@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 from msgspec import DecodeError, Struct, msgpack
 
 from sybline.clock import Clock
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.vhosts.names import QueueKey
 
 REPORT_INTERVAL_S: Final = 5.0
 EXPIRY_S: Final = 3 * REPORT_INTERVAL_S  # The consumers of a dead member disappear after this time.

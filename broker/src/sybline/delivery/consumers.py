@@ -214,9 +214,9 @@ class Consumers:
 
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
         """Return how long a subscription waits for its client. A broken one holds up no standby consumer."""
-        policy = self._machine().queue_options(consumer.key)
+        features = self._machine().queue_options(consumer.key)
         may_return = consumer.may_resume or consumer.is_draining or consumer.failure is not None
-        may_return |= is_broken and (policy.exclusive or policy.auto_delete)
+        may_return |= is_broken and (features.exclusive or features.auto_delete)
         return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0
 
     # --- connections (S-13) ---

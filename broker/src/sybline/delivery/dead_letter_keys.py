@@ -18,10 +18,10 @@ from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine import versions
 from sybline.state_machine.batches import messages_of
 from sybline.state_machine.commands import EnqueueFrame, RouteDeadLetters
-from sybline.state_machine.header_values import without_copies
-from sybline.state_machine.headers import NO_HEADERS, HeaderRows
-from sybline.state_machine.labels import LabelRows
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.header_values import without_copies
+from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
+from sybline.state_machine.metadata.labels import LabelRows
 
 log = structlog.get_logger(__name__)
 

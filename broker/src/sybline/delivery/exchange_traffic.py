@@ -9,9 +9,9 @@ from typing import Final, TypeAlias
 
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.state_machine.commands import EnqueueFrame
-from sybline.state_machine.names import split_principal
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason
+from sybline.state_machine.vhosts.names import split_principal
 
 _ROUTED: Final = frozenset({Reason.SKIPPED, *WITHOUT_ROOM})  # The exchange has done its part.
 ExchangeKey: TypeAlias = tuple[int, str]  # The number of a virtual host, and a name.

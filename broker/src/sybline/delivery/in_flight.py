@@ -13,8 +13,8 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from sybline import limits
 from sybline.errors import Overloaded
+from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.replies import Delivery
-from sybline.state_machine.sizes import average_size
 from sybline.state_machine.vhosts import shares
 from sybline.util.memory_budget import MemoryBudget
 

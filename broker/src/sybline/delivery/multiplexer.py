@@ -32,8 +32,8 @@ from sybline.state_machine.commands import (
     Nack,
 )
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import QueueKey
 from sybline.state_machine.replies import AnyReply
+from sybline.state_machine.vhosts.names import QueueKey
 
 ACK_LINGER_S: Final = 0.01  # An ack waits this long for a commit that it can share.
 _DEADLINE_S: Final = limits.CALL_DEADLINE_S_DEFAULT

@@ -13,7 +13,7 @@ from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.clock import Clock
 from sybline.delivery.activity_reports import ACTIVITY_NOTES, ReportedActivity
 from sybline.delivery.consumer_reports import ReportedConsumers
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.vhosts.names import QueueKey
 
 _POLLED: Final = b"P"
 _ASKED: Final = b"A"

@@ -8,9 +8,9 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Caller, DeliveryOptions, EnqueueFrame, EnqueueRun
-from sybline.state_machine.headers import NO_HEADERS, join_headers, shared_headers
-from sybline.state_machine.read_vhost import VhostReads
-from sybline.state_machine.sizes import OWN_SIZES
+from sybline.state_machine.metadata.headers import NO_HEADERS, join_headers, shared_headers
+from sybline.state_machine.metadata.sizes import OWN_SIZES
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.util.binary import NUMBERS, column_bytes
 
 ROW_MESSAGES: Final = 8  # Below this many messages per row, per-message sizes are more compact.

@@ -6,8 +6,8 @@ from typing import Final
 from msgspec import Struct
 
 from sybline import limits
-from sybline.state_machine.header_values import is_amqp_set
-from sybline.state_machine.labels import Label
+from sybline.state_machine.metadata.header_values import is_amqp_set
+from sybline.state_machine.metadata.labels import Label
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 

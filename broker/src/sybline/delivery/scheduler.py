@@ -29,11 +29,11 @@ from sybline.state_machine.commands import (
     EnqueueFrame,
     LeaseMessages,
 )
-from sybline.state_machine.labels import exchanges_of
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import QueueKey, name_of
+from sybline.state_machine.metadata.labels import exchanges_of
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import Leased, Reason, Rejected
+from sybline.state_machine.vhosts.names import QueueKey, name_of
 
 _QUICK_SCAN_QUEUES: Final = 100  # With waiting consumers on more queues, scans are spaced out.
 _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of the time that it took.

@@ -37,8 +37,8 @@ from sybline.service.amqp_model.errors import AmqpError
 from sybline.service.call import Call, Context, HttpContext
 from sybline.service.error_mapping import describe
 from sybline.service.errors import CallError, Word
-from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 Handler: TypeAlias = Callable[[ManagementRequest], Awaitable[Response]]
 _NEVER_PRESENT: Final = ("shovels", "federation-links")

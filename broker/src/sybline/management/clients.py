@@ -13,9 +13,9 @@ from sybline.management.nodes import list_node_names, node_of
 from sybline.management.queues import list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.activity import ConnectionChannels
-from sybline.state_machine.actions import Action
-from sybline.state_machine.names import account_of
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.vhosts.names import account_of
 
 _PROTOCOLS: Final = {"amqp": "AMQP 0-9-1"}
 _UNREPORTED: Final = ConnectionChannels(0, [])

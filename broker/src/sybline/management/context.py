@@ -17,12 +17,12 @@ from sybline.service.call import Call
 from sybline.service.errors import CallError, no_session
 from sybline.service.member import MemberServices
 from sybline.service.vhosts import VhostOperations
-from sybline.state_machine.actions import ADMINISTRATOR, Action
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import DEFAULT_VHOST, QueueKey
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.permissions.subject import GuardedOperation
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey
 
 Json: TypeAlias = dict[str, Any]
 T = TypeVar("T")

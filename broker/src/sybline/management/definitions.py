@@ -18,12 +18,12 @@ from sybline.management.context import Json, ManagementRequest, Scoped, collect
 from sybline.management.overview import COMPATIBLE_VERSION
 from sybline.management.responses import respond_with_sections
 from sybline.queue_options import LIMITS
-from sybline.state_machine.actions import Action
 from sybline.state_machine.declared.arguments import MAX_AGE
 from sybline.state_machine.declared.queue_definition import derive_own
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.state_machine.queues.routing.exchanges import Binding
-from sybline.state_machine.read import QueueStats
+from sybline.state_machine.reads.state import QueueStats
 
 _OPERATOR_POLICY: Final = "operator_policy"
 _VHOST_LIMITS: Final = "vhost-limits"

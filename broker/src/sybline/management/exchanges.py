@@ -16,10 +16,10 @@ from sybline.management.responses import respond, respond_to_change, respond_wit
 from sybline.service.amqp_model import exchanges
 from sybline.service.error_mapping import forbidden
 from sybline.service.exchange_records import ExchangeRecord
-from sybline.state_machine.actions import Action
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.queues.routing.exchanges import ExchangeTraits
-from sybline.state_machine.read_vhost import DeclaredExchange
+from sybline.state_machine.reads.vhost import DeclaredExchange
 
 DEFAULTS: Final = ("", ROUTING_KEYS_ALIAS)  # Their bindings are the names and the routing keys of queues.
 BUILT_IN: Final = frozenset({*DEFAULTS, *PREDECLARED})

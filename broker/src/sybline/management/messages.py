@@ -32,7 +32,6 @@ from sybline.service.errors import Word
 from sybline.service.header_sets import amqp_header_set
 from sybline.service.validation import check_body_size
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     NO_DELIVERY_OPTIONS,
     Ack,
@@ -42,6 +41,7 @@ from sybline.state_machine.commands import (
     Nack,
     PositionRange,
 )
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM

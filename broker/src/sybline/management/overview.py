@@ -14,7 +14,7 @@ from sybline.management.nodes import own_node, show_cluster_state
 from sybline.management.queues import QueueRoutes, list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_items, respond_with_list
 from sybline.management.vhosts import show_vhost
-from sybline.state_machine.actions import ADMINISTRATOR
+from sybline.state_machine.permissions.actions import ADMINISTRATOR
 
 COMPATIBLE_VERSION: Final = "4.2.0"  # Tools choose their requests by RabbitMQ's version.
 # NServiceBus does not start without `stream_queue`, from which it infers that quorum queues work.

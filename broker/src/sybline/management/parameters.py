@@ -6,7 +6,7 @@ from sybline.management.context import Json, ManagementRequest, collect
 from sybline.management.policies import find_policies, show_policy
 from sybline.management.responses import respond_with_items
 from sybline.management.vhosts import show_limits
-from sybline.state_machine.actions import POLICYMAKER
+from sybline.state_machine.permissions.actions import POLICYMAKER
 
 
 async def list_parameters(request: ManagementRequest) -> Response:

@@ -15,8 +15,8 @@ from sybline.service.errors import CallError
 from sybline.service.permissions import HIDDEN_TOPICS
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.listing import ListedUser
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Expressions
+from sybline.state_machine.permissions.actions import Action
 
 log = structlog.get_logger(__name__)
 

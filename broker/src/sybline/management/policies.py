@@ -10,8 +10,8 @@ from sybline.management.bodies import Table, read_body, read_table
 from sybline.management.context import Json, ManagementRequest, collect
 from sybline.management.errors import not_found
 from sybline.management.responses import respond, respond_to_change, respond_with_list
-from sybline.state_machine.actions import ADMINISTRATOR, POLICYMAKER
 from sybline.state_machine.commands import Policy
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, POLICYMAKER
 from sybline.state_machine.permissions.privileges import Privilege
 
 KINDS: Final = ("policies", "operator-policies")  # The first segment of the path.

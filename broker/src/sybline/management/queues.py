@@ -21,13 +21,13 @@ from sybline.service.amqp_model.names import check_not_reserved
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.error_mapping import forbidden
 from sybline.service.validation import check_queue_name
-from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_own
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.declared.stored_options import StoredOptions
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import See
-from sybline.state_machine.policy import StoredOptions
-from sybline.state_machine.read import QueueStats, totals_of
+from sybline.state_machine.reads.state import QueueStats, totals_of
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.state_machine.vhosts.policies import PolicyMatch
 
 _HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues for direct reply-to.
@@ -144,8 +144,8 @@ def _show_definition(definition: QueueDefinition, effective: StoredOptions) -> J
     return {
         "type": kind,
         "durable": definition.durable,
-        "auto_delete": effective.policy.auto_delete,
-        "exclusive": effective.policy.exclusive,
+        "auto_delete": effective.features.auto_delete,
+        "exclusive": effective.features.exclusive,
         "arguments": table,
     }
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from sybline.errors import SyblineError
 from sybline.management.context import Json, ManagementContext
-from sybline.state_machine.read import MessageTotals
+from sybline.state_machine.reads.state import MessageTotals
 
 SAMPLE_INTERVAL_S: Final = 5.0
 _NAMES: Final = ("publish", "deliver_get", "ack", "redeliver")  # RabbitMQ's names for MessageTotals.

@@ -18,7 +18,7 @@ from sybline.service.validation import check_notes, check_password, check_user_n
 from sybline.state_machine import commands, versions
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.actions import ADMINISTRATOR, Action
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
 from sybline.state_machine.permissions.privileges import Privilege
 
 # Tools require a hash, and some send it back. An empty one would then remove the password, so this stands in for it.

@@ -13,8 +13,8 @@ from sybline.management.errors import ManagementError
 from sybline.management.responses import respond_to_change, respond_with_items
 from sybline.service.errors import Word
 from sybline.state_machine.accounts.expressions import EVERYTHING
-from sybline.state_machine.actions import ADMINISTRATOR, Action
 from sybline.state_machine.commands import Expressions, VhostSettings
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
 
 _LIMITS: Final = {"max-connections": "max_connections", "max-queues": "max_queues"}
 

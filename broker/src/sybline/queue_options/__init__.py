@@ -2,7 +2,7 @@
 
 `FIELDS` is the table from which the API, the client, the command line, definitions, the audit log, the console, the
 operator and the reference take names, ranges and descriptions. It consists of `LIMITS`, which release 0.2.0 has too,
-and `POLICY_FIELDS`, which the state machine stores as a `QueuePolicy`.
+and `FEATURE_FIELDS`, which the state machine stores as a `QueueFeatures`.
 
 The command line imports this package at every start, so it must not import protobuf.
 """
@@ -10,13 +10,13 @@ The command line imports this package at every start, so it must not import prot
 from sybline.queue_options.combinations import check_combination, check_dead_letter_queue, check_stream
 from sybline.queue_options.fill import count_messages, fill_ratios
 from sybline.queue_options.kinds import Duration, Flag, InvalidOption, Limit, Name, Number, OneOf, QueueField
-from sybline.queue_options.options import DEFAULTS, FIELDS, LIMITS, POLICY_FIELDS, QueueKeywords, QueueOptions
+from sybline.queue_options.options import DEFAULTS, FEATURE_FIELDS, FIELDS, LIMITS, QueueKeywords, QueueOptions
 
 __all__ = [
     "DEFAULTS",
+    "FEATURE_FIELDS",
     "FIELDS",
     "LIMITS",
-    "POLICY_FIELDS",
     "Duration",
     "Flag",
     "InvalidOption",

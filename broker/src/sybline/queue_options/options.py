@@ -227,26 +227,26 @@ class QueueOptions:
         """Return the specified limits."""
         return {each.name: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
 
-    def policy(self) -> dict[str, Any]:
+    def features(self) -> dict[str, Any]:
         """Return the specified options that are not limits. Members of release 0.2.0 know none of them."""
-        return {each.name: value for each in POLICY_FIELDS if (value := getattr(self, each.name)) is not None}
+        return {each.name: value for each in FEATURE_FIELDS if (value := getattr(self, each.name)) is not None}
 
-    def custom_policy(self) -> dict[str, Any]:
-        """Return the part of `policy` that differs from the built-in defaults."""
-        return {name: value for name, value in self.policy().items() if value != _POLICY_DEFAULTS[name]}
+    def custom_features(self) -> dict[str, Any]:
+        """Return the part of `features` that differs from the built-in defaults."""
+        return {name: value for name, value in self.features().items() if value != _FEATURE_DEFAULTS[name]}
 
     def with_defaults(self, defaults: "QueueOptions") -> "QueueOptions":
         """Return these options, with the unspecified ones taken from `defaults`."""
         return replace(defaults, **self.specified())
 
     def completed(self) -> "QueueOptions":
-        """Return these options with the policy that a new queue would get. Unspecified limits stay unspecified."""
+        """Return these options with the features that a new queue would get. Unspecified limits stay unspecified."""
         overflow: dict[str, Any] = {"overflow": "skip"} if self.ends_with_consumers else {}  # F-11
-        return self.with_defaults(QueueOptions(**_POLICY_DEFAULTS | overflow)).fit_backoff(self)
+        return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).fit_backoff(self)
 
     def fit_backoff(self, requested: "QueueOptions") -> "QueueOptions":
         """Return these options with a longest backoff that allows the retry delay, unless the user has chosen one."""
-        most_ms = _POLICY_DEFAULTS["retry_delay_max_ms"]
+        most_ms = _FEATURE_DEFAULTS["retry_delay_max_ms"]
         if requested.retry_delay_max_ms is None and self.retry_delay_max_ms == most_ms < (self.retry_delay_ms or 0):
             return replace(self, retry_delay_max_ms=self.retry_delay_ms)
         return self
@@ -283,12 +283,12 @@ class QueueOptions:
     def from_keys(cls, values: Mapping[str, Any]) -> "QueueOptions":
         """Return the options in the definition of a queue, where a limit has its `Limit.key`."""
         named: dict[str, Any] = {each.name: values.get(each.key) for each in LIMITS}
-        return cls(**named | {each.name: values.get(each.name) for each in POLICY_FIELDS})
+        return cls(**named | {each.name: values.get(each.name) for each in FEATURE_FIELDS})
 
     def to_keys(self) -> dict[str, Any]:
-        """Return the definition of a queue. It leaves out a default policy, so that release 0.2.0 can read it."""
+        """Return the definition of a queue. It leaves out default features, so that release 0.2.0 can read it."""
         by_key = {each.key: value for each in LIMITS if (value := getattr(self, each.name)) is not None}
-        return by_key | self.custom_policy()
+        return by_key | self.custom_features()
 
     # --- protos ---
     @classmethod
@@ -340,9 +340,9 @@ class QueueOptions:
         return cls(**values)
 
     @classmethod
-    def from_policy(cls, policy: object) -> "QueueOptions":
-        """Return the options in a QueuePolicy."""
-        return cls(**{each.name: getattr(policy, each.name) for each in POLICY_FIELDS})
+    def from_features(cls, features: object) -> "QueueOptions":
+        """Return the options in a QueueFeatures."""
+        return cls(**{each.name: getattr(features, each.name) for each in FEATURE_FIELDS})
 
     def to_stored(self) -> dict[str, Any]:
         """Return the limits as fields of a command. All of them must be specified."""
@@ -379,6 +379,6 @@ FIELDS: Final[tuple[QueueField, ...]] = tuple(
     replace(each.metadata["definition"], name=each.name) for each in fields(QueueOptions)
 )
 LIMITS: Final = tuple(each for each in FIELDS if isinstance(each, Limit))
-POLICY_FIELDS: Final = tuple(each for each in FIELDS if not isinstance(each, Limit))
-_POLICY_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in POLICY_FIELDS}
+FEATURE_FIELDS: Final = tuple(each for each in FIELDS if not isinstance(each, Limit))
+_FEATURE_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in FEATURE_FIELDS}
 DEFAULTS: Final = QueueOptions.from_settings({}).completed()

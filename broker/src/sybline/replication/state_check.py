@@ -22,7 +22,7 @@ from sybline.replication.counters import Counters
 from sybline.replication.raft.messages import DigestReport, DigestRequest
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine import versions
-from sybline.state_machine.slices import Cursor, StateSlice
+from sybline.state_machine.checkpoints.slices import Cursor, StateSlice
 
 log = structlog.get_logger(__name__)
 

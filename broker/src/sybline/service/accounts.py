@@ -15,8 +15,8 @@ from sybline.service.validation import (
 from sybline.state_machine import commands
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import has_names
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PasswordHash, Permission
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
 
 

@@ -12,7 +12,7 @@ from msgspec import structs
 from sybline.queue_options import QueueOptions
 from sybline.service.call import Call
 from sybline.state_machine import commands
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import AnyReply, Moved, Rejected
 
 log = structlog.get_logger(__name__)
@@ -118,17 +118,17 @@ def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhos
 
 
 def _describe_queue(command: commands.AnyCommand) -> dict[str, object]:
-    """Return every limit that a command gives a queue, with 0 for no limit, and its whole policy if it has one."""
+    """Return every limit that a command gives a queue, with 0 for no limit, and its features if it has any."""
     if isinstance(command, commands.DeclareQueue):
         options = QueueOptions.from_stored(command, dead_letters=command.dead_letter)
-        return {**options.specified(), "dead_letters": command.dead_letter, **_describe_policy(command.policy)}
+        return {**options.specified(), "dead_letters": command.dead_letter, **_describe_features(command.features)}
     if isinstance(command, commands.ConfigureQueue):
-        return QueueOptions.from_stored(command, dead_letters=False).specified() | _describe_policy(command.policy)
+        return QueueOptions.from_stored(command, dead_letters=False).specified() | _describe_features(command.features)
     return {}
 
 
-def _describe_policy(policy: QueuePolicy | None) -> dict[str, object]:
-    return {} if policy is None else QueueOptions.from_policy(policy).specified()
+def _describe_features(features: QueueFeatures | None) -> dict[str, object]:
+    return {} if features is None else QueueOptions.from_features(features).specified()
 
 
 def audit_password_hashes(call: Call, usernames: Sequence[str]) -> None:

@@ -30,10 +30,10 @@ from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.names import QueueKey, account_of
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.vhosts.names import QueueKey, account_of
 from sybline.v1 import queues_pb2 as pb
 
 LISTED_MAX: Final = 1_000  # consumers of one queue

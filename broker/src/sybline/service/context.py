@@ -16,7 +16,7 @@ from sybline.queue_options import QueueOptions
 from sybline.replication.interface import PinnedSnapshot, ReplicatedLog
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.util.memory_budget import largest_request_bytes
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from sybline.service.error_mapping import invalid_login, no_users_yet
 from sybline.service.errors import CallError, call_error
 from sybline.state_machine.commands import Caller, PasswordHash, RenewPasswordHash
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.read_accounts import Credential
+from sybline.state_machine.reads.accounts import Credential
 from sybline.util.text import trim
 from sybline.util.turn_budget import UNDER_WAY
 

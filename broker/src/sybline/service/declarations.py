@@ -22,8 +22,14 @@ from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_own
 from sybline.state_machine.declared.queue_requests import QueueRequest
-from sybline.state_machine.policy import DEFAULT_POLICY, FIXED_FIELDS, Options, QueueConfig, StoredOptions
-from sybline.state_machine.read import QueueStats
+from sybline.state_machine.declared.stored_options import (
+    DEFAULT_FEATURES,
+    FIXED_FIELDS,
+    Options,
+    QueueConfig,
+    StoredOptions,
+)
+from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 
 _CHANGE_ATTEMPTS_MAX: Final = 20  # Each attempt that fails has lost to a change that succeeded.
@@ -70,15 +76,15 @@ class QueueDeclarations:
         if (queue := self._find(name)) is not None:
             return await self._redeclare(queue, key, request)
         definition = self._define(request)
-        config, policy = derive_own(definition)
+        config, features = derive_own(definition)
         if retry_limit is not None:
             config = structs.replace(config, retry_limit=retry_limit)
-        return await self._propose(self._build(name, key, StoredOptions(config, policy), definition))
+        return await self._propose(self._build(name, key, StoredOptions(config, features), definition))
 
     def _define(self, request: QueueRequest) -> QueueDefinition:
         definition, version = request.define(self._settings.queue_defaults()), self._machine().version
-        policy = derive_own(definition).policy
-        check_dead_letter_target(policy.dead_letter_exchange, policy.dead_letter_routing_key)
+        features = derive_own(definition).features
+        check_dead_letter_target(features.dead_letter_exchange, features.dead_letter_routing_key)
         if version < versions.WIDER_OPTIONS and request.arguments.get("x-dead-letter-routing-key") == "":
             # Release 0.3.0 accepts the empty key, and keeps the message's.
             definition = definition.with_options({"empty_dead_letter_routing_key": False})
@@ -89,15 +95,17 @@ class QueueDeclarations:
         return definition
 
     def _build(self, name: str, key: str, own: StoredOptions, definition: QueueDefinition | None) -> DeclareQueue:
-        policy = None if own.policy == DEFAULT_POLICY else own.policy  # Members of release 0.2.0 accept only None.
-        command = DeclareQueue(self._caller, name, key, policy=policy, **structs.asdict(own.config))
+        features = (
+            None if own.features == DEFAULT_FEATURES else own.features
+        )  # Members of release 0.2.0 accept only None.
+        command = DeclareQueue(self._caller, name, key, features=features, **structs.asdict(own.config))
         if definition is None or self._has_definitions or definition.type == arguments.STREAM:
             return structs.replace(command, definition=definition)
         return structs.replace(command, declaration=write_legacy_declaration(definition))
 
     async def _redeclare(self, queue: QueueStats, key: str, request: QueueRequest) -> AnyReply:
         """Propose the whole matching options, because a temporary queue may be gone when the command is applied."""
-        declared, wanted = queue.declared, request.options.policy()
+        declared, wanted = queue.declared, request.options.features()
         if request.queue_type and (difference := compare_arguments(queue, request)):
             return _exists(queue, difference)
         candidates = ((declared.own, declared.definition), (declared.first, declared.original))
@@ -106,7 +114,7 @@ class QueueDeclarations:
             return _exists(queue, next(_compare(wanted, declared.own.by_name())))
         stored, definition = matching[0]
         config = structs.replace(_resolve_limits(queue, request.options.limits()), dead_letter=request.dead_letters)
-        own = StoredOptions(config, stored.policy if wanted or request.queue_type else DEFAULT_POLICY)
+        own = StoredOptions(config, stored.features if wanted or request.queue_type else DEFAULT_FEATURES)
         reply = await self._propose(self._build(queue.name, key, own, definition if own == stored else None))
         if reply == Done(changed=False) and self._must_record_reject(queue, request):
             await self.update(queue.name, QueueOptions(overflow="reject"))
@@ -115,7 +123,7 @@ class QueueDeclarations:
     def _must_record_reject(self, queue: QueueStats, request: QueueRequest) -> bool:
         """Return whether a program asks for `reject`, which the queue has only by default, so a policy could drop."""
         is_default = "overflow" not in dict(queue.declared.definition.options)
-        is_reject = request.options.overflow == queue.declared.own.policy.overflow == "reject"
+        is_reject = request.options.overflow == queue.declared.own.features.overflow == "reject"
         return is_reject and is_default and self._has_definitions and self._machine().queue_owner(queue.key) is None
 
     async def note_use(self, queue: QueueStats) -> None:
@@ -150,7 +158,7 @@ class QueueDeclarations:
         check_stream(options, is_stream=queue.stream is not None)
         own = queue.declared.own
         wanted = options.with_defaults(QueueOptions(**own.by_name())).fit_backoff(options)
-        for name in (name for name in FIXED_FIELDS if getattr(wanted, name) != getattr(own.policy, name)):
+        for name in (name for name in FIXED_FIELDS if getattr(wanted, name) != getattr(own.features, name)):
             raise rejection_error(Rejected(Reason.OPTION_FIXED, queue.name, (name,)))
         check_combination(wanted, dead_letters=own.config.dead_letter)
         command = self._build_change(queue, _change(own, wanted.specified()))
@@ -158,12 +166,12 @@ class QueueDeclarations:
             command = structs.replace(command, explicit=tuple(options.specified()))
         if self._machine().version < ConfigureQueue.fields_since["expected"]:
             return command
-        expected = own.config.size, own.config.retry_limit, own.config.max_bytes, own.policy
+        expected = own.config.size, own.config.retry_limit, own.config.max_bytes, own.features
         return structs.replace(command, expected=expected)
 
     def _build_change(self, queue: QueueStats, wanted: StoredOptions) -> ConfigureQueue:
-        config, policy = wanted.config, None if wanted.policy == queue.declared.own.policy else wanted.policy
-        return ConfigureQueue(self._caller, queue.name, config.size, config.retry_limit, config.max_bytes, policy)
+        config, features = wanted.config, None if wanted.features == queue.declared.own.features else wanted.features
+        return ConfigureQueue(self._caller, queue.name, config.size, config.retry_limit, config.max_bytes, features)
 
     async def redefine(self, queue: QueueStats, request: QueueRequest) -> AnyReply:
         """Replace the whole definition of a queue, and keep its messages. The errors are those of `declare`."""
@@ -171,7 +179,7 @@ class QueueDeclarations:
             raise InvalidOption("type", "a dead-letter queue has no definition to replace; change its options instead")
         definition = self._define(replace(request, dead_letters=bool(queue.dead_letters)))
         own = derive_own(definition)
-        command = structs.replace(self._build_change(queue, own), policy=own.policy, definition=definition)
+        command = structs.replace(self._build_change(queue, own), features=own.features, definition=definition)
         return await self._propose(command)
 
 
@@ -182,10 +190,10 @@ def _is_dead_letter_queue(queue: QueueStats) -> bool:
 def _change(own: StoredOptions, changes: Options) -> StoredOptions:
     """Return options with some of them changed. An attempt limit that stays keeps its encoding."""
     has = own.by_name()
-    config, policy = StoredOptions.of({**has, **changes}, dead_letters=own.config.dead_letter)
+    config, features = StoredOptions.of({**has, **changes}, dead_letters=own.config.dead_letter)
     if changes.get("max_attempts") in (None, has["max_attempts"]):
         config = structs.replace(config, retry_limit=own.config.retry_limit)
-    return StoredOptions(config, policy)
+    return StoredOptions(config, features)
 
 
 def _resolve_limits(queue: QueueStats, requested: Options) -> QueueConfig:

@@ -9,7 +9,7 @@ from sybline.state_machine.declared.arguments import alternate_exchange, exchang
 from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
 from sybline.state_machine.declared.declarations import read_declaration, write_declaration
 from sybline.state_machine.declared.policy_keys import ALTERNATE
-from sybline.state_machine.read_vhost import DeclaredExchange
+from sybline.state_machine.reads.vhost import DeclaredExchange
 
 _DELAYED_TYPE: Final = "x-delayed-message"
 _DELAYED_KIND: Final = "x-delayed-type"

@@ -18,13 +18,13 @@ from sybline.service.errors import call_error, no_session
 from sybline.service.identity_logins import IdentityLogins
 from sybline.service.password_callers import PasswordCallers
 from sybline.service.port_shares import PortShares
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.permissions.subject import GuardedOperation
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 
 def require_token(call: Call) -> bytes:

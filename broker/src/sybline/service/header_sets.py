@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline.amqp_codec.fields import decode_table, encode_table, split_table, to_json
 from sybline.amqp_codec.properties import NO_PROPERTIES, join_properties, split_properties
-from sybline.state_machine.header_values import AMQP_MARK, COPIES_MARK, has_copies, is_amqp_set
+from sybline.state_machine.metadata.header_values import AMQP_MARK, COPIES_MARK, has_copies, is_amqp_set
 from sybline.v1 import streams_pb2 as pb
 
 _SHORT_STRING_BYTES_MAX: Final = 255

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
     TokenPermissions,
     VerifiedLogin,
 )
-from sybline.state_machine.read_accounts import NO_PERMISSION
+from sybline.state_machine.reads.accounts import NO_PERMISSION
 from sybline.state_machine.replies import Reason, Rejected, SessionOpened
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
 

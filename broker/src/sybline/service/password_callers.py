@@ -23,7 +23,7 @@ from sybline.service.errors import CallError, call_error
 from sybline.service.validation import check_credentials
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.read_accounts import Credential
+from sybline.state_machine.reads.accounts import Credential
 from sybline.util.text import trim
 from sybline.v1 import mq_pb2
 

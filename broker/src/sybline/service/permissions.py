@@ -21,10 +21,10 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import check_expressions, check_topic_expressions
 from sybline.state_machine.accounts.listing import ListedRole, ListedUser
 from sybline.state_machine.accounts.permission_admin import list_needed_actions
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Expressions, SetPermissions, SetTopicPermissions, TopicExpressions
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Reason
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 log = structlog.get_logger(__name__)
 

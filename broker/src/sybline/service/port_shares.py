@@ -6,12 +6,12 @@ from sybline import limits
 from sybline.delivery.vhost_counts import VhostCounts
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.vhosts import shares
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.util.port_slots import PortSlot
 
 

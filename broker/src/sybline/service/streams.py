@@ -23,10 +23,11 @@ from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import CallError, call_error, no_leader
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
-from sybline.state_machine import lineage, versions
-from sybline.state_machine.actions import Action
+from sybline.state_machine import versions
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, EndGracePeriods, HoldStreams, OpenReader, ReleaseReader
 from sybline.state_machine.declared.stream_starts import ReadOptions
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
 

@@ -19,7 +19,7 @@ from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
 from sybline.service.errors import BYTES_MAX, CallError, Word, call_error
 from sybline.state_machine.commands import ClientIdentity
-from sybline.state_machine.names import TOKEN_ACCOUNT_PREFIX
+from sybline.state_machine.vhosts.names import TOKEN_ACCOUNT_PREFIX
 from sybline.v1 import accounts_pb2, mq_pb2
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_.:/%-]{1,251}")  # A fast path that most names pass.

@@ -17,14 +17,14 @@ from sybline.service.validation import (
     check_vhost_name,
     invalid,
 )
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeletePolicy, DeleteVhost, Policy, PutPolicy, PutVhost, VhostSettings
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, read_max_age_ms
 from sybline.state_machine.declared.policy_keys import ALTERNATE, MAX_AGE
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Connect, Privilege
 from sybline.state_machine.permissions.topology import change_policy
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.state_machine.vhosts.policies import compile_policy
 
 _POLL_S: Final = 0.02

@@ -8,28 +8,32 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import Any, get_args
 
-from sybline.state_machine import batches, checkpoint, cluster, commands, expiry, owned, suspension, versions
+from sybline.state_machine import batches, commands, versions
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, lease_sessions, login, permission_admin, restore
+from sybline.state_machine.checkpoints import checkpoint
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, ReadPage
+from sybline.state_machine.checkpoints.slices import Cursor, StateSlice, read_slice
 from sybline.state_machine.invariants import check_invariants
-from sybline.state_machine.losses import Loss
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.pages import Capture, PageReader, ReadPage
+from sybline.state_machine.owners import owned
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues import lost_messages
 from sybline.state_machine.queues.dead_lettering import dead_letters, redrive, unparking, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.leases import acks, leasing, subscriptions
+from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.routing import exchange_admin
-from sybline.state_machine.read import StateReads
-from sybline.state_machine.read_accounts import AccountReads
-from sybline.state_machine.read_subscriptions import SubscriptionReads
+from sybline.state_machine.reads.accounts import AccountReads
+from sybline.state_machine.reads.state import StateReads
+from sybline.state_machine.reads.subscriptions import SubscriptionReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
-from sybline.state_machine.slices import Cursor, StateSlice, read_slice
+from sybline.state_machine.settings import cluster
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules as streams
 from sybline.state_machine.streams.reads import StreamReads
+from sybline.state_machine.timing import expiry, suspension
 from sybline.state_machine.vhosts import admin as vhosts
 from sybline.state_machine.vhosts import change_batches, policy_admin
 from sybline.state_machine.vhosts.previews import ChangePreview

@@ -66,10 +66,10 @@ class Reason(StrEnum):
     ROUTING_BUDGET_EXCEEDED = "routing_budget_exceeded"  # (values: the limit of steps) by earlier keys of the frame
     SKIPPED = "skipped"  # (queue) in KeyRejected: only this queue misses the messages after `stored`
     DELAY_TOO_LONG = "delay_too_long"  # (values: the delay that `deliver_at_ms` means, the limit)
-    OPTION_FIXED = "option_fixed"  # (queue; values: field of the policy) it cannot change after creation
+    OPTION_FIXED = "option_fixed"  # (queue; values: option) it cannot change after creation
     OPTIONS_CHANGED = "options_changed"  # (queue) its options are no longer the expected ones
     QUEUE_LOCKED = "queue_locked"  # (queue) it is exclusive to another consumer
-    FETCH_NOT_ALLOWED = "fetch_not_allowed"  # (queue; values: field of the policy) it serves only subscriptions
+    FETCH_NOT_ALLOWED = "fetch_not_allowed"  # (queue; values: option) it serves only subscriptions
     # virtual hosts and the remaining routing, from state version 4 on
     VHOST_NOT_FOUND = "vhost_not_found"  # the caller's virtual host was deleted
     DEFAULT_VHOST = "default_vhost"  # it cannot be deleted

@@ -14,24 +14,24 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
 from sybline.state_machine.accounts.sessions import Sessions
-from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared
 from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
-from sybline.state_machine.losses import DeletedQueues, Losses
-from sybline.state_machine.names import DEFAULT_VHOST, QueueKey, split_principal
-from sybline.state_machine.ownership import Ownership
+from sybline.state_machine.owners.ownership import Ownership
 from sybline.state_machine.queues.dead_lettering.wait_lists import WaitLists
+from sybline.state_machine.queues.losses import DeletedQueues, Losses
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
 from sybline.state_machine.queues.structures.messages import ByteCount
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
+from sybline.state_machine.settings.common_settings import CommonSettings
+from sybline.state_machine.timing.calendar import Calendar
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _STALE_DUES: Final = 1024

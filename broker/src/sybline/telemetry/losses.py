@@ -9,10 +9,10 @@ from typing import Final
 
 import structlog
 
-from sybline.state_machine.losses import Loss, Losses
-from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
+from sybline.state_machine.queues.losses import Loss, Losses
 from sybline.state_machine.queues.removal import CYCLE, LOST, QUEUE_EXPIRED, UNROUTABLE
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 LOSS_LOG_S: Final = 5.0
 ROUTINE_LOG_S: Final = 300.0

@@ -15,7 +15,7 @@ from prometheus_client.platform_collector import PlatformCollector
 from prometheus_client.process_collector import ProcessCollector
 
 from sybline.clock import Clock, SystemClock
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.amqp_metrics import AmqpCounts, write_amqp
 from sybline.telemetry.calls import GrpcCalls, HttpRequests
 from sybline.telemetry.exposition import Durations, Family, label_text, write_family, write_histograms

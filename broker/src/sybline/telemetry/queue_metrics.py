@@ -16,13 +16,13 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.queue_options import fill_ratios
-from sybline.state_machine.names import QueueKey, queue_key
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED, OVERFLOW
 from sybline.state_machine.queues.enqueue.overflow import SKIPPED
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
-from sybline.state_machine.read import QueueStats
+from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.vhosts.names import QueueKey, queue_key
 from sybline.telemetry.exposition import Family, label_text, write_family
 from sybline.telemetry.vhost_metrics import vhost_label
 
@@ -215,19 +215,19 @@ def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, i
 
 def _expected_dead_letters(queue: QueueStats) -> dict[str, int]:
     """Return 0 for each reason that the queue's options imply."""
-    policy = queue.options
-    implied = {EXPIRED: policy.message_ttl_ms > 0, OVERFLOW: policy.overflow == "drop_oldest"}
-    has_target = queue.dead_letters or policy.routes_dead_letters
+    features = queue.options
+    implied = {EXPIRED: features.message_ttl_ms > 0, OVERFLOW: features.overflow == "drop_oldest"}
+    has_target = queue.dead_letters or features.routes_dead_letters
     return {reason: 0 for reason, is_implied in implied.items() if is_implied and has_target}
 
 
 def _expected_removals(queue: QueueStats) -> dict[str, int]:
     """Return 0 for each reason that is possible with the queue's options, and that an alert watches."""
-    policy = queue.options
-    if policy.routes_dead_letters:
-        possible = {CYCLE: True, UNROUTABLE: policy.drop_unroutable_dead_letters}
+    features = queue.options
+    if features.routes_dead_letters:
+        possible = {CYCLE: True, UNROUTABLE: features.drop_unroutable_dead_letters}
     else:
-        possible = {EXPIRED: True, OVERFLOW: policy.overflow == "drop_oldest", DELIVERY_LIMIT: queue.retry_limit > 0}
+        possible = {EXPIRED: True, OVERFLOW: features.overflow == "drop_oldest", DELIVERY_LIMIT: queue.retry_limit > 0}
     return {reason: 0 for reason, is_possible in possible.items() if is_possible and not queue.dead_letters}
 
 

@@ -6,7 +6,7 @@ The default virtual host has no label, so its series are those of earlier releas
 from collections.abc import Iterable
 from typing import Final
 
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.telemetry.exposition import Family, label_text, write_family
 
 # By the attribute of VhostUsage, and by the name of the limit.

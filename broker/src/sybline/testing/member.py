@@ -10,8 +10,8 @@ from sybline import limits
 from sybline.api.admin.service import build_admin_services
 from sybline.api.dispatch import Dispatcher
 from sybline.api.legacy.service import build_mq_service
-from sybline.api.streams.service import StreamsService
-from sybline.api.streams.unary import build_messaging_service
+from sybline.api.messaging.service import StreamsService
+from sybline.api.messaging.unary import build_messaging_service
 from sybline.auth.passwords import PasswordHasher
 from sybline.auth.tokens import hash_token, new_consumer
 from sybline.client.calls import Call, Channel

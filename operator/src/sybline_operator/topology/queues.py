@@ -185,7 +185,7 @@ def _plan(current: Definitions, resource: Resource) -> list[Change]:
         text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()}, as for the existing queue {name}"
         raise NotReady(Reason.INVALID_SPEC, text)
     lists = {side: entries for side in SIDES if (entries := getattr(spec, side)) is not None}
-    queue = {**_keep(has, *SIDES), **lists, **options.to_keys(), **options.policy()}
+    queue = {**_keep(has, *SIDES), **lists, **options.to_keys(), **options.features()}
     queue |= _keep(resource.spec, "type", "arguments", "durable")
     wanted = {name: {**queue, "routing_keys": spec.routing_keys, "dead_letters": spec.dead_letters}}
     if spec.dead_letters:

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from sybline.state_machine import versions
-from sybline.state_machine.actions import ADMIN_ACTIONS, ANY, KEY_ACTIONS, QUEUE_ACTIONS, Action
 from sybline.state_machine.commands import (
     Ack,
     AnyCommand,
@@ -33,6 +32,7 @@ from sybline.state_machine.commands import (
     UnassignRole,
     Unbind,
 )
+from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, ANY, KEY_ACTIONS, QUEUE_ACTIONS, Action
 from sybline.state_machine.replies import Done, Leased, Moved, Reason, Rejected
 from tests.support.replicas import PASSWORD, Replicas, batch, reason_of
 

@@ -1,7 +1,7 @@
 """What administrators change while people work: the rights of a role (A-6), and sessions (S-11, S-12)."""
 
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AssignRole, EndSessions, Permission, RenewSession, ReplaceRole
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected, SessionOpened
 from tests.support.replicas import START_MS, Replicas, consumer_named, reason_of, token_named
 

@@ -23,7 +23,7 @@ from sybline.state_machine.commands import (
     Tick,
     Unsubscribe,
 )
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected, SessionOpened
 from tests.support.replicas import FOR_EVER_MS, LEASE_MS, PASSWORD, Replicas, positions_of, reason_of
@@ -50,9 +50,9 @@ def connect(replicas: Replicas, name: str, user: str = "root", process: bytes = 
     return Caller(user, consumer)
 
 
-def declare(replicas: Replicas, caller: Caller, name: str = "q", **policy: Any) -> AnyReply:
-    exclusive = QueuePolicy(exclusive=True, overflow="skip", **policy)
-    return replicas.apply(DeclareQueue(caller, name, name, 10, -1, False, policy=exclusive))
+def declare(replicas: Replicas, caller: Caller, name: str = "q", **features: Any) -> AnyReply:
+    exclusive = QueueFeatures(exclusive=True, overflow="skip", **features)
+    return replicas.apply(DeclareQueue(caller, name, name, 10, -1, False, features=exclusive))
 
 
 def subscribe(replicas: Replicas, login: Caller, holder: str, name: str = "", *, is_sole: bool = False) -> AnyReply:
@@ -240,6 +240,6 @@ def test_a_sole_consumer_keeps_others_away_from_an_ordinary_queue_until_it_ends(
 @pytest.mark.parametrize("name", ["", "first"], ids=["new", "takeover"])
 def test_no_consumer_becomes_the_sole_one_beside_another_subscription(replicas: Replicas, name: str) -> None:
     root = replicas.root
-    replicas.apply(DeclareQueue(root, "q", "q", 10, -1, False, policy=QueuePolicy(expires_ms=60_000)))
+    replicas.apply(DeclareQueue(root, "q", "q", 10, -1, False, features=QueueFeatures(expires_ms=60_000)))
     assert subscribe(replicas, root, "one", "first") == subscribe(replicas, root, "two") == Done()
     assert subscribe(replicas, root, "sole", name, is_sole=True) == LOCKED

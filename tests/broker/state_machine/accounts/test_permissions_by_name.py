@@ -3,7 +3,6 @@
 import pytest
 
 from sybline.auth.role_documents import parse_role_document
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AddBinding,
     AnyCommand,
@@ -23,7 +22,8 @@ from sybline.state_machine.commands import (
     SetQueueOwner,
     Unbind,
 )
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Done, PartlyEnqueued, Reason, Rejected
 from tests.support.replicas import Replicas, frame, reason_of
 
@@ -58,8 +58,8 @@ def denied(replicas: Replicas, command: AnyCommand) -> str | None:
     return f"{reply.values[0]} {reply.subject}"
 
 
-def queue(caller: Caller, name: str, key: str = "", policy: QueuePolicy | None = None) -> DeclareQueue:
-    return DeclareQueue(caller, name, key or name, 10, -1, dead_letter=False, policy=policy)
+def queue(caller: Caller, name: str, key: str = "", features: QueueFeatures | None = None) -> DeclareQueue:
+    return DeclareQueue(caller, name, key or name, 10, -1, dead_letter=False, features=features)
 
 
 def test_a_team_manages_only_its_own_queues_and_exchanges(replicas: Replicas) -> None:
@@ -148,18 +148,18 @@ def test_messages_are_forwarded_only_to_where_the_user_could_publish(replicas: R
         ("shop.x", "", None),
         ("", "inbox", None),
     ):
-        policy = QueuePolicy(dead_letter_exchange=exchange, dead_letter_routing_key=key)
+        features = QueueFeatures(dead_letter_exchange=exchange, dead_letter_routing_key=key)
         for command in (
-            queue(ann, f"shop.{exchange}-{key}", "", policy),
-            ConfigureQueue(ann, "shop.q", 9, -1, 0, policy),
+            queue(ann, f"shop.{exchange}-{key}", "", features),
+            ConfigureQueue(ann, "shop.q", 9, -1, 0, features),
         ):
             assert denied(replicas, command) == (missing and f"SubmitMessage {missing}")
 
 
 def test_a_dead_letter_target_that_an_administrator_set_may_stay(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN)
-    replicas.apply(ConfigureQueue(replicas.root, "shop.q", 9, -1, 0, QueuePolicy(dead_letter_exchange="events")))
-    changed = QueuePolicy(dead_letter_exchange="events", message_ttl_ms=1_000)
+    replicas.apply(ConfigureQueue(replicas.root, "shop.q", 9, -1, 0, QueueFeatures(dead_letter_exchange="events")))
+    changed = QueueFeatures(dead_letter_exchange="events", message_ttl_ms=1_000)
     assert denied(replicas, ConfigureQueue(ann, "shop.q", 9, -1, 0, changed)) is None
 
 

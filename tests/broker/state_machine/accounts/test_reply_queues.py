@@ -12,16 +12,16 @@ from sybline.state_machine.commands import (
     Permission,
     Subscribe,
 )
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import Done, Reason
 from tests.support.replicas import Replicas, batch, reason_of
 
 NAME = limits.REPLY_QUEUE_PREFIX + "abc"
-EXCLUSIVE = QueuePolicy(exclusive=True, overflow="skip")
+EXCLUSIVE = QueueFeatures(exclusive=True, overflow="skip")
 
 
-def declaration(caller, name=NAME, key=NAME, policy=EXCLUSIVE):
-    return DeclareQueue(caller, name, key, 10, -1, False, policy=policy)
+def declaration(caller, name=NAME, key=NAME, features=EXCLUSIVE):
+    return DeclareQueue(caller, name, key, 10, -1, False, features=features)
 
 
 @pytest.fixture
@@ -47,9 +47,9 @@ def test_a_producer_reads_the_reply_of_a_consumer_and_nobody_else_does(replicas)
     [
         {"name": "orders", "key": "orders"},
         {"key": "orders"},
-        {"policy": None},
-        {"policy": QueuePolicy(auto_delete=True)},
-        {"policy": QueuePolicy(exclusive=True, dead_letter_routing_key="orders")},
+        {"features": None},
+        {"features": QueueFeatures(auto_delete=True)},
+        {"features": QueueFeatures(exclusive=True, dead_letter_routing_key="orders")},
     ],
 )
 def test_a_producer_declares_nothing_but_a_reply_queue(replicas, fields):

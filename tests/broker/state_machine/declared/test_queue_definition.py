@@ -16,8 +16,8 @@ from sybline.state_machine.commands import RaiseVersion, Tick
 from sybline.state_machine.declared.legacy_options import LegacyOptions, write_legacy_declaration
 from sybline.state_machine.declared.policy_keys import read_definition
 from sybline.state_machine.declared.queue_definition import Declared, derive_options, derive_own
+from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.policy import StoredOptions
 from sybline.v1 import accounts_pb2, admin_pb2
 from tests.support.checkpoints import Checkpoint
 from tests.support.plain_log import PlainLog

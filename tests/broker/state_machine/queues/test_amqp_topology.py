@@ -21,7 +21,7 @@ from sybline.state_machine.commands import (
     SetQueueAccess,
 )
 from sybline.state_machine.declared.declarations import write_declaration
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import AnyReply, Done, Enqueued, PartlyEnqueued, Reason, Rejected, Replies
 from tests.support.replicas import Replicas, frame, reason_of
 
@@ -50,8 +50,10 @@ def user_with(replicas: Replicas, name: str, *permissions: Permission) -> Caller
     return replicas.user(name, name)
 
 
-def declare(replicas: Replicas, name: str, by: Caller | None = None, **policy: Any) -> AnyReply:
-    return replicas.apply(DeclareQueue(by or replicas.root, name, name, 10, -1, False, policy=QueuePolicy(**policy)))
+def declare(replicas: Replicas, name: str, by: Caller | None = None, **features: Any) -> AnyReply:
+    return replicas.apply(
+        DeclareQueue(by or replicas.root, name, name, 10, -1, False, features=QueueFeatures(**features))
+    )
 
 
 def apply_all(replicas: Replicas, *commands: AnyCommand) -> None:

@@ -31,10 +31,10 @@ from sybline.state_machine.commands import (
     Tick,
     VhostSettings,
 )
-from sybline.state_machine.headers import shared_headers
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.metadata.headers import shared_headers
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.replies import AnyReply, Done, Leased
 from tests.support.checkpoints import restarted
@@ -49,7 +49,7 @@ def declare_at_random(replicas: Replicas, rng: random.Random) -> None:
     replicas.declare("dead", size=10_000)
     replicas.apply(AddBinding(root, "amq.fanout", "", "dead"))
     for name in QUEUES:
-        policy = QueuePolicy(
+        features = QueueFeatures(
             message_ttl_ms=rng.choice((0, 500, 60_000)),
             overflow=rng.choice(("reject", "skip", "drop_oldest")),
             max_priority=rng.choice((0, 0, 3)),
@@ -57,7 +57,7 @@ def declare_at_random(replicas: Replicas, rng: random.Random) -> None:
             limits_exclude_unacked=rng.random() < 0.5,
         )
         size, max_bytes = rng.choice((12, 40)), rng.choice((0, 0, 150))
-        declared = DeclareQueue(root, name, name, size, 2, False, max_bytes, rng.choice((policy, policy, None)))
+        declared = DeclareQueue(root, name, name, size, 2, False, max_bytes, rng.choice((features, features, None)))
         assert replicas.apply(declared) == Done()
         assert replicas.apply(Bind(caller=root, queue=name, routing_key="all")) == Done()
     share = rng.choice((None, 50)) if replicas.machine.version >= versions.SHARES else None
@@ -160,7 +160,7 @@ def test_ordinary_publishes_share_a_run_under_a_policy_a_quota_and_expressions()
 def test_a_frame_that_overflows_needs_few_decisions(monkeypatch: pytest.MonkeyPatch, has_options: bool) -> None:
     replicas = Replicas()
     root = replicas.root
-    replicas.apply(DeclareQueue(root, "latest", "key", 10, 3, False, 0, QueuePolicy(overflow="drop_oldest")))
+    replicas.apply(DeclareQueue(root, "latest", "key", 10, 3, False, 0, QueueFeatures(overflow="drop_oldest")))
     replicas.declare("work", key="key", size=490)
     messages = [("key", bytes(1 + number % 7)) for number in range(500)]
     sent = frame(root, *messages)

@@ -7,7 +7,7 @@ import pytest
 
 from sybline.state_machine import commands as c
 from sybline.state_machine.declared.declarations import write_declaration
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import Done, Moved, Reason
 from sybline.state_machine.versions import needed_by
 from tests.broker.state_machine.queues.test_delivery_regressions import publish
@@ -22,9 +22,16 @@ def replicas():
     return Replicas()
 
 
-def declare(replicas, name, size=100, *, key="", dead_letter=False, declaration=b"", **policy):
+def declare(replicas, name, size=100, *, key="", dead_letter=False, declaration=b"", **features):
     command = c.DeclareQueue(
-        replicas.root, name, key or name, size, -1, dead_letter, policy=QueuePolicy(**policy), declaration=declaration
+        replicas.root,
+        name,
+        key or name,
+        size,
+        -1,
+        dead_letter,
+        features=QueueFeatures(**features),
+        declaration=declaration,
     )
     assert replicas.apply(command) == Done()
 
@@ -124,8 +131,8 @@ def test_naming_a_queue_as_the_target_needs_a_permission_on_that_queue(replicas)
     declare(replicas, "failures", key="shop.failures")
     permissions = (c.Permission("CreateQueue", ("mine",), ()), c.Permission("SubmitMessage", ("failures",), ()))
     assert replicas.apply(c.CreateRole(replicas.root, "narrow", "{}", permissions, has_names=True)) == Done()
-    policy = QueuePolicy(dead_letter_routing_key="failures")
-    command = c.DeclareQueue(replicas.user("ann", "narrow"), "mine", "mine", 1, -1, False, policy=policy)
+    features = QueueFeatures(dead_letter_routing_key="failures")
+    command = c.DeclareQueue(replicas.user("ann", "narrow"), "mine", "mine", 1, -1, False, features=features)
     assert reason_of(replicas.apply(command)) is Reason.FORBIDDEN
     replicas.apply(c.Bind(replicas.root, "failures", "failures"))
     assert replicas.apply(command) == Done()
@@ -165,8 +172,8 @@ def test_a_queue_of_length_0_keeps_a_message_only_for_a_consumer(replicas):
 
 @pytest.mark.parametrize(("size", "levels", "version"), [(1, 31, 3), (0, 31, 4), (1, 32, 4)])
 def test_options_that_earlier_members_reject_wait_for_version_4(replicas, size, levels, version):
-    policy = QueuePolicy(max_priority=levels)
-    assert needed_by(c.DeclareQueue(replicas.root, "q", "q", size, -1, False, policy=policy)) == version
+    features = QueueFeatures(max_priority=levels)
+    assert needed_by(c.DeclareQueue(replicas.root, "q", "q", size, -1, False, features=features)) == version
 
 
 def test_deleting_a_queue_frees_its_memory_without_the_collector():

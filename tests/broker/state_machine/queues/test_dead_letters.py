@@ -5,10 +5,10 @@ from collections.abc import Sequence
 import pytest
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Paged
 from sybline.state_machine.commands import Bind, DeclareQueue, DeleteQueue, Purge, RaiseVersion, Redrive, Unbind
-from sybline.state_machine.losses import Loss
-from sybline.state_machine.pages import Paged
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.structures.moves import DeadLetterInfo, MoveRecords
 from sybline.state_machine.replies import AckResult, AnyReply, Done, Moved, Reason, Rejected
 from tests.support.replicas import LEASE_MS, Replicas, batch, failures_of, ranges_of, reason_of
@@ -420,8 +420,8 @@ def test_only_dead_letters_are_redriven(replicas: Replicas) -> None:
 def test_a_queue_behind_a_dead_letter_exchange_is_redriven_from_version_4(version: int, reply: object) -> None:
     replicas = Replicas(version=version)
     replicas.declare("failures")
-    policy = QueuePolicy(dead_letter_routing_key="failures")
-    replicas.apply(DeclareQueue(replicas.root, "q", "q", 10, -1, False, policy=policy))
+    features = QueueFeatures(dead_letter_routing_key="failures")
+    replicas.apply(DeclareQueue(replicas.root, "q", "q", 10, -1, False, features=features))
     sent = replicas.publish("q")
     replicas.discard(replicas.root, "q", replicas.fetch(replicas.root, "q"))
     assert replicas.apply(Redrive(replicas.root, "failures", 1, positions=ranges_of(sent))) == reply
@@ -429,8 +429,8 @@ def test_a_queue_behind_a_dead_letter_exchange_is_redriven_from_version_4(versio
 
 def test_a_full_queue_drops_only_one_message_for_its_own_parked_dead_letter(replicas: Replicas) -> None:
     root = replicas.root
-    policy = QueuePolicy(overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="both")
-    replicas.apply(DeclareQueue(root, "q", "q", 2, -1, False, policy=policy))
+    features = QueueFeatures(overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="both")
+    replicas.apply(DeclareQueue(root, "q", "q", 2, -1, False, features=features))
     replicas.apply(DeclareQueue(root, "full", "full", 1, -1, False))
     replicas.publish("full")
     for queue in ("q", "full"):

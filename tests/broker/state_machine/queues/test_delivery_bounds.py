@@ -15,7 +15,7 @@ from sybline.state_machine.commands import (
     Tick,
     Unsubscribe,
 )
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues import deletion, ttl
 from sybline.state_machine.queues.dead_lettering import unparking
 from sybline.state_machine.queues.enqueue import overflow, storing
@@ -36,8 +36,8 @@ def replicas(monkeypatch):
     return Replicas()
 
 
-def declare(replicas, name, size=100, *, dead_letter=False, **policy):
-    command = DeclareQueue(replicas.root, name, name, size, -1, dead_letter, policy=QueuePolicy(**policy))
+def declare(replicas, name, size=100, *, dead_letter=False, **features):
+    command = DeclareQueue(replicas.root, name, name, size, -1, dead_letter, features=QueueFeatures(**features))
     assert replicas.apply(command) == Done()
 
 
@@ -89,7 +89,7 @@ def backlog_of_leases(replicas, name, messages, after_ms):
 
 def backlog_of_dead_letters(replicas, name, messages, after_ms):
     publish(replicas, name, (messages, DeliveryOptions()))
-    replicas.apply(ConfigureQueue(replicas.root, name, 100, -1, 0, QueuePolicy(dead_letter_routing_key="later")))
+    replicas.apply(ConfigureQueue(replicas.root, name, 100, -1, 0, QueueFeatures(dead_letter_routing_key="later")))
     replicas.discard(replicas.root, name, replicas.fetch(replicas.root, name))
     return lambda: replicas.stats(name).parked
 
@@ -208,8 +208,8 @@ def test_the_exclusive_queues_of_a_connection_are_deleted_over_several_ticks(rep
     monkeypatch.setattr(deletion, "RETIRED_PER_ENTRY_MAX", 2)
     connection = connect(replicas, "client")
     for name in "abcde":
-        policy = QueuePolicy(exclusive=True, overflow="skip")
-        assert replicas.apply(DeclareQueue(connection, name, name, 1, -1, False, policy=policy)) == Done()
+        features = QueueFeatures(exclusive=True, overflow="skip")
+        assert replicas.apply(DeclareQueue(connection, name, name, 1, -1, False, features=features)) == Done()
     replicas.logout(connection)
     counts = [replicas.machine.queue_count()]
     for _ in range(2):

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 from sybline import limits
 from sybline.exchange_kinds import FIRST_KINDS
 from sybline.state_machine import commands as c
-from sybline.state_machine.actions import NAMED_ACTIONS, Action
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.permissions.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.replies import Done
 from tests.support.delivery_model.comparison import Comparison
 from tests.support.delivery_model.messages import UnspecifiedError
 from tests.support.delivery_model.permissions import Role
 from tests.support.delivery_model.queue import LEASED, READY
-from tests.support.delivery_options import changed_policy, random_marks, random_policy
+from tests.support.delivery_options import changed_features, random_features, random_marks
 from tests.support.replicas import Replicas, batch, frame_of, ranges_of
 
 REPLIES = limits.REPLY_QUEUE_PREFIX + "1"
@@ -97,11 +97,13 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
 
     def _declare(self, rng: Random, caller: c.Caller, name: str) -> None:
         if name not in self.model.queues:
-            policy = QueuePolicy(exclusive=True, overflow="skip") if name == REPLIES else random_policy(rng, TARGETS)
-            has_dlq = name != REPLIES and not policy.routes_dead_letters
+            features = (
+                QueueFeatures(exclusive=True, overflow="skip") if name == REPLIES else random_features(rng, TARGETS)
+            )
+            has_dlq = name != REPLIES and not features.routes_dead_letters
             has_dlq = has_dlq and rng.random() < 0.7
             size, attempts, max_bytes = rng.choice((3, 6, 20)), rng.choice((-1, 1, 2, 3)), rng.choice((0, 0, 9))
-            self.declarations[name] = c.DeclareQueue(caller, name, name, size, attempts, has_dlq, max_bytes, policy)
+            self.declarations[name] = c.DeclareQueue(caller, name, name, size, attempts, has_dlq, max_bytes, features)
         self._apply(replace(self.declarations[name], caller=caller))
 
     @rule(rng=RANDOMS)
@@ -113,13 +115,15 @@ class DeliveryAgainstModel(RuleBasedStateMachine):
         elif rng.random() < 0.3:
             self._apply(c.Bind(caller, name, rng.choice(QUEUES)))
         else:
-            policy = changed_policy(rng, queue.options, () if queue.own_dlq else TARGETS)
+            features = changed_features(rng, queue.options, () if queue.own_dlq else TARGETS)
             if queue.is_dlq:
-                policy = QueuePolicy(message_ttl_ms=policy.message_ttl_ms, retry_delay_ms=policy.retry_delay_ms)
-                policy = replace(policy, limits_exclude_unacked=rng.random() < 0.5)
+                features = QueueFeatures(message_ttl_ms=features.message_ttl_ms, retry_delay_ms=features.retry_delay_ms)
+                features = replace(features, limits_exclude_unacked=rng.random() < 0.5)
             elif rng.random() < 0.1:
-                policy = replace(policy, max_priority=1)
-            self._apply(c.ConfigureQueue(caller, name, rng.choice((3, 6, 20)), queue.attempts, queue.max_bytes, policy))
+                features = replace(features, max_priority=1)
+            self._apply(
+                c.ConfigureQueue(caller, name, rng.choice((3, 6, 20)), queue.attempts, queue.max_bytes, features)
+            )
 
     @rule(rng=RANDOMS)
     def change_routes(self, rng: Random) -> None:

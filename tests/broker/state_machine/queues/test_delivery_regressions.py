@@ -4,7 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import CloseSession, ConfigureQueue, DeclareQueue, DeliveryOptions, Purge, Subscribe
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.deletion import RETIRED_PER_ENTRY_MAX
 from sybline.state_machine.replies import Done, Enqueued, Moved
 from tests.support import heavy_loads
@@ -12,8 +12,8 @@ from tests.support.plain_log import PlainLog
 from tests.support.replicas import Replicas, check_live_bodies, frame, ranges_of
 
 
-def declare(replicas: Replicas, name: str, size: int, policy: QueuePolicy) -> None:
-    assert replicas.apply(DeclareQueue(replicas.root, name, name, size, -1, False, policy=policy)) == Done()
+def declare(replicas: Replicas, name: str, size: int, features: QueueFeatures) -> None:
+    assert replicas.apply(DeclareQueue(replicas.root, name, name, size, -1, False, features=features)) == Done()
 
 
 def publish(replicas: Replicas, key: str, marks: DeliveryOptions) -> int:
@@ -24,8 +24,8 @@ def publish(replicas: Replicas, key: str, marks: DeliveryOptions) -> int:
 
 def test_a_dead_letter_that_its_full_target_drops_at_once_leaves_no_record() -> None:
     replicas = Replicas()
-    declare(replicas, "target", 1, QueuePolicy(overflow="drop_oldest", max_priority=1))
-    declare(replicas, "source", 9, QueuePolicy(dead_letter_routing_key="target"))
+    declare(replicas, "target", 1, QueueFeatures(overflow="drop_oldest", max_priority=1))
+    declare(replicas, "source", 9, QueueFeatures(dead_letter_routing_key="target"))
     urgent = publish(replicas, "target", DeliveryOptions(priority=1))
     replicas.publish("source")
     replicas.discard(replicas.root, "source", replicas.fetch(replicas.root, "source"))
@@ -36,8 +36,8 @@ def test_a_dead_letter_that_its_full_target_drops_at_once_leaves_no_record() -> 
 
 def test_a_dead_letter_keeps_its_priority_through_a_queue_without_levels() -> None:
     replicas = Replicas()
-    declare(replicas, "work", 9, QueuePolicy(max_priority=5))
-    declare(replicas, "wait", 9, QueuePolicy(message_ttl_ms=100, dead_letter_routing_key="work"))
+    declare(replicas, "work", 9, QueueFeatures(max_priority=5))
+    declare(replicas, "wait", 9, QueueFeatures(message_ttl_ms=100, dead_letter_routing_key="work"))
     [ordinary] = replicas.publish("work")
     urgent = publish(replicas, "wait", DeliveryOptions(priority=5))
     replicas.tick(100)
@@ -46,8 +46,8 @@ def test_a_dead_letter_keeps_its_priority_through_a_queue_without_levels() -> No
 
 def test_a_queue_that_is_its_own_target_does_not_drop_the_messages_that_are_being_rejected() -> None:
     replicas = Replicas()
-    policy = QueuePolicy(overflow="drop_oldest", dead_letter_routing_key="q", limits_exclude_unacked=True)
-    declare(replicas, "q", 1, policy)
+    features = QueueFeatures(overflow="drop_oldest", dead_letter_routing_key="q", limits_exclude_unacked=True)
+    declare(replicas, "q", 1, features)
     expired = replicas.publish("q")
     replicas.fetch(replicas.root, "q", lease_ms=100)
     leased = replicas.publish("q")
@@ -70,10 +70,10 @@ def test_the_consumers_of_a_temporary_queue_and_of_its_dead_letter_queue_lapse_t
 
 def test_a_queue_drops_its_oldest_again_once_its_dead_letter_route_is_removed() -> None:
     replicas = Replicas()
-    declare(replicas, "q", 2, QueuePolicy(overflow="drop_oldest", dead_letter_routing_key="nowhere"))
+    declare(replicas, "q", 2, QueueFeatures(overflow="drop_oldest", dead_letter_routing_key="nowhere"))
     replicas.publish("q", 2)
     replicas.discard(replicas.root, "q", replicas.fetch(replicas.root, "q", 1))
-    assert replicas.apply(ConfigureQueue(replicas.root, "q", 2, -1, 0, QueuePolicy(overflow="drop_oldest"))) == Done()
+    assert replicas.apply(ConfigureQueue(replicas.root, "q", 2, -1, 0, QueueFeatures(overflow="drop_oldest"))) == Done()
     newest = replicas.publish("q")
     assert replicas.fetch(replicas.root, "q") == newest
     assert replicas.stats("q").parked == 1
@@ -81,16 +81,16 @@ def test_a_queue_drops_its_oldest_again_once_its_dead_letter_route_is_removed() 
 
 def test_a_dead_letter_moves_once_its_full_target_may_miss_it() -> None:
     replicas = Replicas()
-    declare(replicas, "free", 9, QueuePolicy())
-    declare(replicas, "full", 1, QueuePolicy(overflow="drop_oldest", auto_delete=True))
-    declare(replicas, "source", 9, QueuePolicy(dead_letter_exchange="all"))
+    declare(replicas, "free", 9, QueueFeatures())
+    declare(replicas, "full", 1, QueueFeatures(overflow="drop_oldest", auto_delete=True))
+    declare(replicas, "source", 9, QueueFeatures(dead_letter_exchange="all"))
     heavy_loads.fan_out(replicas, ["free", "full"])
     replicas.publish("full")
     replicas.fetch(replicas.root, "full")
     letters = replicas.publish("source")
     replicas.discard(replicas.root, "source", replicas.fetch(replicas.root, "source"))
     assert replicas.stats("source").parked == 1
-    replicas.apply(ConfigureQueue(replicas.root, "full", 1, -1, 0, QueuePolicy(overflow="skip", auto_delete=True)))
+    replicas.apply(ConfigureQueue(replicas.root, "full", 1, -1, 0, QueueFeatures(overflow="skip", auto_delete=True)))
     replicas.tick()
     assert replicas.fetch(replicas.root, "free") == letters
 
@@ -111,7 +111,7 @@ def test_an_exclusive_queue_is_without_its_owner_until_a_tick_deletes_it() -> No
 def test_a_purge_of_the_first_parked_message_releases_those_behind_it(version: int, purged: int) -> None:
     replicas = Replicas(version=version)
     replicas.declare("target", max_bytes=10)
-    declare(replicas, "source", 9, QueuePolicy(dead_letter_routing_key="target"))
+    declare(replicas, "source", 9, QueueFeatures(dead_letter_routing_key="target"))
     too_large, others = replicas.publish("source", body=bytes(11)), replicas.publish("source", 2)
     replicas.discard(replicas.root, "source", replicas.fetch(replicas.root, "source"))
     assert replicas.apply(Purge(replicas.root, "source", positions=ranges_of(too_large))) == Moved(purged)

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.queues.structures import key_table, ranges
 from sybline.state_machine.queues.structures.delays import DelayedRanges
 from sybline.state_machine.queues.structures.key_table import OBJECTS, Timetable

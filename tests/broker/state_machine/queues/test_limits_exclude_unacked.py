@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 
 from sybline.state_machine.commands import Caller, ConfigureQueue, DeclareQueue, EnqueueBatch, Redrive
-from sybline.state_machine.policy import Overflow, QueuePolicy
+from sybline.state_machine.declared.stored_options import Overflow, QueueFeatures
 from sybline.state_machine.queues.enqueue.overflow import TRIMMED_PER_ENTRY_MAX
 from sybline.state_machine.replies import Done, Enqueued, Moved, Reason, Rejected
 from tests.support.replicas import Replicas, batch, frame
 
-EXCLUDING = QueuePolicy(limits_exclude_unacked=True)
+EXCLUDING = QueueFeatures(limits_exclude_unacked=True)
 # Both leave room for one body of four bytes.
 ROOM_FOR_ONE = pytest.mark.parametrize(("size", "max_bytes"), [(1, 0), (100, 4)], ids=["messages", "bytes"])
 
@@ -26,8 +26,8 @@ def ann(replicas: Replicas) -> Caller:
 
 
 def declare(replicas: Replicas, size: int, max_bytes: int, *, dead_letter: bool = False, **options: Any) -> None:
-    policy = QueuePolicy(limits_exclude_unacked=True, **options)
-    assert replicas.apply(DeclareQueue(replicas.root, "q", "q", size, -1, dead_letter, max_bytes, policy)) == Done()
+    features = QueueFeatures(limits_exclude_unacked=True, **options)
+    assert replicas.apply(DeclareQueue(replicas.root, "q", "q", size, -1, dead_letter, max_bytes, features)) == Done()
 
 
 def hold(replicas: Replicas, consumer: Caller, messages: int) -> list[int]:
@@ -77,7 +77,7 @@ def test_a_change_of_the_option_applies_to_messages_that_are_leased_already(repl
     hold(replicas, ann, 2)
     replicas.apply(ConfigureQueue(replicas.root, "q", 2, -1, 8, EXCLUDING))
     replicas.publish("q")
-    replicas.apply(ConfigureQueue(replicas.root, "q", 2, -1, 8, QueuePolicy()))
+    replicas.apply(ConfigureQueue(replicas.root, "q", 2, -1, 8, QueueFeatures()))
     assert replicas.apply(batch(replicas.root, ("q", b"body"))) == Rejected(Reason.QUEUE_FULL, "q", (2, 3, 1))
 
 
@@ -142,7 +142,7 @@ def test_routed_dead_letters_use_the_room_of_leased_messages(
 ) -> None:
     declare(replicas, size, max_bytes)
     hold(replicas, ann, 1)
-    replicas.apply(DeclareQueue(replicas.root, "in", "in", 9, -1, False, 0, QueuePolicy(dead_letter_routing_key="q")))
+    replicas.apply(DeclareQueue(replicas.root, "in", "in", 9, -1, False, 0, QueueFeatures(dead_letter_routing_key="q")))
     replicas.publish("in", 2)
     replicas.discard(ann, "in", replicas.fetch(ann, "in"))
     assert (replicas.counts("in"), replicas.counts("q")) == ((0, 0, 1), (1, 1, 0))

@@ -8,10 +8,10 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.queues.live_bodies import live_bodies, needs_body
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.moves import COPY
-from sybline.state_machine.sizes import average_size
 from tests.support import interleaved_streams
 from tests.support.command_log import build_log
 from tests.support.replicas import Replicas

@@ -9,8 +9,8 @@ from sybline import limits
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
 from sybline.state_machine.declared.binding_arguments import write_arguments
-from sybline.state_machine.headers import join_headers
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.queues.dead_lettering import moving
 from sybline.state_machine.replies import Done, Enqueued
 from tests.support.replicas import Replicas, header_set, ranges_of
@@ -25,8 +25,8 @@ class DelayQueue(Replicas):
         super().__init__(version=version)
         self._by = by
         self._logged: dict[int, tuple[str, bytes]] = {}
-        policy = QueuePolicy(message_ttl_ms=TTL_MS, dead_letter_exchange="x", **options)
-        assert self.apply(c.DeclareQueue(self.root, "q", "q", 100_000, -1, False, policy=policy)) == Done()
+        features = QueueFeatures(message_ttl_ms=TTL_MS, dead_letter_exchange="x", **options)
+        assert self.apply(c.DeclareQueue(self.root, "q", "q", 100_000, -1, False, features=features)) == Done()
         self.apply(c.AddBinding(self.root, "amq.fanout", "", "q"))
 
     def bind(self, route: str, queue: str, command: Any = c.AddBinding) -> None:

@@ -14,8 +14,8 @@ from sybline.state_machine.commands import (
     DeleteQueue,
     Tick,
 )
-from sybline.state_machine.losses import Loss
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.replies import Done, Enqueued, Rejected
 from tests.support.replicas import Replicas, batch
 
@@ -28,8 +28,8 @@ def replicas() -> Replicas:
 
 
 def declare(replicas: Replicas, name: str, size: int = 100, *, drops: bool = False, **options: Any) -> None:
-    policy = QueuePolicy(drop_unroutable_dead_letters=drops, **options)
-    assert replicas.apply(DeclareQueue(replicas.root, name, name, size, -1, False, policy=policy)) == Done()
+    features = QueueFeatures(drop_unroutable_dead_letters=drops, **options)
+    assert replicas.apply(DeclareQueue(replicas.root, name, name, size, -1, False, features=features)) == Done()
 
 
 def expire_one(replicas: Replicas, key: str = "q") -> list[int]:
@@ -122,8 +122,8 @@ def test_ticks_drop_what_was_parked_before_within_their_budget(
     declare(replicas, "q", **options)
     for _ in range(5):
         expire_one(replicas)
-    policy = QueuePolicy(drop_unroutable_dead_letters=True, **options)
-    assert replicas.apply(ConfigureQueue(replicas.root, "q", 100, -1, 0, policy)) == Done()
+    features = QueueFeatures(drop_unroutable_dead_letters=True, **options)
+    assert replicas.apply(ConfigureQueue(replicas.root, "q", 100, -1, 0, features)) == Done()
     assert replicas.counts("q") == (0, 0, 5)
     replicas.apply(Tick())
     assert replicas.counts("q") == (0, 0, 3)
@@ -134,7 +134,7 @@ def test_ticks_drop_what_was_parked_before_within_their_budget(
 def test_parked_dead_letters_stay_if_the_queue_no_longer_names_a_target(replicas: Replicas) -> None:
     declare(replicas, "q", message_ttl_ms=TTL_MS, dead_letter_exchange="missing")
     expire_one(replicas)
-    policy = QueuePolicy(drop_unroutable_dead_letters=True)
-    assert replicas.apply(ConfigureQueue(replicas.root, "q", 100, -1, 0, policy)) == Done()
+    features = QueueFeatures(drop_unroutable_dead_letters=True)
+    assert replicas.apply(ConfigureQueue(replicas.root, "q", 100, -1, 0, features)) == Done()
     replicas.apply(Tick())
     assert replicas.counts("q") == (0, 0, 1)

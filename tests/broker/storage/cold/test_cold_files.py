@@ -17,7 +17,7 @@ from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.raft.node import CheckpointDistance
 from sybline.state_machine import versions
 from sybline.state_machine.commands import DeliveryOptions, EnqueueFrame, EnqueueRun, RaiseVersion
-from sybline.state_machine.labels import Label, LabelRows
+from sybline.state_machine.metadata.labels import Label, LabelRows
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.storage.cold.cold_file import Needs
 from sybline.storage.cold.cold_store import JOIN_FILES

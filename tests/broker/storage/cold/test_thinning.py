@@ -21,8 +21,8 @@ from sybline.state_machine.commands import (
     Tick,
     plain_runs,
 )
-from sybline.state_machine.headers import join_headers
-from sybline.state_machine.labels import Label
+from sybline.state_machine.metadata.headers import join_headers
+from sybline.state_machine.metadata.labels import Label
 from sybline.storage.log.records import Packer, unpack
 from tests.support.replicas import batch, frame
 

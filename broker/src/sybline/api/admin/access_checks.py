@@ -8,7 +8,7 @@ from sybline.service.errors import Word, build_text
 from sybline.service.validation import invalid
 from sybline.state_machine.accounts.expressions import NO_PERMISSIONS
 from sybline.state_machine.accounts.listing import ListedUser
-from sybline.state_machine.actions import ENTITY_ACTIONS, NAMED_ACTIONS, Action
+from sybline.state_machine.permissions.actions import ENTITY_ACTIONS, NAMED_ACTIONS, Action
 from sybline.state_machine.permissions.questions import BINDING_ACTIONS, GENERAL_QUESTIONS, Question
 from sybline.state_machine.permissions.subject import ACCESS_LIST, Verdict
 from sybline.state_machine.replies import Reason

@@ -27,8 +27,8 @@ from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Permission, RenewSession
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS

@@ -22,7 +22,7 @@ from sybline.service.gate import Gate
 from sybline.service.validation import invalid
 from sybline.service.waiters import LongCalls
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.actions import Action
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.v1 import backups_pb2 as pb
 

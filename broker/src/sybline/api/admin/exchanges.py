@@ -29,16 +29,16 @@ from sybline.service.validation import (
     invalid,
     read_json_object,
 )
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE
-from sybline.state_machine.header_values import list_copies, read_copies
+from sybline.state_machine.metadata.header_values import list_copies, read_copies
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.permissions.topology import ChangeBinding
 from sybline.state_machine.queues.routing.exchanges import Binding
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import Done, Reason, Rejected
 from sybline.v1 import exchanges_pb2 as pb
 

@@ -7,9 +7,9 @@ from sybline.api.admin.removals import encode_removal
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import ResumeExpiry
-from sybline.state_machine.suspension import Expiring
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.timing.suspension import Expiring
 from sybline.v1 import admin_pb2 as pb
 
 _LISTED_MAX: Final = 100

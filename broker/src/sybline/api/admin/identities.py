@@ -11,10 +11,10 @@ from sybline.service.member import MemberServices
 from sybline.service.validation import check_identities, check_user_name, invalid
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedUser
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import ClientIdentity, SetIdentities
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Rejected
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.v1 import accounts_pb2 as pb
 
 

@@ -10,8 +10,8 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.errors import call_error
 from sybline.service.gate import Gate
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DiscardLost
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Moved
 from sybline.util.ranges import Range, join_ranges
 from sybline.v1 import admin_pb2 as admin

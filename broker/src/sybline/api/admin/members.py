@@ -44,7 +44,7 @@ from sybline.service.error_mapping import (
 )
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
-from sybline.state_machine.actions import Action
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.v1 import admin_pb2 as admin
 

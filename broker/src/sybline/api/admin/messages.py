@@ -19,12 +19,12 @@ from sybline.service.gate import Gate
 from sybline.service.header_sets import read_header_set
 from sybline.service.validation import check_idempotency_key, check_queue_name, invalid
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import PositionRange, Purge, Redrive
-from sybline.state_machine.labels import Label
-from sybline.state_machine.names import QueueKey, name_of
+from sybline.state_machine.metadata.labels import Label
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues.peeking import BLOCKED, DELAYED, LEASED, PARKED, READY, SCHEDULED, Peeked
 from sybline.state_machine.replies import Delivery, Moved, Reason, Rejected
+from sybline.state_machine.vhosts.names import QueueKey, name_of
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import streams_pb2
 

@@ -10,7 +10,6 @@ from sybline.service.context import ApiContext
 from sybline.service.credentials import Credentials
 from sybline.service.gate import Gate
 from sybline.service.validation import check_password, check_queue_name, check_role_name, check_user_name, invalid
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     ApplyUser,
     DeleteOwnedQueue,
@@ -20,7 +19,8 @@ from sybline.state_machine.commands import (
     ReleaseUser,
     SetQueueOwner,
 )
-from sybline.state_machine.owned import APPLY_USER_NEEDS
+from sybline.state_machine.owners.owned import APPLY_USER_NEEDS
+from sybline.state_machine.permissions.actions import Action
 from sybline.v1 import accounts_pb2, queues_pb2
 
 

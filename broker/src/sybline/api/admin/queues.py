@@ -29,16 +29,16 @@ from sybline.service.error_mapping import forbidden, queue_not_found, rejection_
 from sybline.service.gate import Gate
 from sybline.service.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.state_machine import versions
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.declared.arguments import list_misspellings
 from sybline.state_machine.declared.queue_requests import QueueRequest, show_definition
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.declared.stored_options import StoredOptions
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue
 from sybline.state_machine.permissions.privileges import Privilege, See
-from sybline.state_machine.policy import StoredOptions
-from sybline.state_machine.read import QueueStats
+from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Rejected
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.v1 import queues_pb2 as pb
 
 
@@ -114,7 +114,7 @@ class QueueAdministration:
         def has_route(exchange: str, key: str) -> bool:
             return bool(vhost.queues_of(key, exchange) or (not exchange and machine.queue_number(vhost.key(key))))
 
-        options = QueueOptions.from_policy(machine.queue_options(vhost.key(name)))
+        options = QueueOptions.from_features(machine.queue_options(vhost.key(name)))
         warnings = find_warnings(options, has_exchange=lambda each: bool(vhost.exchange(each)), has_route=has_route)
         misspelled = list_misspellings(machine.queue_definition(vhost.key(name)).table)
         return [*warnings, *(f"the argument {each} has no effect; did you mean {meant}?" for each, meant in misspelled)]
@@ -316,7 +316,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
 def _show_options(stored: StoredOptions) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the fields of the proto messages QueueLimits and QueueOptions."""
     options = QueueOptions(**stored.by_name())
-    return options.to_limits(), options.limits() | options.custom_policy()
+    return options.to_limits(), options.limits() | options.custom_features()
 
 
 def _read_request(request: pb.DeclareQueueRequest | pb.CreateQueueRequest, options: QueueOptions) -> QueueRequest:

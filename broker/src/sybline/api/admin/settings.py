@@ -8,8 +8,8 @@ from sybline.service.context import ApiContext, CommonSetting, InvalidSetting, S
 from sybline.service.errors import Word
 from sybline.service.gate import Gate
 from sybline.service.validation import invalid
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import ChooseSettings
+from sybline.state_machine.permissions.actions import Action
 from sybline.v1 import admin_pb2 as admin
 
 _SOURCES: Final = {source: getattr(admin, f"SETTING_SOURCE_{source.name}") for source in SettingSource}

@@ -14,9 +14,9 @@ from sybline.service.header_sets import read_header_set
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name, invalid
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeleteReader, Replay, ReplayedMessage, ResetReader, TrimStream
 from sybline.state_machine.declared.stream_starts import Start
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.state_machine.streams.reads import ReaderStats, StreamView

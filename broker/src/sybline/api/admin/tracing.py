@@ -7,10 +7,10 @@ from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import name_of
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.queues.routing.tracing import Hop, Remark, Via
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
+from sybline.state_machine.vhosts.names import name_of
 from sybline.v1 import exchanges_pb2 as pb
 
 DEFAULT_EXCHANGES: Final = ("", BY_QUEUE_NAME)

@@ -9,9 +9,9 @@ from sybline.service.gate import Gate
 from sybline.service.validation import check_known_fields, check_notes, invalid
 from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.commands import Policy, SetClaim, VhostSettings
-from sybline.state_machine.names import DEFAULT_VHOST
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.permissions.topology import ManageAllQueues
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.v1 import vhosts_pb2 as pb
 
 

@@ -10,10 +10,10 @@ from sybline.service.context import ApiContext
 from sybline.service.error_mapping import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_ack, check_ids
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Ack, Nack
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.v1 import mq_pb2
 
 

@@ -13,7 +13,7 @@ from sybline.service.identity_logins import Proof
 from sybline.service.validation import check_credentials, read_flag
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import CloseSession, OpenSession
-from sybline.state_machine.read_accounts import Credential
+from sybline.state_machine.reads.accounts import Credential
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.util.text import trim
 from sybline.v1 import mq_pb2

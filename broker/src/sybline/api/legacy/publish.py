@@ -14,8 +14,8 @@ from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_batch_count, check_idempotency_key, check_message
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Enqueue
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues.enqueue.publishing import check_run_count
 from sybline.v1 import mq_pb2
 

@@ -10,9 +10,9 @@ from sybline.service.declarations import QueueDeclarations
 from sybline.service.error_mapping import rejection_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_binding, check_new_queue, check_queue_name
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Bind, DeleteQueue, Unbind
 from sybline.state_machine.declared.queue_requests import QueueRequest
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Rejected
 from sybline.v1 import mq_pb2
 

@@ -13,7 +13,7 @@ from sybline.cli.output import (
     with_owners,
     without_empty_columns,
 )
-from sybline.queue_options import FIELDS, LIMITS, POLICY_FIELDS, Limit, QueueField, QueueOptions
+from sybline.queue_options import FEATURE_FIELDS, FIELDS, LIMITS, Limit, QueueField, QueueOptions
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 
@@ -127,10 +127,10 @@ def _show_value(field: QueueField, value: object) -> str:
 
 def _describe_options(options: QueueOptions) -> str:
     """Return the options that differ from their defaults, named like their flags."""
-    policy = options.custom_policy()
+    policy = options.custom_features()
     return ", ".join(
         each.flags[0].removeprefix("--") + ("" if policy[each.name] is True else f" {each.show(policy[each.name])}")
-        for each in POLICY_FIELDS
+        for each in FEATURE_FIELDS
         if each.name in policy
     )
 

@@ -37,8 +37,8 @@ from sybline.identities import CERTIFICATES
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import escape_name
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.actions import ADMINISTRATOR, MONITORING
 from sybline.state_machine.commands import Expressions, Permission
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, MONITORING
 
 _VERSION_4_TAGS: Final = (MONITORING, "management")  # A user with a role may use the management API.
 _ACCESS_KEYS: Final = ("roles", "permissions", "topic_permissions")

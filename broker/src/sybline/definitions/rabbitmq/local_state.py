@@ -18,7 +18,7 @@ from sybline.state_machine.declared.arguments import DEFAULT_TYPES
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.routing.exchanges import Binding
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
 
 
 def read_named(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:

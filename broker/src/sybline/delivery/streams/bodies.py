@@ -7,11 +7,11 @@ from typing import cast
 from sybline.delivery.bodies import BodyReader, EntryBodies, _Part
 from sybline.delivery.rows import Rows
 from sybline.state_machine.declared.stream_starts import FILTER_VALUE, ReadOptions
-from sybline.state_machine.header_values import read_values
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.metadata.header_values import read_values
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 from sybline.state_machine.streams.segments import Retained
+from sybline.state_machine.vhosts.names import QueueKey
 
 
 class StreamBodies(BodyReader):

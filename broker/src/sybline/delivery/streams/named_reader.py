@@ -16,7 +16,8 @@ from sybline.delivery.resumption import Resumption
 from sybline.delivery.rows import Rows
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
-from sybline.state_machine import lineage, versions
+from sybline.state_machine import versions
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Discard, Nack, OpenReader, PositionRange, ReleaseReader, StoreOffset
 from sybline.state_machine.replies import Done, Reason, Rejected
 from sybline.state_machine.streams.history import NamedReader

@@ -13,14 +13,14 @@ from sybline.delivery.rows import Rows
 from sybline.delivery.streams.bodies import apply_filter
 from sybline.delivery.streams.turns import ReaderTurns
 from sybline.errors import DataDamaged
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Discard, Nack, PositionRange
 from sybline.state_machine.declared.stream_starts import ReadOptions
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.state_machine.streams.reads import StreamView
 from sybline.state_machine.streams.segments import Retained
+from sybline.state_machine.vhosts.names import QueueKey
 
 _TURN: Final = (1_000, LEASE_BYTES)  # The most messages and bytes of a turn.
 _SHORT_TURN: Final = (250, 256 * limits.KIB)

@@ -25,8 +25,8 @@ from sybline.state_machine.commands import (
     EnqueueRun,
     plain_runs,
 )
-from sybline.state_machine.headers import HeaderRows, join_headers
-from sybline.state_machine.labels import REMOVED, Label, LabelRows, split_destinations
+from sybline.state_machine.metadata.headers import HeaderRows, join_headers
+from sybline.state_machine.metadata.labels import REMOVED, Label, LabelRows, split_destinations
 from sybline.state_machine.versions import trimmed
 from sybline.util.ranges import parts_inside
 

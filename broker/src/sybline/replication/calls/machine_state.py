@@ -12,11 +12,11 @@ from sybline.replication.calls.codec import UnknownFormat, decode_command, decod
 from sybline.replication.counters import Counters
 from sybline.replication.interface import BodyRuns, ReplicatedState
 from sybline.state_machine import versions
-from sybline.state_machine.checkpoint import UnknownCheckpoint, check_readable
+from sybline.state_machine.checkpoints.checkpoint import UnknownCheckpoint, check_readable
+from sybline.state_machine.checkpoints.pages import PageReader, ReadPage
 from sybline.state_machine.commands import RaiseVersion
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.pages import PageReader, ReadPage
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.streams.segments import IndexPage

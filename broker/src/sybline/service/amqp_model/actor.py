@@ -9,12 +9,12 @@ from sybline.service.context import ApiContext
 from sybline.service.declarations import QueueDeclarations
 from sybline.service.errors import quote
 from sybline.service.gate import Gate
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AnyCommand, Caller
-from sybline.state_machine.names import QueueKey
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.subject import GuardedOperation
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
+from sybline.state_machine.vhosts.names import QueueKey
 
 
 class Actor(ABC):

@@ -13,14 +13,14 @@ from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.validation import check_binding_key, check_exchange_name
 from sybline.state_machine import commands
 from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, needs_to_forward
-from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.declarations import read_declaration
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Publish
 from sybline.state_machine.permissions.privileges import DeclarePassively
 from sybline.state_machine.permissions.topology import SendMethod
 from sybline.state_machine.queues.routing.exchanges import Binding, ExchangeTraits
-from sybline.state_machine.read_vhost import DeclaredExchange
+from sybline.state_machine.reads.vhost import DeclaredExchange
 from sybline.state_machine.replies import Done, Reason, Rejected
 
 _DEFAULTS: Final = ("", BY_QUEUE_NAME, ROUTING_KEYS_ALIAS)

@@ -26,7 +26,7 @@ from sybline.service.wall_time import ToWall
 from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.declared.arguments import DELAY, delay_ms
-from sybline.state_machine.header_values import COPY_HEADERS, is_amqp_set, list_copies
+from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_set, list_copies
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.queues.dead_lettering import deaths
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, Route

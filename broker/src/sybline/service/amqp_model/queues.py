@@ -23,13 +23,13 @@ from sybline.service.declarations import compare_arguments
 from sybline.service.validation import check_binding_key, check_queue_name, check_routing_key
 from sybline.state_machine import commands
 from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, needs_to_forward
-from sybline.state_machine.actions import Action
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_requests import QueueRequest
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import DeclarePassively
 from sybline.state_machine.permissions.topology import SendMethod
 from sybline.state_machine.queues.routing.exchanges import Binding
-from sybline.state_machine.read import QueueStats
+from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected
 
 

@@ -15,13 +15,13 @@ from sybline.state_machine.accounts.expressions import NO_PERMISSIONS, VhostPerm
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.users import TokenUser, User
-from sybline.state_machine.actions import Action
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.commands import Caller, ClientIdentity, PasswordHash, Permission
 from sybline.state_machine.dedup.operations import Operations
-from sybline.state_machine.names import DEFAULT_VHOST, principal_of
-from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.rows import Expand, in_full
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, principal_of
 
 _USERS_PER_PAGE: Final = 64
 _ROLES_PER_PAGE: Final = 8  # Role documents may be long.

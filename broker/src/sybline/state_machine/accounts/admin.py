@@ -6,11 +6,9 @@ Every decision checks in the same order: session, permission, duplicate, existen
 from sybline import limits
 from sybline.role_names import ROLE_PREFIX
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, authorise, decide, unlist
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AssignRole,
     BootstrapAdmin,
@@ -28,11 +26,13 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.dedup.operations import Operation
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import principal_of
+from sybline.state_machine.permissions.access import authenticate, authorise, decide, unlist
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Privilege
 from sybline.state_machine.permissions.subject import forbidden
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import principal_of
 
 _ALREADY = Done(changed=False)
 # Setting another user's password grants that user's roles. So it requires the permissions needed to delete the user,

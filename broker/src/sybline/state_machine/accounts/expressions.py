@@ -7,9 +7,9 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.state_machine.actions import KEY_ACTIONS, QUEUE_ACTIONS, Action
 from sybline.state_machine.commands import Expressions, TopicExpressions
 from sybline.state_machine.patterns.matcher import WEIGHT_MAX, compile_pattern, search
+from sybline.state_machine.permissions.actions import KEY_ACTIONS, QUEUE_ACTIONS, Action
 
 Access: TypeAlias = Literal["configure", "write", "read"]
 Need: TypeAlias = tuple[Access, str]  # An expression, and the name that it must match.

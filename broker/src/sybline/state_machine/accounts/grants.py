@@ -9,9 +9,9 @@ from typing import Final
 from sybline.state_machine.accounts.expressions import EVERYTHING, NO_PERMISSIONS, VhostPermissions, expand
 from sybline.state_machine.accounts.roles import Entities, Rule
 from sybline.state_machine.accounts.scopes import ScopedTopics
-from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, Action
 from sybline.state_machine.commands import TopicExpressions
 from sybline.state_machine.patterns.matcher import SearchCost, compile_pattern
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, Action
 
 _ALL: Final = Entities((ANY,))
 _CONSUMING: Final = (Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)

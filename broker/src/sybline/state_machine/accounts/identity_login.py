@@ -8,19 +8,19 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.identities import CERTIFICATES
-from sybline.state_machine.access import decide
 from sybline.state_machine.accounts import login
 from sybline.state_machine.accounts.roles import DENY
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.commands import ClientIdentity, OpenIdentitySession, VerifiedLogin
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import DEFAULT_VHOST, token_user_name
+from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Reason, Rejected, SessionOpened
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, token_user_name
 
 
 def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:

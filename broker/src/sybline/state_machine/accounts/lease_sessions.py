@@ -7,17 +7,17 @@ A consume stream likewise gets its session with its first lease, so an idle cons
 """
 
 from sybline import limits
-from sybline.state_machine import lineage
-from sybline.state_machine.access import decide
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.accounts.login import check_session_limits, end, make_room
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeConsumer
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import account_of
+from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.queues.leases import acks, leasing
 from sybline.state_machine.replies import AnyReply, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import account_of
 
 
 def decide_lease(state: State, meta: Meta, command: LeaseMessages) -> Decision:

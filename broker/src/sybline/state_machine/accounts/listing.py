@@ -8,11 +8,11 @@ from sybline.state_machine.accounts.expressions import NO_PERMISSIONS, VhostPerm
 from sybline.state_machine.accounts.grants import ADMINISTRATOR_ACTIONS
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS
 from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, Permission
-from sybline.state_machine.names import DEFAULT_VHOST, account_of
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, account_of
 
 
 class ListedUser(Struct, frozen=True):

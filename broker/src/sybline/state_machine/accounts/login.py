@@ -7,11 +7,9 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, authorise, decide
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     CloseSession,
     EndSessions,
@@ -19,7 +17,8 @@ from sybline.state_machine.commands import (
     RenewSession,
 )
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import DEFAULT_VHOST, TOKEN_ACCOUNT_PREFIX
+from sybline.state_machine.permissions.access import authenticate, authorise, decide
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.queues.leases import leasing, subscriptions
@@ -27,6 +26,7 @@ from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, SessionOpened
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, TOKEN_ACCOUNT_PREFIX
 
 _SESSIONS_BEFORE_V3: Final = 10_000  # SESSIONS_PER_USER_MAX in state versions 1 and 2.
 VHOST_CONNECTIONS: Final = "connections of the virtual host"  # The name of a limit.

@@ -19,9 +19,9 @@ from typing import Final, TypeAlias
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.rows import Expand, in_full
 
 RANDOM_BYTES: Final = 9
 _PASSWORD_CONSUMERS_MAX: Final = 256  # The most that can be revoked singly between two cutoffs.

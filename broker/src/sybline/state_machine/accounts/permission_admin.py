@@ -6,12 +6,12 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authorise
 from sybline.state_machine.accounts.expressions import VhostPermissions, check_expressions, check_topic_expressions
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import SetPermissions, SetTopicPermissions, SetUserTags
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 

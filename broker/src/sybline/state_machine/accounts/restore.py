@@ -6,10 +6,10 @@ from sybline import limits
 from sybline.state_machine.accounts import login, roles
 from sybline.state_machine.commands import PasswordHash, ResetAccess
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import DEFAULT_VHOST
-from sybline.state_machine.ownership import OwnedUser
+from sybline.state_machine.owners.ownership import OwnedUser
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 
 def decide_reset_access(state: State, meta: Meta, command: ResetAccess) -> Decision:

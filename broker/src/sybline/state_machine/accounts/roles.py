@@ -7,7 +7,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final, TypeAlias
 
 from sybline.state_machine import versions
-from sybline.state_machine.actions import (
+from sybline.state_machine.commands import Permission
+from sybline.state_machine.permissions.actions import (
     ADMIN_ACTIONS,
     ANY,
     ENTITY_ACTIONS,
@@ -15,7 +16,6 @@ from sybline.state_machine.actions import (
     Action,
     is_pattern,
 )
-from sybline.state_machine.commands import Permission
 
 
 class Entities:

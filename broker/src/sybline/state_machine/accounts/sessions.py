@@ -14,12 +14,12 @@ from typing import ClassVar, Final, TypeVar
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, VerifiedLogin
-from sybline.state_machine.names import account_of
-from sybline.state_machine.pages import Capture, PageReader, Table
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
-from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, trimmed
+from sybline.state_machine.vhosts.names import account_of
 from sybline.util.binary import KEYS, column_bytes, column_from
 
 USE_GRAIN_MS: Final = 1_000  # The use of a busy session is recorded at this interval.

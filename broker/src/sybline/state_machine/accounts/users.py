@@ -10,8 +10,8 @@ from sybline.state_machine.accounts.expressions import EVERYTHING, NO_PERMISSION
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.scopes import ScopedTopics, join_names, select_scopes
-from sybline.state_machine.actions import CLUSTER_ACTIONS, IMPERSONATOR, MANAGEMENT_TAGS, MONITORING
 from sybline.state_machine.commands import ClientIdentity, PasswordHash, Scope, TokenPermissions
+from sybline.state_machine.permissions.actions import CLUSTER_ACTIONS, IMPERSONATOR, MANAGEMENT_TAGS, MONITORING
 
 _LATER_TAGS: Final = MANAGEMENT_TAGS - {MONITORING} | {IMPERSONATOR}
 _UNUSABLE: Final = PasswordHash("", b"", 0, 0, 0, b"")

@@ -3,8 +3,8 @@
 from typing import TypeAlias
 
 from sybline.state_machine import versions
-from sybline.state_machine.actions import ANY
 from sybline.state_machine.commands.base import Caller, ClientIdentity, Command, Owner, PasswordHash
+from sybline.state_machine.permissions.actions import ANY
 from sybline.state_machine.versions import FIRST, Stored
 
 

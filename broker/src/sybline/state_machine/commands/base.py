@@ -1,7 +1,7 @@
 """The base of all commands, and the values that several of them carry."""
 
-from sybline.state_machine.names import QueueKey, account_of, principal_of, queue_key, split_principal
 from sybline.state_machine.versions import Stored
+from sybline.state_machine.vhosts.names import QueueKey, account_of, principal_of, queue_key, split_principal
 
 
 class Caller(Stored, frozen=True):

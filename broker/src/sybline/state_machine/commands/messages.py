@@ -6,10 +6,10 @@ from typing import ClassVar, Final, TypeAlias
 
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.commands.base import Caller, Command, PositionRange
-from sybline.state_machine.headers import NO_HEADERS, HeaderColumns
-from sybline.state_machine.names import QueueKey
-from sybline.state_machine.sizes import has_own_sizes
+from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns
+from sybline.state_machine.metadata.sizes import has_own_sizes
 from sybline.state_machine.versions import MOVED_MESSAGES, RESUMED_CONSUMERS, Stored
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.binary import NUMBERS, column_from
 
 

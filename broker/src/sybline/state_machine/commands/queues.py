@@ -6,18 +6,18 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
-from sybline.state_machine.policy import DEFAULT_POLICY, QueueConfig, QueuePolicy, StoredOptions
+from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
 
 _PRIORITY_MAX_BEFORE_V4 = 31
 
 
-def _dead_letter_names(policy: QueuePolicy | None) -> tuple[str, ...]:
-    return () if policy is None else (policy.dead_letter_exchange, policy.dead_letter_routing_key)
+def _dead_letter_names(features: QueueFeatures | None) -> tuple[str, ...]:
+    return () if features is None else (features.dead_letter_exchange, features.dead_letter_routing_key)
 
 
-def _options_since(size: int, policy: QueuePolicy | None) -> int:
-    policy = policy or DEFAULT_POLICY
-    is_wider = not size or policy.max_priority > _PRIORITY_MAX_BEFORE_V4 or policy.empty_dead_letter_routing_key
+def _options_since(size: int, features: QueueFeatures | None) -> int:
+    features = features or DEFAULT_FEATURES
+    is_wider = not size or features.max_priority > _PRIORITY_MAX_BEFORE_V4 or features.empty_dead_letter_routing_key
     return versions.WIDER_OPTIONS if is_wider else versions.FIRST
 
 
@@ -29,10 +29,10 @@ class DeclareQueue(Command, frozen=True, tag=16):
     retry_limit: int
     dead_letter: bool
     max_bytes: int = 0  # 0 means no limit
-    policy: QueuePolicy | None = None  # None means the default policy for a new queue, and matches any existing one.
+    features: QueueFeatures | None = None  # None gives a new queue the defaults, and matches any existing one.
     declaration: bytes = b""  # See `LegacyOptions`.
     definition: QueueDefinition | None = None  # The fields above have the options that it gives the queue.
-    fields_since: ClassVar = {"policy": 3, "declaration": 3, "definition": 5}
+    fields_since: ClassVar = {"features": 3, "declaration": 3, "definition": 5}
 
     @property
     def declared(self) -> Declared | LegacyOptions:
@@ -40,13 +40,13 @@ class DeclareQueue(Command, frozen=True, tag=16):
         if self.definition is not None:
             return Declared(self.definition, self.definition)
         config = QueueConfig(self.size, self.retry_limit, self.dead_letter, self.max_bytes)
-        return LegacyOptions(StoredOptions(config, self.policy or DEFAULT_POLICY), self.declaration)
+        return LegacyOptions(StoredOptions(config, self.features or DEFAULT_FEATURES), self.declaration)
 
     def new_names(self) -> tuple[str, ...]:
-        return self.name, self.routing_key, *_dead_letter_names(self.policy)
+        return self.name, self.routing_key, *_dead_letter_names(self.features)
 
     def values_since(self) -> int:
-        return _options_since(self.size, self.policy)
+        return _options_since(self.size, self.features)
 
 
 class DeleteQueue(Command, frozen=True, tag=17):
@@ -112,19 +112,19 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     size: int
     retry_limit: int
     max_bytes: int
-    policy: QueuePolicy | None = None  # None keeps the policy.
-    # The size, retry limit, max bytes and policy that the change was derived from. The queue must still have them.
-    expected: tuple[int, int, int, QueuePolicy] | None = None
+    features: QueueFeatures | None = None  # None keeps the features.
+    # The size, retry limit, max bytes and features that the change was derived from. The queue must still have them.
+    expected: tuple[int, int, int, QueueFeatures] | None = None
     explicit: tuple[str, ...] = ()  # These options become explicit even if their values stay.
     definition: QueueDefinition | None = None  # It replaces the queue's. The fields above have its options.
     since = 2
-    fields_since: ClassVar = {"policy": 3, "expected": 3, "explicit": 5, "definition": 5}
+    fields_since: ClassVar = {"features": 3, "expected": 3, "explicit": 5, "definition": 5}
 
     def new_names(self) -> tuple[str, ...]:
-        return _dead_letter_names(self.policy)
+        return _dead_letter_names(self.features)
 
     def values_since(self) -> int:
-        return _options_since(self.size, self.policy)
+        return _options_since(self.size, self.features)
 
 
 class SetQueueOwner(Command, frozen=True, tag=24):

@@ -16,7 +16,7 @@ from sybline.state_machine.declared.binding_arguments import write_json
 from sybline.state_machine.declared.declarations import read_declaration, write_declaration
 from sybline.state_machine.declared.policy_keys import LIMIT_KEYS, Definition, to_arguments
 from sybline.state_machine.declared.queue_definition import TYPES, Declared, QueueDefinition, QueueType, derive_own
-from sybline.state_machine.policy import Options, QueueConfig, QueuePolicy, StoredOptions
+from sybline.state_machine.declared.stored_options import Options, QueueConfig, QueueFeatures, StoredOptions
 
 _TARGET_OPTIONS: Final = ("dead_letter_exchange", "dead_letter_routing_key", "empty_dead_letter_routing_key")
 _NO_LIMIT: Final = {"message_ttl_ms": 0, "expires_ms": 0, "max_attempts": 0, "max_bytes": 0}
@@ -35,7 +35,7 @@ class LegacyOptions:
     own: StoredOptions
     declaration: bytes = b""  # Some arguments and flags of a queue that was declared over AMQP.
     first_config: QueueConfig | None = None  # These two are set once they have been changed.
-    first_policy: QueuePolicy | None = None
+    first_features: QueueFeatures | None = None
 
     is_stream = False  # Unlike `type`, this reads no declaration, which may be opaque before version 4.
 
@@ -45,7 +45,7 @@ class LegacyOptions:
 
     @property
     def first(self) -> StoredOptions:
-        return StoredOptions(self.first_config or self.own.config, self.first_policy or self.own.policy)
+        return StoredOptions(self.first_config or self.own.config, self.first_features or self.own.features)
 
     @cached_property
     def definition(self) -> QueueDefinition:
@@ -58,8 +58,8 @@ class LegacyOptions:
     def with_own(self, own: StoredOptions) -> "LegacyOptions":
         """Return the result of a change."""
         config = self.first_config if own.config == self.own.config else self.first.config
-        policy = self.first_policy if own.policy == self.own.policy else self.first.policy
-        return LegacyOptions(own, self.declaration, config, policy)
+        features = self.first_features if own.features == self.own.features else self.first.features
+        return LegacyOptions(own, self.declaration, config, features)
 
     def under_policy(self, definition: Definition) -> Options:
         """Return the effective options."""
@@ -93,7 +93,7 @@ def _infer(own: StoredOptions, declaration: bytes, defaults: tuple[tuple[str, st
         arguments=write_json(table),
         dead_letters=own.config.dead_letter,
     )
-    if not declaration and own.policy.overflow == "skip":  # No policy has changed it, even where it is the default.
+    if not declaration and own.features.overflow == "skip":  # No policy has changed it, even where it is the default.
         definition = definition.with_options({"overflow": "skip"})
     unset = {name for name, text in defaults if text == str(values[name]) and not declaration}
     unset |= set() if own.config.retry_limit else {"max_attempts"}  # N-4
@@ -104,7 +104,7 @@ def write_legacy_declaration(definition: QueueDefinition) -> bytes:
     """Return the `declaration` for a cluster that stores no definitions yet."""
     if not definition.type:
         return b""
-    flags = {"durable": definition.durable, "auto_delete": derive_own(definition).policy.auto_delete}
+    flags = {"durable": definition.durable, "auto_delete": derive_own(definition).features.auto_delete}
     table = {name: value for name, value in definition.table.items() if name in arguments.EFFECTIVE_ARGUMENTS}
     return write_declaration(flags | table | {arguments.QUEUE_TYPE: definition.type})
 

@@ -13,7 +13,7 @@ from msgspec import Struct, structs
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.declared import arguments, policy_keys
 from sybline.state_machine.declared.binding_arguments import read_arguments
-from sybline.state_machine.policy import DEFAULT_POLICY, NO_LIMITS, Options, StoredOptions
+from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, NO_LIMITS, Options, StoredOptions
 
 
 class QueueType(NamedTuple):
@@ -43,7 +43,7 @@ TYPES: Final[Mapping[str, QueueType]] = {
         has_cluster_limits=True,
     ),
 }
-BUILT_IN: Final[Options] = {**NO_LIMITS, **structs.asdict(DEFAULT_POLICY)}
+BUILT_IN: Final[Options] = {**NO_LIMITS, **structs.asdict(DEFAULT_FEATURES)}
 _LENGTHS: Final = ("max_messages", "max_bytes")
 _LENGTH_KEYS: Final = frozenset({"max-length", "max-length-bytes", "overflow"})
 _LIMITS: Final = (*NO_LIMITS, "message_ttl_ms", "expires_ms")

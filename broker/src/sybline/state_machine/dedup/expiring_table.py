@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
-from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.rows import Expand, in_full
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 
 K = TypeVar("K")
 V = TypeVar("V")

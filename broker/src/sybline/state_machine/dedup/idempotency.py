@@ -9,11 +9,11 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import PageReader, Table
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
-from sybline.state_machine.names import DEFAULT_VHOST
-from sybline.state_machine.pages import PageReader, Table
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.versions import Stored
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 _SEPARATOR = "\0"  # no user name and no key contains it
 _KEYS_PER_PAGE: Final = 512

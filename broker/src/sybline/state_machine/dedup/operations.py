@@ -10,8 +10,8 @@ from typing import Final, TypeAlias
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
-from sybline.state_machine.pages import Table
 
 Operation: TypeAlias = tuple[str, ...]  # name of the command, then what it named
 _Done: TypeAlias = dict[Operation, int]

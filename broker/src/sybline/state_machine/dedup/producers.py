@@ -10,9 +10,9 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.commands import EnqueuePart
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
-from sybline.state_machine.pages import Table
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartEnqueued, PartRejected
 from sybline.state_machine.versions import Stored
 

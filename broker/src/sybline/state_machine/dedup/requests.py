@@ -11,11 +11,11 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.pages import Table
 from sybline.state_machine.replies import AckResult, AnyReply, Leased, Reason, Rejected, Replies
-from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored
 
 # Each command moves its process to the end of the table. That costs nothing if the process has a page for itself.

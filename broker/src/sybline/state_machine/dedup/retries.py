@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
-from sybline.state_machine.pages import Table
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import KEYS, column_bytes, column_from
 

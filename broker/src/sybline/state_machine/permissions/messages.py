@@ -9,11 +9,11 @@ from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import matches, needs_of, needs_to_publish
-from sybline.state_machine.actions import ANY, KEY_ACTIONS, Action
-from sybline.state_machine.header_values import read_copies
-from sybline.state_machine.names import account_of
+from sybline.state_machine.metadata.header_values import read_copies
+from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
 from sybline.state_machine.replies import Reason, Rejected
+from sybline.state_machine.vhosts.names import account_of
 
 _MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
 # RabbitMQ wants permissions for server-named queues, but none for direct reply-to.

@@ -9,7 +9,7 @@ from msgspec import Struct
 from sybline import limits
 from sybline.state_machine.accounts.roles import DENY, ROOT
 from sybline.state_machine.accounts.users import TokenUser
-from sybline.state_machine.actions import (
+from sybline.state_machine.permissions.actions import (
     ADMINISTRATOR,
     ENTITY_ACTIONS,
     IMPERSONATOR,

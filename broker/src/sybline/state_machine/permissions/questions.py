@@ -7,8 +7,8 @@ from msgspec import Struct, structs
 
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind
-from sybline.state_machine.actions import KEY_ACTIONS, Action
 from sybline.state_machine.commands import Caller, DeclareQueue
+from sybline.state_machine.permissions.actions import KEY_ACTIONS, Action
 from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform, Publish
 from sybline.state_machine.permissions.privileges import Connect, DeclarePassively, PerformSomewhere, Privilege
 from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict

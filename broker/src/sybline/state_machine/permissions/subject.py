@@ -12,7 +12,7 @@ from sybline.state_machine.accounts.expressions import NOTHING, Need, matches, n
 from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import DENY, ROOT, Rule
 from sybline.state_machine.accounts.users import TokenUser, User
-from sybline.state_machine.actions import KEY_ACTIONS, NAMED_ACTIONS, Action
+from sybline.state_machine.permissions.actions import KEY_ACTIONS, NAMED_ACTIONS, Action
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost

@@ -15,9 +15,9 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import Need, needs_of, needs_to_bind, needs_to_forward
 from sybline.state_machine.accounts.grants import Grant
 from sybline.state_machine.accounts.users import TokenUser
-from sybline.state_machine.actions import ADMINISTRATOR, ANY, KEY_ACTIONS, POLICYMAKER, Action
 from sybline.state_machine.commands import AddBinding, ConfigureQueue, DeclareQueue, RemoveBinding
 from sybline.state_machine.declared.queue_definition import TYPES
+from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, KEY_ACTIONS, POLICYMAKER, Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue, Perform, Publish
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
@@ -35,7 +35,7 @@ class DefineQueue(Struct):
     command: DeclareQueue | ConfigureQueue
 
     def check(self, who: Subject) -> Verdict:
-        command, policy = self.command, self.command.policy
+        command, features = self.command, self.command.features
         if isinstance(command, ConfigureQueue):
             return self._check_options(who, command.queue)
         name, key = command.name, command.routing_key
@@ -46,7 +46,9 @@ class DefineQueue(Struct):
         may_bind = who.role_allows(_BIND, key) or (who.role_allows(_CREATE, key) and not who.role_denies(_BIND, key))
         needs = needs_of(_CREATE, name) if key == name else needs_to_bind(key, name)
         rejected = rejected or who.check(_BIND, key, needs, None if may_bind else forbidden(_BIND, key))
-        is_plain = policy is not None and policy.exclusive and not (policy.routes_dead_letters or command.dead_letter)
+        is_plain = (
+            features is not None and features.exclusive and not (features.routes_dead_letters or command.dead_letter)
+        )
         if rejected is None or not is_plain or key != name or DeclareReplyQueue(name).check(who):
             return rejected
         # Reply queues stop at half of the maximum, so that others can still be created (F-12).
@@ -57,10 +59,10 @@ class DefineQueue(Struct):
         return limit if has_shares else rejected
 
     def _check_options(self, who: Subject, name: str) -> Verdict:
-        command, policy, existing = self.command, self.command.policy, who.vhost.queues.get(name)
-        if (rejected := who.check(_CREATE, name)) or policy is None or not policy.routes_dead_letters:
+        command, features, existing = self.command, self.command.features, who.vhost.queues.get(name)
+        if (rejected := who.check(_CREATE, name)) or features is None or not features.routes_dead_letters:
             return rejected
-        exchange, key = policy.dead_letter_exchange, policy.dead_letter_routing_key
+        exchange, key = features.dead_letter_exchange, features.dead_letter_routing_key
         if command.definition is not None:
             kind = TYPES[command.definition.type]
         elif existing is not None:
@@ -68,7 +70,7 @@ class DefineQueue(Struct):
         else:
             kind = command.declared.type if isinstance(command, DeclareQueue) else TYPES[""]
         if existing is not None and kind == existing.declared.type:
-            before = existing.declared.own.policy
+            before = existing.declared.own.features
             if (before.dead_letter_exchange, before.dead_letter_routing_key) == (exchange, key):
                 return None
         by_roles = _check_target(who, exchange, key)

@@ -8,8 +8,6 @@ from dataclasses import replace
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authorise, decide
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     Bind,
     ConfigureQueue,
@@ -23,9 +21,17 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared
+from sybline.state_machine.declared.stored_options import (
+    FIXED_FIELDS,
+    NO_RETRY_LIMIT,
+    QueueConfig,
+    QueueFeatures,
+    StoredOptions,
+)
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise, decide
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import DefineQueue
-from sybline.state_machine.policy import FIXED_FIELDS, NO_RETRY_LIMIT, QueueConfig, QueuePolicy, StoredOptions
 from sybline.state_machine.queues import deletion, options, peeking, removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
@@ -71,7 +77,7 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
     if command.definition is not None and command.declared.is_stream != has.is_stream:
         return Rejected(Reason.QUEUE_EXISTS, queue.name, ("type", has.type.kind, command.declared.type.kind))
     own = config if has.first.config == config else has.own.config
-    rejected = _compare(queue, own, config, command.routing_key) or _compare_policy(queue, command.policy)
+    rejected = _compare(queue, own, config, command.routing_key) or _compare_features(queue, command.features)
     if rejected is not None or not queue.options.is_temporary:
         return rejected or Done(changed=False)
 
@@ -82,11 +88,11 @@ def _decide_redeclaration(state: State, queue: Queue, config: QueueConfig, comma
     return change
 
 
-def _compare_policy(existing: Queue, policy: QueuePolicy | None) -> Rejected | None:
-    own = existing.declared.own.policy
-    if policy is None or policy in (own, existing.declared.first.policy):
+def _compare_features(existing: Queue, features: QueueFeatures | None) -> Rejected | None:
+    own = existing.declared.own.features
+    if features is None or features in (own, existing.declared.first.features):
         return None
-    pairs = ((field, getattr(own, field), getattr(policy, field)) for field in policy.__struct_fields__)
+    pairs = ((field, getattr(own, field), getattr(features, field)) for field in features.__struct_fields__)
     field, old, new = next(each for each in pairs if each[1] != each[2])
     return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _shown(old), _shown(new)))
 
@@ -152,12 +158,12 @@ def decide_configure_queue(state: State, meta: Meta, command: ConfigureQueue) ->
     queue = state.find_queue(command.caller, command.queue)
     if queue is None:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
-    own_config, own_policy = queue.declared.own
-    if command.expected not in (None, (own_config.size, own_config.retry_limit, own_config.max_bytes, own_policy)):
+    own_config, own_features = queue.declared.own
+    if command.expected not in (None, (own_config.size, own_config.retry_limit, own_config.max_bytes, own_features)):
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)
-    config, policy = _read_options(queue, command)
+    config, features = _read_options(queue, command)
     for field in FIXED_FIELDS:
-        if getattr(policy, field) != getattr(own_policy, field):
+        if getattr(features, field) != getattr(own_features, field):
             return Rejected(Reason.OPTION_FIXED, queue.name, (field,))
     if command.definition is not None and command.definition.dead_letters != config.dead_letter:
         return Rejected(Reason.OPTIONS_CHANGED, queue.name)  # It was deleted and created again.
@@ -182,7 +188,7 @@ def _read_options(queue: Queue, command: ConfigureQueue) -> StoredOptions:
     own = queue.declared.own
     retry_limit = NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
     config = QueueConfig(command.size, retry_limit, own.config.dead_letter, command.max_bytes)
-    return StoredOptions(config, command.policy or own.policy)
+    return StoredOptions(config, command.features or own.features)
 
 
 def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared | LegacyOptions:

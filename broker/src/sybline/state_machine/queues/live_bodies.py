@@ -12,11 +12,11 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Final, NamedTuple
 
+from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import Timetable
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.runs import Runs
-from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.streams.segments import IndexSegment

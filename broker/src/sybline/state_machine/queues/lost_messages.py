@@ -10,14 +10,14 @@ from itertools import islice
 from msgspec import structs
 
 from sybline import limits
-from sybline.state_machine.access import authorise
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DiscardLost
-from sybline.state_machine.losses import Loss
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES
+from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import Queue, count
 from sybline.state_machine.replies import AnyReply, Moved
 from sybline.state_machine.state import State

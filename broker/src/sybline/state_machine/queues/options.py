@@ -10,7 +10,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared, derive_options
-from sybline.state_machine.policy import Options, StoredOptions
+from sybline.state_machine.declared.stored_options import Options, StoredOptions
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
@@ -97,19 +97,19 @@ def _set(
     is_new: bool = False,
 ) -> None:
     queue.changes()
-    queue.declared, queue.policies, (config, policy) = declared, matched, derive_effective(declared, matched)
+    queue.declared, queue.policies, (config, features) = declared, matched, derive_effective(declared, matched)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
     queue.config = config if queue.history is None else queue.history.restrict(config)
-    if policy != queue.options or not config.size:
+    if features != queue.options or not config.size:
         if (
             state.version >= versions.ORIGINAL_ROUTING_KEYS
-            and policy.keeps_routing_keys
+            and features.keeps_routing_keys
             and not queue.options.keeps_routing_keys
         ):
             queue.keys_kept_from = state.first_free_key
-        retention.spare_messages(state, queue, policy)
-        queue.set_options(policy)
+        retention.spare_messages(state, queue, features)
+        queue.set_options(features)
         subscriptions.track(state, queue, caller, grace_ms=grace_ms)
         dead_letters.reroute(state, queue)
     state.timers.trims.arm(queue)

@@ -6,12 +6,12 @@ from itertools import repeat
 
 from msgspec import Struct
 
-from sybline.state_machine.calendar import Calendar
 from sybline.state_machine.commands import PositionRange
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import MessageRange
+from sybline.state_machine.timing.calendar import Calendar
 
 READY = "ready"
 LEASED = "leased"

@@ -11,22 +11,22 @@ from msgspec import Raw, Struct, msgpack, structs, to_builtins
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.checkpoints.pages import Capture, PageReader
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
-from sybline.state_machine.names import DEFAULT_VHOST, queue_key
-from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, PageReader
-from sybline.state_machine.policy import DEFAULT_POLICY, QueueConfig, QueuePolicy, StoredOptions
+from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.lanes import LanesPages
 from sybline.state_machine.queues.structures.messages import QueueMessages
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
-from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.streams.history import GracePeriod, HistoryPages, StreamHistory
 from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, queue_key
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 from sybline.util.binary import column_from
 
@@ -73,7 +73,7 @@ class AppliedPolicies(Stored, frozen=True):
     """The own options of a queue that a policy matches, and the policies from which its effective ones are derived."""
 
     config: QueueConfig
-    policy: QueuePolicy
+    features: QueueFeatures
     matched_policy: Policy | None
     matched_operator_policy: Policy | None
 
@@ -100,8 +100,8 @@ class QueuePage(Stored, frozen=True):
     declared: QueueConfig | None = None
     delayed: _PageNumbers = b""
     own_sizes: _PageNumbers = b""
-    policy: QueuePolicy = DEFAULT_POLICY
-    declared_policy: QueuePolicy | None = None
+    features: QueueFeatures = DEFAULT_FEATURES
+    declared_features: QueueFeatures | None = None
     levels: tuple[tuple[RunsPages, _PageNumbers], ...] = ()  # `fresh` and `returned` of the levels above 0.
     marked: tuple[_PageNumbers, ...] = ()
     subscribers: SubscribersPage | None = None
@@ -118,7 +118,7 @@ class QueuePage(Stored, frozen=True):
     grace: GracePeriod | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
-        **dict.fromkeys(("policy", "declared_policy", "levels", "marked", "subscribers", "declaration"), 3),
+        **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
         **dict.fromkeys(("keys_kept_from", "found_keys", "surplus", "vhost", "policies"), 4),
         "definitions": 5,
         "lanes": versions.DEAD_LETTER_LANES,
@@ -213,12 +213,12 @@ class Queue(QueueMessages):
         """Return the counters, for reading them only."""
         return self._counters
 
-    def set_options(self, options: QueuePolicy) -> None:
+    def set_options(self, options: QueueFeatures) -> None:
         """Replace the effective options. The fixed ones must be unchanged."""
         self.changes()
         self.options = options
         # Unmarked messages need no rule but the limits.
-        self.is_plain = options == DEFAULT_POLICY and self.history is None
+        self.is_plain = options == DEFAULT_FEATURES and self.history is None
         self.exclude_leased(excludes=options.limits_exclude_unacked)
 
     @property
@@ -315,7 +315,7 @@ class Queue(QueueMessages):
             counters=self._counters,
             delayed=self.delayed.capture(capture),
             own_sizes=self.own_sizes.capture(capture),
-            policy=self.options,
+            features=self.options,
             levels=tuple(
                 (fresh.capture(capture), returned.capture(capture)) for fresh, returned in self.higher_levels()
             ),
@@ -338,14 +338,14 @@ class Queue(QueueMessages):
         )
         if isinstance(declared, Declared):
             return fields | {"definitions": tuple(dict.fromkeys((declared.definition, declared.original)))}
-        first = {"declared": declared.first_config, "declared_policy": declared.first_policy}
+        first = {"declared": declared.first_config, "declared_features": declared.first_features}
         return fields | first | {"declaration": declared.declaration}
 
     def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
         """Return everything as values to compare."""
         saved = self._encode_options().get
-        options = self.options, saved("declared_policy")
-        policies = map(_dump_policy, options) if expand is in_full else options
+        options = self.options, saved("declared_features")
+        policies = map(_dump_features, options) if expand is in_full else options
         return (
             (self.number, self.name, self.config, self.dead_letter_of, self.last_key, self.bytes),
             self.source.name if self.source is not None else "",
@@ -375,7 +375,7 @@ class Queue(QueueMessages):
         saved = _page_decoder.decode(page)
         queue = cls(saved.number, saved.name, _decode_declared(saved), saved.dead_letter_of, saved.vhost)
         queue.config, queue.surplus = saved.config, saved.surplus
-        queue.set_options(saved.policy)
+        queue.set_options(saved.features)
         if saved.policies is not None:
             queue.policies = PolicyMatch(saved.policies.matched_policy, saved.policies.matched_operator_policy)
         queue.keys_kept_from, queue.found_keys = saved.keys_kept_from, dict(saved.found_keys)
@@ -400,7 +400,7 @@ class Queue(QueueMessages):
         queue.holdings = {consumer: Holding(due_ms) for consumer, due_ms in saved.holdings}
         for span in queue.leased:
             queue.holdings[span.holder].add(span)
-        queue.exclude_leased(excludes=saved.policy.limits_exclude_unacked)
+        queue.exclude_leased(excludes=saved.features.limits_exclude_unacked)
         queue.parked_bytes = sum(queue.body_bytes(each.key, each.count, each.size_bytes) for each in queue.parked.spans)
         if saved.history is not None:
             queue._load_history(saved.history, reader)
@@ -436,13 +436,13 @@ def _decode_declared(saved: QueuePage) -> Declared | LegacyOptions:
         return Declared(saved.definitions[0], saved.definitions[-1])
     own = saved.policies or saved
     return LegacyOptions(
-        StoredOptions(own.config, own.policy), saved.declaration, saved.declared, saved.declared_policy
+        StoredOptions(own.config, own.features), saved.declaration, saved.declared, saved.declared_features
     )
 
 
-def _dump_policy(policy: QueuePolicy | None) -> Raw:
-    """Encode a policy as release 0.3.0 does. From 16 fields on, a struct gets a longer header than a short dict."""
-    return Raw(msgpack.encode(to_builtins(policy)))
+def _dump_features(features: QueueFeatures | None) -> Raw:
+    """Encode features as release 0.3.0 does. From 16 fields on, a struct gets a longer header than a short dict."""
+    return Raw(msgpack.encode(to_builtins(features)))
 
 
 _encoder = msgpack.Encoder(order="deterministic")

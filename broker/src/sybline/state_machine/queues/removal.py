@@ -8,7 +8,7 @@ from typing import Final, Literal
 from msgspec import structs
 
 from sybline.state_machine import versions
-from sybline.state_machine.losses import Loss
+from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import Queue, count
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State

@@ -10,10 +10,10 @@ from typing import Final
 from msgspec import msgpack, structs
 
 from sybline import limits
-from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.policy import QueueConfig, QueuePolicy
-from sybline.state_machine.rows import Expand, Part, in_full
+from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, Part, in_full
+from sybline.state_machine.declared.stored_options import QueueConfig, QueueFeatures
 from sybline.state_machine.streams.segments import IndexPage, IndexSegment, ReadAhead, Retained, Run, Summary
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import column_bytes, column_from
@@ -128,7 +128,7 @@ class StreamHistory:
     def count_header_bytes(self) -> int:
         return sum([each.summary.header_bytes for each in self.segments])
 
-    def retention_of(self, options: QueuePolicy) -> Retention:
+    def retention_of(self, options: QueueFeatures) -> Retention:
         return Retention(options.retention_ms, options.retention_bytes, self.counts_headers)
 
     def restrict(self, config: QueueConfig) -> QueueConfig:
@@ -137,7 +137,7 @@ class StreamHistory:
         max_bytes = min(filter(None, (config.max_bytes, body_bytes)), default=0)
         return structs.replace(config, size=min(config.size, messages), max_bytes=max_bytes)
 
-    def append(self, run: Run, index: int, now_ms: int, options: QueuePolicy, capacity: Capacity) -> None:
+    def append(self, run: Run, index: int, now_ms: int, options: QueueFeatures, capacity: Capacity) -> None:
         """Give the next offsets to messages that enter with the log entry `index`."""
         if is_new_batch := index != self.last_batch[0]:
             self.last_batch = index, self.next_offset
@@ -157,7 +157,7 @@ class StreamHistory:
     def _open_segment(self, run: Run, now_ms: int, ceiling: int) -> None:
         self.segments.append(IndexSegment(Summary(self.next_offset, now_ms, now_ms, run.position, ceiling)))
 
-    def trim_due_ms(self, options: QueuePolicy, body_bytes: int) -> int | None:
+    def trim_due_ms(self, options: QueueFeatures, body_bytes: int) -> int | None:
         """Return the timer time at which the first segment is outside the retention, given the retained bytes."""
         if not self.segments:
             return None

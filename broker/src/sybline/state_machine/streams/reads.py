@@ -9,11 +9,11 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.errors import DataDamaged
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.stream_starts import Start
+from sybline.state_machine.metadata.sizes import average_size
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Rejected
-from sybline.state_machine.sizes import average_size
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import rules
 from sybline.state_machine.streams.history import NamedReader, Retention, StreamHistory

@@ -4,7 +4,7 @@ from array import array
 from typing import Final
 
 from sybline.state_machine import versions
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -61,7 +61,7 @@ def may_grow(state: State, stream: Queue) -> bool:
 
 
 # --- grace periods ---
-def spare_messages(state: State, stream: Queue, options: QueuePolicy) -> None:
+def spare_messages(state: State, stream: Queue, options: QueueFeatures) -> None:
     """Begin, restart or cancel the grace period of a stream that is about to get these effective options."""
     history = stream.history
     if history is None or not history.segments or state.version < versions.RETENTION_GRACE:

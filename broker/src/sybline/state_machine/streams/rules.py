@@ -6,9 +6,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
-from sybline.state_machine import lineage
-from sybline.state_machine.access import authorise, decide
-from sybline.state_machine.actions import Action
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import (
     Caller,
     DeleteReader,
@@ -24,6 +22,8 @@ from sybline.state_machine.commands import (
     TrimStream,
 )
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise, decide
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform
 from sybline.state_machine.queues import options
 from sybline.state_machine.queues.dead_lettering import moving

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from msgspec import Struct, msgpack
 
-from sybline.state_machine.pages import Capture, Paged, ReadPage
+from sybline.state_machine.checkpoints.pages import Capture, Paged, ReadPage
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from

@@ -4,10 +4,10 @@ from itertools import islice
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.access import authorise, decide
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import DeleteVhost, PutVhost, SetClaim
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise, decide
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected

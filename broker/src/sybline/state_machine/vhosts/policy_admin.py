@@ -5,9 +5,9 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.access import decide
 from sybline.state_machine.commands import DeletePolicy, PutPolicy
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.topology import change_policy
 from sybline.state_machine.queues import options
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected

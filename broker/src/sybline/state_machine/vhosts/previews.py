@@ -3,7 +3,7 @@
 from typing import Literal, NamedTuple, TypeAlias
 
 from sybline.state_machine.commands import ChangeBatch, ConfigureQueue, DeletePolicy, PutPolicy
-from sybline.state_machine.policy import StoredOptions
+from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.queues import admin, options
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
@@ -48,17 +48,17 @@ class ChangePreview:
         after = options.derive_effective(declared, matched)
         old, new = (self._count_excess(queue, each) for each in (StoredOptions(queue.config, queue.options), after))
         losses: dict[Cause, int] = {"overflow" if queue.history is None else "retention": new} if new > old else {}
-        expires_ms = after.policy.expires_ms
+        expires_ms = after.features.expires_ms
         if expires_ms and not 0 < queue.options.expires_ms <= expires_ms:
             losses["expiry"] = queue.total
         return QueuePreview(matched, losses)
 
     def _count_excess(self, queue: Queue, stored: StoredOptions) -> int:
         """For a queue's limit of bytes, this assumes messages of equal size."""
-        config, policy = stored
+        config, features = stored
         if queue.history is not None:
-            return queue.history.count_outside(queue.history.retention_of(policy), self._timer_ms)
-        if policy.overflow != "drop_oldest":
+            return queue.history.count_outside(queue.history.retention_of(features), self._timer_ms)
+        if features.overflow != "drop_oldest":
             return 0
         fitting = config.max_bytes * queue.total // queue.bytes if config.max_bytes and queue.bytes else config.size
-        return max(0, queue.total - queue.leased.messages * policy.limits_exclude_unacked - min(config.size, fitting))
+        return max(0, queue.total - queue.leased.messages * features.limits_exclude_unacked - min(config.size, fitting))

@@ -6,15 +6,15 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.state_machine import header_values
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.commands import Owner, VhostSettings
-from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.metadata import header_values
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing.direct import Routing
 from sybline.state_machine.queues.routing.exchanges import Exchanges
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
 from sybline.state_machine.queues.structures.messages import ByteCount
-from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.policies import Policies
 

@@ -19,8 +19,8 @@ from typing import Protocol
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Page
+from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.checkpoints.pages import Page
 from sybline.storage.checkpoints.page_files import PageFileInfo, page_file_name
 from sybline.storage.errors import CorruptData, ForeignData, check_format_version
 from sybline.storage.files import Files, ReadableFiles, number_in

@@ -15,7 +15,7 @@ from typing import Final
 
 from zlib_ng.zlib_ng import crc32
 
-from sybline.state_machine.pages import Page
+from sybline.state_machine.checkpoints.pages import Page
 from sybline.storage.errors import CorruptData, reading
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, number_in
 from sybline.storage.identity import FileOwner

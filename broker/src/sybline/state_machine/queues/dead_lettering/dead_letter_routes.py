@@ -6,7 +6,7 @@ from typing import Final
 
 from sybline.state_machine import versions
 from sybline.state_machine.declared.queue_definition import QueueType
-from sybline.state_machine.header_values import has_copies, without_copies
+from sybline.state_machine.metadata.header_values import has_copies, without_copies
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.lanes import LaneRoute

@@ -5,10 +5,10 @@ from itertools import groupby
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authorise
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Redrive
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import peeking, removal
 from sybline.state_machine.queues.dead_lettering.dead_letters import room_made
 from sybline.state_machine.queues.dead_lettering.moving import move_in

@@ -65,7 +65,7 @@ def begin_version_4(state: State) -> None:
     """Put the queues with parked messages on the wait lists, and note those that may lack routing keys."""
     state.unparking.clear()
     for queue in state.queues.values():
-        is_changed = isinstance(queue.declared, LegacyOptions) and queue.declared.first_policy is not None
+        is_changed = isinstance(queue.declared, LegacyOptions) and queue.declared.first_features is not None
         if queue.options.keeps_routing_keys and is_changed:
             queue.changes()
             queue.keys_kept_from = state.first_free_key

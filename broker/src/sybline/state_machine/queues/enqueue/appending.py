@@ -10,9 +10,10 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, has_session
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame
-from sybline.state_machine.header_values import COPIES_MARK
+from sybline.state_machine.metadata.header_values import COPIES_MARK
+from sybline.state_machine.metadata.sizes import join_sizes
+from sybline.state_machine.permissions.access import authenticate, has_session
 from sybline.state_machine.queues.enqueue import storing
 from sybline.state_machine.queues.enqueue.parts import are_options_valid, uncounted_header_bytes
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
@@ -21,7 +22,6 @@ from sybline.state_machine.queues.structures.groups import group_number
 from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import Rejected
-from sybline.state_machine.sizes import join_sizes
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 

@@ -1,4 +1,4 @@
-"""Whether a queue has room for more messages, and how one with the policy `drop_oldest` makes room (Q-2, F-7).
+"""Whether a queue has room for more messages, and how one with the overflow `drop_oldest` makes room (Q-2, F-7).
 
 Such a queue stores first and drops afterwards. What it dead-letters is parked until the end of the log entry, because
 moved messages need keys above those of all messages that the entry publishes. Ticks drop and move what exceeds the
@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.metadata.sizes import OWN_SIZES
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
 from sybline.state_machine.queues.dead_lettering.deaths import OVERFLOW
@@ -26,7 +27,6 @@ from sybline.state_machine.queues.queue import Queue, Surplus
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.queues.structures.ranges import MessageRange
-from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
 SKIPPED: Final = "skipped"
@@ -209,7 +209,7 @@ def store(
     marks: MessageMarks,
     due_ms: int = 0,
 ) -> None:
-    """Like `storing.store`, and then drop what exceeds the limits if the queue's policy says so."""
+    """Like `storing.store`, and then drop what exceeds the limits if the queue has `drop_oldest`."""
     over = over_bytes = 0
     if not queue.config.size and queue.subscribers is not None and queue.subscribers.line:
         marks = marks._replace(ttl_ms=limits.TTL_MS_MIN)  # Its consumers need a commit to lease the messages.

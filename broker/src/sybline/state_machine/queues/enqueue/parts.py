@@ -17,9 +17,10 @@ from sybline.state_machine.commands import (
     EnqueueMoved,
     EnqueueRun,
 )
-from sybline.state_machine.header_values import has_copies
-from sybline.state_machine.headers import HeaderColumns, HeaderRows
 from sybline.state_machine.meta import Meta
+from sybline.state_machine.metadata.header_values import has_copies
+from sybline.state_machine.metadata.headers import HeaderColumns, HeaderRows
+from sybline.state_machine.metadata.sizes import has_own_sizes
 from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.enqueue.overflow import Load
 from sybline.state_machine.queues.queue import Queue, count
@@ -28,7 +29,6 @@ from sybline.state_machine.queues.structures.groups import group_number
 from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import KeyRejected, Reason, Rejected
-from sybline.state_machine.sizes import has_own_sizes
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 from sybline.util.binary import NUMBERS, column_from

@@ -9,12 +9,11 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.access import authenticate, decide
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
-from sybline.state_machine.header_values import read_copies
 from sybline.state_machine.meta import Decision, Effect, Meta
-from sybline.state_machine.names import split_principal
+from sybline.state_machine.metadata.header_values import read_copies
+from sybline.state_machine.permissions.access import authenticate, decide
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import EnterQueue, Perform, Publish
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.filling import fill
@@ -33,6 +32,7 @@ from sybline.state_machine.queues.routing.destinations import Destinations, find
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
+from sybline.state_machine.vhosts.names import split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _KEYS_NAMED_MAX = 10

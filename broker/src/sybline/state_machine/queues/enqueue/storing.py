@@ -12,12 +12,12 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.metadata.sizes import OWN_SIZES, join_sizes
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import Row
 from sybline.state_machine.queues.structures.marks import MessageMarks
 from sybline.state_machine.queues.structures.messages import SECOND_MAX
 from sybline.state_machine.queues.structures.ranges import MessageRange
-from sybline.state_machine.sizes import OWN_SIZES, join_sizes
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
 

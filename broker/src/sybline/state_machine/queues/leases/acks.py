@@ -13,11 +13,11 @@ from typing import TypeAlias
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import decide
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 from sybline.state_machine.dedup.retries import Outcome, scope_of
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import decide
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letters

@@ -14,10 +14,11 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, decide
 from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.commands import AnnounceConsumers, Caller, LeaseMessages, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.metadata.sizes import OWN_SIZES
+from sybline.state_machine.permissions.access import authenticate, decide
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.queues import ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
@@ -26,7 +27,6 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.replies import AnyReply, Delivery, Done, Leased, Reason, Rejected, Reply
-from sybline.state_machine.sizes import OWN_SIZES
 from sybline.state_machine.state import State
 
 _ID_FIELD_BYTES: Final = 2 + limits.MESSAGE_ID_BYTES

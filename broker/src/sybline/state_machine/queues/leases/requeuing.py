@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline.state_machine import versions
-from sybline.state_machine.policy import QueuePolicy
+from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.dead_lettering.dead_letters import dead_letter, discard
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED
 from sybline.state_machine.queues.queue import Queue
@@ -82,7 +82,7 @@ def retry(state: State, queue: Queue, span: MessageRange, delay_ms: int = 0) -> 
         requeue_after(state, queue, part, backoff_ms(options, span.failures, key))
 
 
-def backoff_ms(options: QueuePolicy, failures: int, key: int) -> int:
+def backoff_ms(options: QueueFeatures, failures: int, key: int) -> int:
     """Return the delay after this many failed attempts. The jitter comes from the key, so all members agree on it."""
     delay_ms: int = options.retry_delay_ms * options.retry_factor ** min(max(0, failures - 1), _DOUBLINGS_MAX)
     share = (key + (failures << 40)) * _GOLDEN % (1 << 64)

@@ -10,9 +10,9 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import decide
 from sybline.state_machine.commands import Caller, RenewSubscriptions, Subscribe, Unsubscribe
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.messages import Consume
 from sybline.state_machine.queues import deletion, removal
 from sybline.state_machine.queues.queue import Queue
@@ -164,7 +164,7 @@ def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
 
 # --- unused queues ---
 def track(state: State, queue: Queue, caller: Caller, *, grace_ms: int = 0) -> None:
-    """Begin to track the consumers of a queue if its policy says so, and restart its idle time."""
+    """Begin to track the consumers of a queue if its options need that, and restart its idle time."""
     if queue.subscribers is None and queue.tracks_consumers:
         queue.changes()
         queue.subscribers = Subscribers(caller.account)

@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 from sybline import limits
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, EnqueueMoved
-from sybline.state_machine.header_values import has_copies
-from sybline.state_machine.headers import HeaderRows
+from sybline.state_machine.metadata.header_values import has_copies
+from sybline.state_machine.metadata.headers import HeaderRows
 from sybline.state_machine.vhosts.vhost import Vhost
 
 

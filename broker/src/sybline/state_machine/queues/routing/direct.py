@@ -9,9 +9,9 @@ from typing import Final
 
 from msgspec import msgpack
 
-from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.rows import Expand, in_full
 
 _KEYS_PER_PAGE: Final = 256
 _decoder = msgpack.Decoder(list[tuple[str, list[str]]])

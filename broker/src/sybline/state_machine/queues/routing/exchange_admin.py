@@ -8,8 +8,6 @@ from functools import partial
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.access import authenticate, authorise, decide
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     AddBinding,
     Caller,
@@ -20,6 +18,8 @@ from sybline.state_machine.commands import (
     RemoveBinding,
 )
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authenticate, authorise, decide
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import ChangeBinding, DefineExchange
 from sybline.state_machine.queues.routing import matching, topics
 from sybline.state_machine.queues.routing.exchanges import UNKNOWN_ARGUMENTS, Binding, Exchange, ExchangeTraits

@@ -13,15 +13,15 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.exchange_kinds import FIRST_PREDECLARED, PREDECLARED, ExchangeKind
 from sybline.state_machine import versions
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
 from sybline.state_machine.declared.declarations import read_declaration
-from sybline.state_machine.header_values import read_copies, read_values
-from sybline.state_machine.pages import Capture, PageReader, Table
+from sybline.state_machine.metadata.header_values import read_copies, read_values
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.routing import topics
 from sybline.state_machine.queues.routing.matching import HeaderRule, choose_by_hash
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
-from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.vhosts.policies import Policies
 
 _ROWS_PER_PAGE: Final = 256

@@ -5,7 +5,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
-from sybline.state_machine.header_values import read_copies, without_copies
+from sybline.state_machine.metadata.header_values import read_copies, without_copies
 from sybline.state_machine.queues.dead_lettering.dead_letter_routes import named_target
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -97,13 +97,13 @@ class _Tracer:
             return
         self._followed.add((hop.name, message))
         yield hop._replace(remark="" if queue.has_room(1) else "full")
-        policy = queue.options
+        features = queue.options
         if queue.dead_letters is not None:
             yield from self._queue(Hop(hop.depth + 1, "dead_letters", message.key, queue.dead_letters.name), message)
-        elif policy.routes_dead_letters:
-            key = message.key if policy.keeps_routing_keys else policy.dead_letter_routing_key
-            keeps_copies = policy.keeps_routing_keys and self._vhost.exchanges.matches_copies
+        elif features.routes_dead_letters:
+            key = message.key if features.keeps_routing_keys else features.dead_letter_routing_key
+            keeps_copies = features.keeps_routing_keys and self._vhost.exchanges.matches_copies
             headers = message.headers if keeps_copies else without_copies(message.headers)
             yield from self.publish(
-                Hop(hop.depth + 1, "dead_letters", key, policy.dead_letter_exchange), headers, queue
+                Hop(hop.depth + 1, "dead_letters", key, features.dead_letter_exchange), headers, queue
             )

@@ -11,7 +11,7 @@ from typing import Final, Self, cast
 
 from msgspec import structs
 
-from sybline.state_machine.pages import Capture, Paged
+from sybline.state_machine.checkpoints.pages import Capture, Paged
 from sybline.state_machine.queues.structures.key_table import CHUNK_ROWS
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeChunk, RangeSet
 from sybline.util.binary import KEYS

@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine.pages import Capture, Paged, PageReader, Table
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, Causes
-from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored
 
 _ROWS_PER_PAGE: Final = 256

@@ -7,11 +7,11 @@ marked message has none of these tables.
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.key_table import OBJECTS, KeyTable, Timetable
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
-from sybline.state_machine.rows import Expand, in_full
 from sybline.util.binary import KEYS, NUMBERS
 
 

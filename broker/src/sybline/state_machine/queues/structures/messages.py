@@ -12,7 +12,8 @@ from heapq import merge
 from operator import attrgetter, mul
 from typing import Final, NamedTuple
 
-from sybline.state_machine.pages import Paged
+from sybline.state_machine.checkpoints.pages import Paged
+from sybline.state_machine.metadata.sizes import OWN_SIZES, OwnSizes
 from sybline.state_machine.queues.structures.delays import DelayedRanges
 from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.holding import Holding
@@ -22,7 +23,6 @@ from sybline.state_machine.queues.structures.moves import MoveRecords
 from sybline.state_machine.queues.structures.parking import Parked, Parking
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
-from sybline.state_machine.sizes import OWN_SIZES, OwnSizes
 from sybline.state_machine.streams.history import StreamHistory
 
 SECOND_MAX: Final = (1 << 32) - 1

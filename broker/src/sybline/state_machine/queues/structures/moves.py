@@ -12,11 +12,11 @@ from typing import Any, ClassVar, Final, NamedTuple
 
 from msgspec import Struct, msgpack, structs
 
-from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.rows import Part, cut_window
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.sorted_pairs import SortedPairs
-from sybline.state_machine.rows import Part, cut_window
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.util.binary import KEYS, column_bytes, column_from
 

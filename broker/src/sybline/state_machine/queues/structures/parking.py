@@ -5,11 +5,11 @@ from typing import Final
 
 from msgspec import Struct, msgpack
 
-from sybline.state_machine.pages import Capture, Paged, PageReader, Table
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Part
 from sybline.state_machine.queues.dead_lettering.wait_lists import Causes
 from sybline.state_machine.queues.structures.lanes import LaneRoute, Lanes, LanesPages
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
-from sybline.state_machine.rows import Part
 from sybline.state_machine.versions import Stored
 
 _PARKED_PER_PAGE: Final = 1024

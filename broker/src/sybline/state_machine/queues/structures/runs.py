@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from sybline import limits
-from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.rows import Part, cut_window
 from sybline.state_machine.queues.structures.ranges import MessageRange
-from sybline.state_machine.rows import Part, cut_window
 from sybline.state_machine.versions import Stored
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 

@@ -13,9 +13,9 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, Paged, PageReader
-from sybline.state_machine.rows import Part, cut_window
+from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.rows import Part, cut_window
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
 OWN_SIZES: Final = 1 << 31  # Larger than any body size.

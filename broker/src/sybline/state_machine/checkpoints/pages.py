@@ -14,7 +14,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from itertools import islice
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
-from sybline.state_machine.rows import Part, cut_window
+from sybline.state_machine.checkpoints.rows import Part, cut_window
 from sybline.util.binary import column_bytes, column_from
 
 NUMBERS: Final = "Q"

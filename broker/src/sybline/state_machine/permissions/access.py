@@ -1,4 +1,4 @@
-"""The one function that decides every permission (A-1 to A-12, ADR-0039). `permissions/` has its operations.
+"""The one function that decides every permission (A-1 to A-12, ADR-0039).
 
 The API calls it before it proposes a command, and apply calls it again. So do listings and `sybline users may`.
 """
@@ -11,15 +11,15 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import EXTERNAL_BYTES
 from sybline.state_machine.accounts.roles import DENY
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import (
+from sybline.state_machine.commands import Caller
+from sybline.state_machine.permissions.actions import (
     Action,
 )
-from sybline.state_machine.commands import Caller
-from sybline.state_machine.names import split_principal
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
 
 # Represents an empty list wherever empty would mean "no restriction". Members of every version understand it: it admits

@@ -1,14 +1,14 @@
-"""The read-only queries of subscriptions, connections and exclusive queues, beside those in `read`."""
+"""The read-only queries of subscriptions, connections and exclusive queues."""
 
 from collections.abc import Collection
 
 from sybline import limits
 from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.names import QueueKey
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import QueueKey
 
 
 class SubscriptionReads:

@@ -1,24 +1,24 @@
-"""The read-only queries of users, roles and sessions, beside those in `read`."""
+"""The read-only queries of users, roles and sessions."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct, structs
 
-from sybline.state_machine import access
 from sybline.state_machine.accounts import identity_login, listing
 from sybline.state_machine.accounts.listing import ListedRole, ListedSession
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Caller, ClientIdentity, Owner, PasswordHash, VerifiedLogin
-from sybline.state_machine.names import DEFAULT_VHOST
+from sybline.state_machine.permissions import access
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import Connect, Privilege
 from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS
 from sybline.state_machine.permissions.subject import GuardedOperation, Verdict
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 NO_PERMISSION: Final = Rejected(Reason.INVALID_LOGIN, "it has no scope, tag or role")
 

@@ -12,16 +12,16 @@ import msgspec
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import identity_login, sessions
 from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
-from sybline.state_machine.calendar import Calendar
-from sybline.state_machine.common_settings import CommonSettings
-from sybline.state_machine.names import DEFAULT_VHOST
-from sybline.state_machine.pages import NUMBERS as PAGE_NUMBERS
-from sybline.state_machine.pages import Capture, PageReader
+from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
+from sybline.state_machine.checkpoints.pages import Capture, PageReader
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.rows import Expand, in_full
+from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.state import State
+from sybline.state_machine.timing.calendar import Calendar
 from sybline.state_machine.versions import Stored
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.state_machine.vhosts.vhost import VhostPages
 from sybline.util.binary import column_bytes, column_from
 

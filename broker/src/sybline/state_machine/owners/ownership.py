@@ -7,11 +7,11 @@ from typing import ClassVar, Final
 
 from msgspec import msgpack, structs
 
+from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
+from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.commands import Owner, PasswordHash
-from sybline.state_machine.names import QueueKey
-from sybline.state_machine.pages import Capture, PageReader, Table
-from sybline.state_machine.rows import Expand, in_full
 from sybline.state_machine.versions import Stored, trimmed
+from sybline.state_machine.vhosts.names import QueueKey
 
 _ROWS_PER_PAGE: Final = 64
 

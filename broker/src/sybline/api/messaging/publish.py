@@ -22,9 +22,9 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.api.direct import find_try_write, read_each
-from sybline.api.streams.publish_frame import FrameContent, RejectedMessages, read_frame
-from sybline.api.streams.publish_outcome import SkippedMessages, find_unstored
-from sybline.api.streams.publish_parts import cut, find_cut, is_light, split_by_headers
+from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
+from sybline.api.messaging.publish_outcome import SkippedMessages, find_unstored
+from sybline.api.messaging.publish_parts import cut, find_cut, is_light, split_by_headers
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.multiplexer import resolve

@@ -7,10 +7,10 @@ from functools import partial
 from itertools import compress
 from typing import NamedTuple
 
-from sybline.state_machine.access import authorise
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import ResumeExpiry, SuspendExpiry
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.replies import AnyReply, Done
 from sybline.state_machine.state import State

@@ -1,13 +1,13 @@
 """The commands that change cluster-wide state: the cluster settings, the clock and the state version."""
 
 from sybline.state_machine import versions
-from sybline.state_machine.access import authorise
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import AdoptSettings, ChooseSettings, RaiseVersion, SetClock
-from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authorise
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues.dead_lettering import unparking, wait_lists
 from sybline.state_machine.replies import AnyReply, Done
+from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
 from sybline.state_machine.vhosts import policy_admin

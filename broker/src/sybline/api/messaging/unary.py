@@ -11,8 +11,8 @@ from sybline.api.convert import MessageIds
 from sybline.api.delivery_columns import show_dead_letter
 from sybline.api.dispatch import Dispatcher, Method, Service
 from sybline.api.fetching import Fetcher
+from sybline.api.messaging.publish_frame import read_frame
 from sybline.api.stream_reads import StreamFetch
-from sybline.api.streams.publish_frame import read_frame
 from sybline.delivery.consumer import LEASE_BYTES
 from sybline.delivery.rows import Rows
 from sybline.service.call import IDEMPOTENCY_KEY, Call

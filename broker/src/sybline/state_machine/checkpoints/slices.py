@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 from msgspec import Struct, msgpack, structs
 
 from sybline import limits
-from sybline.state_machine import checkpoint
+from sybline.state_machine.checkpoints import checkpoint
+from sybline.state_machine.checkpoints.rows import Expand, LongList, Part
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.rows import Expand, LongList, Part
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 

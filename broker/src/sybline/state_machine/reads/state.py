@@ -10,14 +10,12 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, structs
 
-from sybline.state_machine import access, expiry, versions
-from sybline.state_machine.calendar import Calendar
+from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PositionRange, Redrive
-from sybline.state_machine.common_settings import CommonSettings
 from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
-from sybline.state_machine.names import DEFAULT_VHOST, QueueKey, queue_key
-from sybline.state_machine.policy import DEFAULT_POLICY, QueueConfig, QueuePolicy, StoredOptions
+from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
+from sybline.state_machine.permissions import access
 from sybline.state_machine.queues import live_bodies, options, peeking
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes, redrive, wait_lists
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
@@ -29,10 +27,14 @@ from sybline.state_machine.queues.peeking import Peeked
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.routing import destinations
 from sybline.state_machine.queues.structures.moves import COPY
-from sybline.state_machine.read_vhost import VhostReads
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Delivery, Moved, Rejected
+from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
+from sybline.state_machine.timing import expiry
+from sybline.state_machine.timing.calendar import Calendar
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, queue_key
 from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 
 
@@ -70,7 +72,7 @@ class QueueStats(Struct, frozen=True):
     oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
     last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that
     last_vhost_full_ms: int | None = None  # likewise, when its full virtual host rejected a publish to it
-    options: QueuePolicy = DEFAULT_POLICY
+    options: QueueFeatures = DEFAULT_FEATURES
     scheduled: int = 0
     blocked: int = 0  # the part of `ready` that waits for an earlier message of its group
     excluded_bytes: int = 0  # the part of `bytes` that does not count toward `max_bytes` (Q-2)
@@ -182,10 +184,10 @@ class StateReads:
         """Return the definition of an existing queue."""
         return self._state.queues[queue].declared.definition
 
-    def queue_options(self, queue: QueueKey) -> QueuePolicy:
+    def queue_options(self, queue: QueueKey) -> QueueFeatures:
         """Return the effective options of a queue, or the defaults if the queue is unknown."""
         found = self._state.queues.get(queue)
-        return DEFAULT_POLICY if found is None else found.options
+        return DEFAULT_FEATURES if found is None else found.options
 
     def body_position(self, queue: QueueKey, message_id: int) -> int | None:
         """Return the position of a message's body. It is the id, except for a copy (D-10); None if that has left."""

@@ -9,8 +9,8 @@ import grpc
 
 from sybline import limits
 from sybline.api.dispatch import Dispatcher
-from sybline.api.streams.consume import ConsumeStream
-from sybline.api.streams.publish import PublishStream
+from sybline.api.messaging.consume import ConsumeStream
+from sybline.api.messaging.publish import PublishStream
 from sybline.service.call import Call
 from sybline.service.errors import call_error
 from sybline.service.member import MemberServices

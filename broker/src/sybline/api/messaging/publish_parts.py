@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from sybline import limits
-from sybline.api.streams.publish_frame import ROUTING_KEYS_MAX, FrameContent
+from sybline.api.messaging.publish_frame import ROUTING_KEYS_MAX, FrameContent
 from sybline.delivery.publish_batch import ROW_MESSAGES, EntryBudget
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueueRun
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.sizes import has_own_sizes
 from sybline.state_machine.queues.enqueue.publishing import SIZES_PER_RUN
-from sybline.state_machine.read_vhost import VhostReads
-from sybline.state_machine.sizes import has_own_sizes
+from sybline.state_machine.reads.vhost import VhostReads
 from sybline.v1 import streams_pb2 as pb
 
 _SPLIT_KEYS_MAX: Final = ROUTING_KEYS_MAX + limits.HEADER_SETS_MAX

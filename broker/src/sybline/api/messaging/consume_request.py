@@ -12,7 +12,7 @@ from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.delivery.consumer import Consumer
 from sybline.delivery.resumption import FailedEvent, Resumption
 from sybline.service.validation import check_known_fields, invalid
-from sybline.state_machine import lineage
+from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Caller, Discard, Nack, PositionRange
 from sybline.v1 import streams_pb2 as pb
 

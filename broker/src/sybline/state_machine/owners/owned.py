@@ -7,12 +7,10 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.role_names import ROLE_PREFIX, own_role
-from sybline.state_machine.access import authorise, unlist
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.users import User
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import (
     ApplyUser,
     Caller,
@@ -24,13 +22,15 @@ from sybline.state_machine.commands import (
     SetQueueOwner,
 )
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.names import DEFAULT_VHOST
-from sybline.state_machine.ownership import OwnedUser
+from sybline.state_machine.owners.ownership import OwnedUser
+from sybline.state_machine.permissions.access import authorise, unlist
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues import deletion
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 _ALREADY = Done(changed=False)
 # ApplyUser does what these actions do together.

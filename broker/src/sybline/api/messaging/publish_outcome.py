@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from sybline import limits
-from sybline.api.streams.publish_frame import RejectedMessages
+from sybline.api.messaging.publish_frame import RejectedMessages
 from sybline.service.error_mapping import rejection_error
 from sybline.state_machine.commands import EnqueueRun
 from sybline.state_machine.replies import KeyRejected, PartRejected, Reason

@@ -7,11 +7,10 @@ from itertools import islice
 from msgspec import Struct
 
 from sybline.exchange_kinds import ExchangeKind
-from sybline.state_machine import access
 from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import AddBinding, Caller, Enqueue, Owner, Permission, Policy, VhostSettings
 from sybline.state_machine.declared.policy_keys import EXCHANGE
-from sybline.state_machine.names import QueueKey, queue_key
+from sybline.state_machine.permissions import access
 from sybline.state_machine.permissions.subject import GuardedOperation, Verdict
 from sybline.state_machine.permissions.topology import ChangeBinding
 from sybline.state_machine.queues.enqueue import publishing
@@ -21,6 +20,7 @@ from sybline.state_machine.queues.routing.exchanges import Binding, ExchangeTrai
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
+from sybline.state_machine.vhosts.names import QueueKey, queue_key
 from sybline.state_machine.vhosts.policies import PolicyMatch
 from sybline.state_machine.vhosts.vhost import Vhost
 

@@ -14,9 +14,7 @@ import grpc
 
 from sybline.api.delivery_columns import fill_response
 from sybline.api.direct import find_try_write, read_each
-from sybline.api.preauth import read_request
-from sybline.api.stream_reads import read_options
-from sybline.api.streams.consume_request import (
+from sybline.api.messaging.consume_request import (
     CREDIT_MAX,
     parse_request,
     read_failures,
@@ -24,6 +22,8 @@ from sybline.api.streams.consume_request import (
     read_resumption,
     write_session,
 )
+from sybline.api.preauth import read_request
+from sybline.api.stream_reads import read_options
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
@@ -40,8 +40,8 @@ from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, check_queue_name, check_subscription, invalid
 from sybline.service.wall_time import wall_time
 from sybline.state_machine import versions
-from sybline.state_machine.actions import Action
 from sybline.state_machine.commands import Discard, Nack
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.large_field import LargeField
 from sybline.util.tasks import Wakeup, note_outcome

@@ -23,7 +23,7 @@ class QueueConfig(Stored, frozen=True):
     max_bytes: int  # 0 means no limit
 
 
-class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """It is stored as a map without defaults, so unlike other nested structures it can grow."""
 
     message_ttl_ms: int = 0
@@ -68,7 +68,7 @@ class QueuePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         return self.exclusive or self.auto_delete or self.expires_ms > 0
 
 
-DEFAULT_POLICY: Final = QueuePolicy()
+DEFAULT_FEATURES: Final = QueueFeatures()
 FIXED_FIELDS: Final = ("max_priority", "exclusive", "auto_delete")  # They cannot change after creation.
 
 
@@ -76,18 +76,18 @@ class StoredOptions(NamedTuple):
     """A value for every option, in the form that the rules read."""
 
     config: QueueConfig
-    policy: QueuePolicy = DEFAULT_POLICY
+    features: QueueFeatures = DEFAULT_FEATURES
 
     @classmethod
     def of(cls, options: Options, *, dead_letters: bool) -> "StoredOptions":
         """Reverse `by_name`."""
         others = dict(options)
         size, max_bytes, attempts = map(others.pop, NO_LIMITS)
-        return cls(QueueConfig(size, attempts or NO_RETRY_LIMIT, dead_letters, max_bytes), QueuePolicy(**others))
+        return cls(QueueConfig(size, attempts or NO_RETRY_LIMIT, dead_letters, max_bytes), QueueFeatures(**others))
 
     def by_name(self) -> dict[str, Any]:
         """Return the options. In the original API, 0 with a dead-letter queue means one attempt (N-4)."""
         config = self.config
         attempts = max(0, config.retry_limit or int(config.dead_letter))
         named = {"max_messages": config.size, "max_bytes": config.max_bytes, "max_attempts": attempts}
-        return named | structs.asdict(self.policy)
+        return named | structs.asdict(self.features)

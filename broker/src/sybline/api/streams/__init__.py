@@ -1,1 +1,0 @@
-"""sybline.v1.Streams: streaming publish and consume."""

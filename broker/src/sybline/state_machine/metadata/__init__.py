@@ -1,0 +1,1 @@
+"""The encodings of message metadata: headers, labels and sizes."""

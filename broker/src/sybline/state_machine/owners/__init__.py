@@ -1,0 +1,1 @@
+"""The queues and users that a controller manages, such as the operator."""

@@ -1,0 +1,1 @@
+"""Cluster-wide settings, and the commands that change them."""
