@@ -12,6 +12,7 @@ from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.queues.dead_lettering import moving
+from sybline.state_machine.queues.structures import lanes, parking
 from sybline.state_machine.replies import Done, Enqueued
 from tests.support.replicas import Replicas, header_set, ranges_of
 
@@ -107,6 +108,23 @@ def test_beyond_the_limit_of_routes_all_wait_until_one_is_purged(monkeypatch: py
     assert delays.take("mail") == [ids[3]]
     delays.apply(c.Purge(delays.root, "q", False, positions=ranges_of([ids[1]])))
     assert delays.take("mail") == [ids[5]]
+
+
+@pytest.mark.parametrize("options", [{}, {"dead_letter_routing_key": "q"}], ids=["in a lane", "in the line"])
+def test_a_purge_within_a_parked_range_keeps_the_order(monkeypatch: pytest.MonkeyPatch, options: Any) -> None:
+    monkeypatch.setattr(lanes, "_ROWS_PER_PAGE", 2)
+    monkeypatch.setattr(parking, "_PARKED_PER_PAGE", 2)
+    delays = DelayQueue(**options)
+    delays.bind("other", "mail")
+    ids = [each for _ in range(3) for each in delays.publish("q", 6)]
+    delays._logged.update(dict.fromkeys(ids, ("q", b"")))
+    delays.now_ms += TTL_MS
+    assert delays.take("mail") == []
+    assert (delays.machine._state.queues["q"].parked.lanes is None) == bool(options)
+    purged = [ids[at] for at in (1, 3, 5, 8)]
+    delays.apply(c.Purge(delays.root, "q", False, positions=ranges_of(purged)))
+    delays.bind("q", "mail")
+    assert delays.take("mail") == [each for each in ids if each not in purged]
 
 
 def test_a_temporary_queue_outlives_the_dead_letters_that_can_move(monkeypatch: pytest.MonkeyPatch) -> None:

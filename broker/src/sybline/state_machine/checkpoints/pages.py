@@ -254,6 +254,20 @@ class Table(Generic[K, V]):
         chunk.rows[key] = value
         chunk.is_full = chunk.is_full or alone or len(chunk.rows) >= self._rows_max
 
+    def copy_before(self, key: K, new_key: K) -> None:
+        """Insert a row with the value of another one, right before that."""
+        chunk = self._chunk_of[new_key] = self._chunk_of[key]
+        chunk.changes()
+        rows = list(chunk.rows.items())
+        rows.insert(list(chunk.rows).index(key), (new_key, chunk.rows[key]))
+        if len(rows) > self._rows_max:
+            numbers, rest, half = list(self._chunks), self._new_chunk(), len(rows) // 2
+            rows, rest.rows = rows[:half], dict(rows[half:])
+            self._chunk_of.update(dict.fromkeys(rest.rows, rest))
+            for later in numbers[numbers.index(chunk.number) + 1 :]:
+                self._chunks.move_to_end(later)
+        chunk.rows = dict(rows)
+
     def _last_chunk(self) -> _Rows[K, V] | None:
         return self._chunks[next(reversed(self._chunks))] if self._chunks else None
 

@@ -5,8 +5,6 @@ These functions are parts of an effect and cannot fail. Their callers have alrea
 
 from typing import Final, Literal
 
-from msgspec import structs
-
 from sybline.state_machine import versions
 from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import Queue, count
@@ -49,11 +47,9 @@ def take_anywhere(state: State, queue: Queue, span: MessageRange) -> None:
     """Take a part of a range out of whichever state it has. Afterwards, let the parked messages be tried again."""
     if (leased := queue.leased.part(span.key, span.end)[1]) is not None:
         queue.end_lease(leased)
-    elif (parked := queue.parked.at(span.key)) is not None:
-        before = structs.replace(parked.span, count=span.key - parked.span.key)
-        queue.take_parked(before.key, before.count + span.count)
-        if before.count:  # A range can lose only its first messages, so these go to the end of the line.
-            park(state, queue, before, parked.reason)
+    elif queue.parked.spans.at(span.key) is not None:
+        queue.parked.split(span.key)
+        queue.take_parked(span.key, span.count)
     else:
         queue.take(span)
 

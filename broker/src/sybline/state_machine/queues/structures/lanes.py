@@ -114,10 +114,6 @@ class Lanes:
         row = self._rows.get(end)
         return None if row is None else self._lanes[row.lane].route
 
-    def reason_of(self, end: int) -> str:
-        """Return why a range of a lane was parked."""
-        return self._rows[end].reason
-
     def leading(self) -> Iterator[tuple[LaneRoute, Causes]]:
         """Yield the lanes that wait behind no other lane for room."""
         for ticket, end in self._firsts.get(ROUTES, ()):
@@ -143,6 +139,15 @@ class Lanes:
         route = self._lanes[number].route
         self._numbers[route], self._ends[number] = number, deque((end,))
         self._header_bytes += len(route.headers or b"")
+        self._enlist(number)
+
+    def split(self, end: int, key: int) -> None:
+        """Split a range before a key. Both parts have its ticket, and so its place."""
+        self._owner.changes()
+        number = self._rows[end].lane
+        self._unlist(number)
+        self._rows.copy_before(end, key)
+        self._ends[number].insert(self._ends[number].index(end), key)
         self._enlist(number)
 
     def remove(self, end: int) -> None:

@@ -324,7 +324,7 @@ class QueueMessages(Paged):
         self.leave_groups(span.key, span.count)
 
     def take_parked(self, key: int, messages: int) -> None:
-        """Take leading messages of the first range of the line, or of a lane, out of their state."""
+        """Take leading messages of a parked range out of their state."""
         span = self.parked.take(key, messages)
         self.parked_bytes -= self.body_bytes(span.key, messages, span.size_bytes)
 

@@ -74,14 +74,6 @@ class Parking:
         found = self._order.first() if route is None else None if self.lanes is None else self.lanes.first(route)
         return None if found is None else Parked(self._span(found[0]), found[1])
 
-    def at(self, key: int) -> Parked | None:
-        """Return the range that has a message, or None if that is not parked."""
-        if (span := self.spans.at(key)) is None:
-            return None
-        if self.lanes is None or span.end in self._order:
-            return Parked(span, self._order[span.end])
-        return Parked(span, self.lanes.reason_of(span.end))
-
     def route_of(self, key: int) -> LaneRoute | None:
         """Return the route under which a message was set aside, or None if it is in no lane."""
         if self.lanes is None or (span := self.spans.at(key)) is None:
@@ -99,6 +91,17 @@ class Parking:
         self.spans.add(span)
         self.lanes = self.lanes or Lanes(self.owner)
         self.lanes.add(route, span.end, first.reason, causes)
+
+    def split(self, key: int) -> None:
+        """Make a parked message the first of its range. The messages before it keep their place."""
+        whole = self._span(key + 1)
+        if whole.key == key:
+            return
+        self.spans.add(self.take(whole.key, key - whole.key))
+        if self.lanes is None or whole.end in self._order:
+            self._order.copy_before(whole.end, key)
+        else:
+            self.lanes.split(whole.end, key)
 
     def take(self, key: int, messages: int) -> MessageRange:
         """Remove and return leading messages of the range that begins at `key`."""
