@@ -315,6 +315,7 @@ CHECKPOINT_ENTRIES_DEFAULT: Final = 100_000  # By default, a checkpoint is writt
 CHECKPOINT_LOG_BYTES: Final = 256 * MIB  # A checkpoint is also written after this much log.
 # A checkpoint is also written after this much apply time, because a restart replays the entries.
 CHECKPOINT_WORK_S: Final = 5.0
+CHECKPOINT_VERIFIED_BYTES: Final = 128 * MIB  # A checkpoint verifies about this much of the page files that it reuses.
 CHECKPOINT_SLICE_BYTES: Final = 512 * KIB  # The bytes of a checkpoint that the event loop collects between two writes.
 # The entries retained before a checkpoint, so that a short absence needs no snapshot.
 LOG_MARGIN_ENTRIES: Final = 10_000

@@ -191,6 +191,7 @@ class CheckpointStore:
         self.newest = newest
         self.next_page = newest.next_page  # for new pages of the next capture
         self._next_file = 1 + max((file.number for file in newest.files), default=0)
+        self._verified_file = 0  # the last one that `_verify_reused` has read
         self._damage = damage or Damage()
         self._indexed: dict[int, PageFile] = {}  # the page files whose index was read, closed
         self.intact: dict[int, set[int]] = {}  # What is left of each damaged page file. A checkpoint replaces these.
@@ -322,6 +323,7 @@ class CheckpointStore:
 
     def _finish(self, job: CheckpointJob) -> None:
         kept = self._rewrite_emptiest(job)
+        self._verify_reused(kept)
         self._finish_file(job)
         if job.written:
             # Names may reach the disk in any order. The root's name must not be there before those of its page files.
@@ -332,6 +334,20 @@ class CheckpointStore:
         )
         path = self._path / checkpoint_name(job.index)
         job.info = write_root(self._files, path, self._owner, info, job.capture.root())
+
+    def _verify_reused(self, kept: list[PageFileInfo]) -> None:
+        """Read reused page files from the device, because the log that could rebuild them is about to be compacted.
+
+        The files of a large state take turns, so that the cost of a checkpoint stays bounded.
+        """
+        left = limits.CHECKPOINT_VERIFIED_BYTES
+        for info in sorted(kept, key=lambda each: (each.number <= self._verified_file, each.number)):
+            path = self._path / page_file_name(info.number)
+            with contextlib.closing(PageFile(self._files.uncached(), path, self._owner, info)) as file:
+                file.verify()
+            self._verified_file, left = info.number, left - info.total_bytes
+            if left <= 0:
+                break
 
     def _rewrite_emptiest(self, job: CheckpointJob) -> list[PageFileInfo]:
         """Copy the needed pages of files that are mostly unneeded. Return the old page files that stay."""

@@ -15,6 +15,7 @@ from typing import Final
 
 from zlib_ng.zlib_ng import crc32
 
+from sybline import limits
 from sybline.state_machine.checkpoints.pages import Page
 from sybline.storage.errors import CorruptData, reading
 from sybline.storage.files import Files, ReadableFile, ReadableFiles, number_in
@@ -178,7 +179,10 @@ class PageFile:
         """
         row = self._row_of[page]
         with reading(self.path):
-            data = self._file.read_at(self._offsets[row], self._sizes[row])
+            return self._checked(page, self._file.read_at(self._offsets[row], self._sizes[row]))
+
+    def _checked(self, page: int, data: bytes) -> bytes:
+        row = self._row_of[page]
         if len(data) != self._sizes[row] or crc32(data) != self._sums[row]:
             raise CorruptData(self.path, self._offsets[row], f"page {page} fails its checksum")
         return data
@@ -196,8 +200,13 @@ class PageFile:
         Raises:
             CorruptData: a page was damaged since it was written.
         """
-        for page in self._row_of:
-            self.read(page)
+        window, start = b"", 0  # A read for each small page would be slow without the page cache.
+        with reading(self.path):
+            for page, row in self._row_of.items():
+                offset, size = self._offsets[row], self._sizes[row]
+                if offset + size > start + len(window):
+                    window, start = self._file.read_at(offset, max(size, limits.SCRUB_STEP_BYTES)), offset
+                self._checked(page, window[offset - start : offset - start + size])
 
     def close(self) -> None:
         """Close the file; may be called again."""
