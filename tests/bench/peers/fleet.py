@@ -5,7 +5,7 @@ import json
 import os
 import signal
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
@@ -22,6 +22,8 @@ FLOW_S = 3.0
 IDLE_S = 10.0  # of each phase; longer than any interval of keepalives and lease renewals
 RUN_S_MAX = 480.0  # besides the measured phases; the program's own timeouts are shorter
 IDLE_CONSUMERS, FAILOVER_CONSUMERS = 10_000, 2_000
+OnMark = Callable[[str], None] | None
+SEQUENTIAL = ("-publishers=1", "-consumers=0")
 WAITING = ("-queues=20", "-prefetch=1")
 
 
@@ -43,7 +45,9 @@ async def command(broker: Broker, program: Path) -> list[str]:
     return [str(program), f"-protocol={broker.protocol}", f"-addresses={addresses}", *login]
 
 
-async def _run(broker: Broker, setup: Setup, seconds: float, *flags: str) -> tuple[dict[str, float], dict[str, Mark]]:
+async def _run(
+    broker: Broker, setup: Setup, seconds: float, *flags: str, on_mark: OnMark = None
+) -> tuple[dict[str, float], dict[str, Mark]]:
     """Return the figures of the load program, and the counters at each of its marks.
 
     Raises:
@@ -65,6 +69,8 @@ async def _run(broker: Broker, setup: Setup, seconds: float, *flags: str) -> tup
                     figures = json.loads(line)
                     continue
                 name = line.split()[1].decode()
+                if on_mark is not None:
+                    on_mark(name)
                 if name == "kill":
                     os.killpg(pids[0], signal.SIGKILL)
                     load.stdin.write(b"\n")
@@ -85,15 +91,18 @@ async def _mark(broker: Broker, pids: Sequence[int], client: int) -> Mark:
     return Mark(time.monotonic(), used, cpu_s(client), max(map(resident_mib, pids)), await broker.log_index())
 
 
-def flow_figures(counted: Mapping[str, float], first: Mark, last: Mark) -> dict[str, float]:
+def flow_figures(
+    counted: Mapping[str, float], first: Mark, last: Mark, *, has_consumers: bool = True
+) -> dict[str, float]:
     """Return the rate, the latencies and the costs of a message that is published, delivered and acked.
 
     Raises:
         RuntimeError: nothing was confirmed or received.
     """
-    if not counted["confirmed"] or not counted["received"]:
+    passed = [counted["confirmed"], counted["received"]] if has_consumers else [counted["confirmed"]]
+    if not all(passed):
         raise RuntimeError(f"no message passed in {counted['seconds']:.1f} s")
-    messages = mean([counted["confirmed"], counted["received"]])
+    messages = mean(passed)
     used = [
         1e6 * (late - early) / messages for early, late in zip(first.members_cpu_s, last.members_cpu_s, strict=True)
     ]
@@ -107,10 +116,12 @@ def flow_figures(counted: Mapping[str, float], first: Mark, last: Mark) -> dict[
     return figures
 
 
-async def run_flow(broker: Broker, setup: Setup, seconds: float, *flags: str) -> dict[str, float]:
+async def run_flow(
+    broker: Broker, setup: Setup, seconds: float, *flags: str, on_mark: OnMark = None
+) -> dict[str, float]:
     """Run publishers and consumers with TLS and these flags of the load program, and return `flow_figures`."""
-    counted, marks = await _run(broker, setup, seconds, *flags, setup.tls_flag)
-    return flow_figures(counted, marks["flow"], marks["end"])
+    counted, marks = await _run(broker, setup, seconds, *flags, setup.tls_flag, on_mark=on_mark)
+    return flow_figures(counted, marks["flow"], marks["end"], has_consumers="-consumers=0" not in flags)
 
 
 def _scenario_values(broker: Broker, name: str, figures: Mapping[str, float], rows: Mapping[str, Row]) -> Values:
@@ -189,6 +200,7 @@ FLOWS = (
     _flow("fleet-1", ONE_QUEUE),
     _flow("fleet-1-prefetch-1", "1 queue, prefetch 1", "-prefetch=1"),
     _flow("fleet-1-unary", _UNARY, "-unary"),
+    _flow("rate-100", "100/s offered", rate=100),
     _flow("rate-1000", "1,000/s offered", rate=1_000),
     _flow("rate-2000", "2,000/s offered", rate=2_000),
     _flow("fleet-20", MANY_QUEUES, "-queues=20"),

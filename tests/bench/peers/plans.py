@@ -14,7 +14,7 @@ SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, CELERY, *MANY_CONSUMERS, STREAMS)
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
 COMPARED = tuple(name for name in SYNCING if name != "release")
 OVER_AMQP = ("sybline-amqp", "rabbitmq")
-MAIN_ROWS = ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-1000", "one", "calls-8")
+MAIN_ROWS = ("fleet-1", "fleet-1-prefetch-1", "fleet-20", "rate-100", "rate-1000", "one", "calls-8")
 BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
 

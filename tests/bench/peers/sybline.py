@@ -23,6 +23,7 @@ class SyblineMembers:
     """The cluster half of `Broker`: three members with their default settings, of this tree or of a commit."""
 
     user, password = ADMIN, ADMIN_PASSWORD
+    entry_point = "-m sybline"
 
     def __init__(self, python: Path, commit: str | None = None, *, amqp: bool = False) -> None:
         self._amqp = amqp
@@ -41,7 +42,7 @@ class SyblineMembers:
         trust = None if tls is None else Trust(tls.ca.read_bytes())
         self._cluster = Cluster(directory, members=MEMBERS, settings=settings, trust=trust, amqp=self._amqp)
         source = releases.installed(self._commit).source if self._commit else ROOT
-        releases.write_program(directory / "sybline", source, self._python, "-m sybline ")
+        releases.write_program(directory / "sybline", source, self._python, f"{self.entry_point} ")
         for member in self._cluster.members.values():
             member.program = directory / "sybline"
         await self._cluster.start_and_wait()
