@@ -10,7 +10,8 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader, Table
-from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
+from sybline.state_machine.declared.declared_queue import Declared
+from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.dedup.retries import RecentOutcomes
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.queue import Queue
@@ -284,7 +285,7 @@ def test_a_queue_that_uses_no_feature_takes_less_than_3_kib() -> None:
     definition = QueueDefinition()
     tracemalloc.start()
     try:
-        queues = [Queue(number, "q", Declared(definition, definition), "") for number in range(500)]
+        queues = [Queue(number, "q", Declared.of(definition), "") for number in range(500)]
         assert tracemalloc.get_traced_memory()[0] / len(queues) < 3 * limits.KIB
     finally:
         tracemalloc.stop()

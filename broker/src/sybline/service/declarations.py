@@ -95,9 +95,7 @@ class QueueDeclarations:
         return definition
 
     def _build(self, name: str, key: str, own: StoredOptions, definition: QueueDefinition | None) -> DeclareQueue:
-        features = (
-            None if own.features == DEFAULT_FEATURES else own.features
-        )  # Members of release 0.2.0 accept only None.
+        features = None if own.features == DEFAULT_FEATURES else own.features  # Release 0.2.0 accepts only None.
         command = DeclareQueue(self._caller, name, key, features=features, **structs.asdict(own.config))
         if definition is None or self._has_definitions or definition.type == arguments.STREAM:
             return structs.replace(command, definition=definition)

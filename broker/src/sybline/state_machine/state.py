@@ -15,8 +15,7 @@ from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
 from sybline.state_machine.accounts.sessions import Sessions
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.declared.legacy_options import LegacyOptions
-from sybline.state_machine.declared.queue_definition import Declared
+from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
@@ -217,7 +216,7 @@ class State:
         """Return the time that delays, backoff and TTLs use; see `calendar.py`."""
         return self.now_ms + self.calendar.timer_offset_ms
 
-    def add_queue(self, vhost: int, name: str, declared: Declared | LegacyOptions, *, dead_letter_of: str) -> Queue:
+    def add_queue(self, vhost: int, name: str, declared: Declared, *, dead_letter_of: str) -> Queue:
         """Create a queue whose name is free."""
         queue = Queue(self.next_number, name, declared, dead_letter_of, vhost)
         self.next_number += 1

@@ -1,7 +1,9 @@
 """Options are derived in an effect of the state machine, so no valid policy may fail on any queue."""
 
 import json
+import os
 import random
+import subprocess
 
 import pytest
 
@@ -13,12 +15,14 @@ from sybline.definitions.model import Definitions, define
 from sybline.queue_options import DEFAULTS
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion, Tick
-from sybline.state_machine.declared.legacy_options import LegacyOptions, write_legacy_declaration
+from sybline.state_machine.declared.declared_queue import Declared
+from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.policy_keys import read_definition
-from sybline.state_machine.declared.queue_definition import Declared, derive_options, derive_own
+from sybline.state_machine.declared.queue_definition import derive_options, derive_own
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.meta import Meta
 from sybline.v1 import accounts_pb2, admin_pb2
+from tests.support import derived_options, releases
 from tests.support.checkpoints import Checkpoint
 from tests.support.plain_log import PlainLog
 from tests.support.queue_definitions import declaration_of, random_definition, random_keys
@@ -33,7 +37,7 @@ def test_every_valid_policy_applies_to_every_queue():
         except ValueError:
             continue
         definition = random_definition(rng)
-        legacy = LegacyOptions(derive_own(definition), write_legacy_declaration(definition))
+        legacy = Declared(derive_own(definition), declaration=write_legacy_declaration(definition))
         for effective in (derive_options(definition, policy), legacy.under_policy(policy)):
             assert StoredOptions.of(effective, dead_letters=False).by_name() == effective
         applied += 1
@@ -45,7 +49,7 @@ def test_an_upgraded_queue_keeps_its_own_options_and_drops_no_earlier_under_any_
     rng = random.Random(2)
     for _ in range(3_000):
         definition = random_definition(rng)
-        legacy = LegacyOptions(derive_own(definition), write_legacy_declaration(definition))
+        legacy = Declared(derive_own(definition), declaration=write_legacy_declaration(definition))
         upgraded = legacy.upgrade({})
         assert upgraded.own == legacy.own, definition
         try:
@@ -91,6 +95,15 @@ def test_ticks_upgrade_the_queues_of_the_fourth_release_and_keep_their_messages(
     assert machine.queue(vhost.key("shop.0.")).size == 1_000_000
     for name, old in before.items():
         new = machine.queue(vhost.key(name))
-        assert isinstance(new.declared, Declared)
+        assert new.declared.definitions
         assert (new.declared.own, new.ready, new.parked) == (old.declared.own, old.ready, old.parked)
     assert Checkpoint(machine).load().dump() == machine.dump()
+
+
+@pytest.mark.slow
+def test_definitions_and_effective_options_equal_those_of_release_0_5():
+    seed, count = os.environ.get("OPTIONS_SEED", "1"), os.environ.get("OPTIONS_N", "3000")
+    command = [releases.installed(releases.FIFTH).python, "-P", derived_options.__file__, seed, count]
+    released = subprocess.check_output(command, text=True, timeout=500).splitlines()
+    for found, expected in zip(derived_options.describe_cases(int(seed), int(count)), released, strict=True):
+        assert found == expected, f"OPTIONS_SEED={seed}"

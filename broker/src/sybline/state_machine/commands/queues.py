@@ -4,8 +4,8 @@ from typing import ClassVar, TypeAlias
 
 from sybline.state_machine import versions
 from sybline.state_machine.commands.base import Caller, Command, Owner, PositionRange
-from sybline.state_machine.declared.legacy_options import LegacyOptions
-from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
+from sybline.state_machine.declared.declared_queue import Declared
+from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
 
 _PRIORITY_MAX_BEFORE_V4 = 31
@@ -30,17 +30,17 @@ class DeclareQueue(Command, frozen=True, tag=16):
     dead_letter: bool
     max_bytes: int = 0  # 0 means no limit
     features: QueueFeatures | None = None  # None gives a new queue the defaults, and matches any existing one.
-    declaration: bytes = b""  # See `LegacyOptions`.
+    declaration: bytes = b""  # See `Declared`.
     definition: QueueDefinition | None = None  # The fields above have the options that it gives the queue.
     fields_since: ClassVar = {"features": 3, "declaration": 3, "definition": 5}
 
     @property
-    def declared(self) -> Declared | LegacyOptions:
+    def declared(self) -> Declared:
         """Return what a new queue keeps."""
         if self.definition is not None:
-            return Declared(self.definition, self.definition)
+            return Declared.of(self.definition)
         config = QueueConfig(self.size, self.retry_limit, self.dead_letter, self.max_bytes)
-        return LegacyOptions(StoredOptions(config, self.features or DEFAULT_FEATURES), self.declaration)
+        return Declared(StoredOptions(config, self.features or DEFAULT_FEATURES), declaration=self.declaration)
 
     def new_names(self) -> tuple[str, ...]:
         return self.name, self.routing_key, *_dead_letter_names(self.features)

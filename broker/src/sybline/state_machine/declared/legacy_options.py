@@ -4,8 +4,8 @@ These versions store values without their origin. Their rules are frozen, becaus
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
-from functools import cached_property, lru_cache
+from dataclasses import replace
+from functools import lru_cache
 from typing import Any, Final
 
 from sybline import limits
@@ -15,8 +15,8 @@ from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.binding_arguments import write_json
 from sybline.state_machine.declared.declarations import read_declaration, write_declaration
 from sybline.state_machine.declared.policy_keys import LIMIT_KEYS, Definition, to_arguments
-from sybline.state_machine.declared.queue_definition import TYPES, Declared, QueueDefinition, QueueType, derive_own
-from sybline.state_machine.declared.stored_options import Options, QueueConfig, QueueFeatures, StoredOptions
+from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_own
+from sybline.state_machine.declared.stored_options import Options, StoredOptions
 
 _TARGET_OPTIONS: Final = ("dead_letter_exchange", "dead_letter_routing_key", "empty_dead_letter_routing_key")
 _NO_LIMIT: Final = {"message_ttl_ms": 0, "expires_ms": 0, "max_attempts": 0, "max_bytes": 0}
@@ -28,54 +28,22 @@ _SETTINGS: Final = {
 }
 
 
-@dataclass(frozen=True)
-class LegacyOptions:
-    """What stands in for `Declared` until a queue is upgraded. It has the same attributes."""
-
-    own: StoredOptions
-    declaration: bytes = b""  # Some arguments and flags of a queue that was declared over AMQP.
-    first_config: QueueConfig | None = None  # These two are set once they have been changed.
-    first_features: QueueFeatures | None = None
-
-    is_stream = False  # Unlike `type`, this reads no declaration, which may be opaque before version 4.
-
-    @cached_property
-    def type(self) -> QueueType:
-        return TYPES[_read_type(self.declaration)]
-
-    @property
-    def first(self) -> StoredOptions:
-        return StoredOptions(self.first_config or self.own.config, self.first_features or self.own.features)
-
-    @cached_property
-    def definition(self) -> QueueDefinition:
-        return self.upgrade({}).definition
-
-    @property
-    def original(self) -> QueueDefinition:
-        return self.upgrade({}).original
-
-    def with_own(self, own: StoredOptions) -> "LegacyOptions":
-        """Return the result of a change."""
-        config = self.first_config if own.config == self.own.config else self.first.config
-        features = self.first_features if own.features == self.own.features else self.first.features
-        return LegacyOptions(own, self.declaration, config, features)
-
-    def under_policy(self, definition: Definition) -> Options:
-        """Return the effective options."""
-        if not definition:
-            return self.own.by_name()
-        own, declared = QueueOptions(**self.own.by_name()), read_declaration(self.declaration)
-        effective = _apply_definition(own, declared, definition, has_dead_letter_queue=self.own.config.dead_letter)
-        return effective.specified()
-
-    def upgrade(self, settings: Mapping[str, str]) -> Declared:
-        """Return definitions with the same own options. A value that equals the default is taken for the default."""
-        defaults = tuple((name, settings.get(key) or unset) for name, (key, unset) in _SETTINGS.items())
-        return Declared(*(_infer(each, self.declaration, defaults) for each in (self.own, self.first)))
+def apply_policy(own: StoredOptions, declaration: bytes, policy: Definition) -> Options:
+    """Return the effective options of a queue without a definition."""
+    if not policy:
+        return own.by_name()
+    options, declared = QueueOptions(**own.by_name()), read_declaration(declaration)
+    return _apply_definition(options, declared, policy, has_dead_letter_queue=own.config.dead_letter).specified()
 
 
-def _read_type(declaration: bytes) -> str:
+def infer_definition(own: StoredOptions, declaration: bytes, settings: Mapping[str, str]) -> QueueDefinition:
+    """Return a definition with the same own options. A value that equals the default counts as the default."""
+    defaults = tuple((name, settings.get(key) or unset) for name, (key, unset) in _SETTINGS.items())
+    return _infer(own, declaration, defaults)
+
+
+def read_type(declaration: bytes) -> str:
+    """Return the queue type in a declaration."""
     return str(read_declaration(declaration).get(arguments.QUEUE_TYPE, "quorum")) if declaration else ""
 
 
@@ -88,7 +56,7 @@ def _infer(own: StoredOptions, declaration: bytes, defaults: tuple[tuple[str, st
     except ValueError:  # Release 0.3.0 validated less. Explicit options keep the effect of such arguments.
         table = {}
     definition = QueueDefinition(
-        type=_read_type(declaration),
+        type=read_type(declaration),
         durable=declared.get("durable", True),
         arguments=write_json(table),
         dead_letters=own.config.dead_letter,

@@ -1,18 +1,19 @@
 """What a queue was declared with, and the one function that derives its options from that (V-6, ADR-0025).
 
-Options have the names of `queue_options`. Arguments and policy keys have RabbitMQ's.
+Options have the names of `queue_options`. Arguments and policy keys have RabbitMQ's. The table of precedence is in
+`_list_sources`.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass
-from functools import cached_property, lru_cache
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec import Struct, structs
 
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.declared import arguments, policy_keys
 from sybline.state_machine.declared.binding_arguments import read_arguments
+from sybline.state_machine.declared.policy_keys import Definition as PolicyKeys
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, NO_LIMITS, Options, StoredOptions
 
 
@@ -48,10 +49,8 @@ _LENGTHS: Final = ("max_messages", "max_bytes")
 _LENGTH_KEYS: Final = frozenset({"max-length", "max-length-bytes", "overflow"})
 _LIMITS: Final = (*NO_LIMITS, "message_ttl_ms", "expires_ms")
 _TARGET: Final = ("dead_letter_exchange", "dead_letter_routing_key", "empty_dead_letter_routing_key")
-# A policy may replace their built-in defaults, so naming the default is a choice too.
-_CHOICES: Final = ("overflow", "limits_exclude_unacked", "drop_unroutable_dead_letters")
-# On a queue with a type, release 0.4.0 lets this policy override this option, and an upgrade must not begin to drop.
-_REJECTING_POLICY: Final = ("drop_oldest", "reject-publish", "skip")
+# The implied values of these options depend on the limits, the dead-letter target and the policy.
+_DEPENDENT: Final = ("overflow", "limits_exclude_unacked", "drop_unroutable_dead_letters")
 
 
 class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -69,63 +68,82 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         """Return the arguments."""
         return read_arguments(self.arguments)
 
+    @property
+    def stated(self) -> dict[str, Any]:
+        """Return the options that the declaration states, explicitly or as arguments."""
+        return {**translate(self.arguments, self.type), **dict(self.options)}
+
     def with_defaults(self, defaults: Options) -> "QueueDefinition":
-        """Return the definition with these defaults for the limits that it leaves open."""
-        given = translate(self.arguments, self.type).keys() | dict(self.options)
-        kept = ((name, value) for name, value in defaults.items() if name not in given and value != BUILT_IN[name])
+        """Return the definition with these defaults for the limits that it does not state."""
+        stated = self.stated
+        kept = ((name, value) for name, value in defaults.items() if name not in stated and value != BUILT_IN[name])
         return structs.replace(self, defaults=tuple(sorted(kept)))
 
     def with_options(self, changes: Options) -> "QueueDefinition":
-        """Return the definition with further explicit options.
+        """Return the definition with further explicit options, which replace their defaults.
 
-        One that only repeats what the rest implies is left out, so an export with all options reads back unchanged.
+        An option is not stored if the queue has that value anyway, so an export with all options reads back unchanged.
         """
-        options, implied = {**dict(self.options), **changes}, {**BUILT_IN, **translate(self.arguments, self.type)}
-        kept = [(name, value) for name, value in options.items() if name not in _CHOICES and value != implied[name]]
-        defaults = tuple(each for each in self.defaults if each[0] not in options)
+        options = {**dict(self.options), **changes}
+        defaults = tuple((name, value) for name, value in self.defaults if name not in options)
+        dependent = {name: options.pop(name) for name in _DEPENDENT if name in options}
+
+        implied = {**BUILT_IN, **translate(self.arguments, self.type)}
+        kept = [(name, value) for name, value in options.items() if value != implied[name]]
+
+        # A dependent option is also stored if it has the built-in value, because a policy could replace that.
         implied = _combine(structs.replace(self, options=tuple(kept), defaults=defaults), {})
-        choices = ((name, options[name]) for name in _CHOICES if name in options)
-        kept += ((name, value) for name, value in choices if value != implied[name] or value == BUILT_IN[name])
+        kept += [
+            (name, value) for name, value in dependent.items() if value != implied[name] or value == BUILT_IN[name]
+        ]
         return structs.replace(self, options=tuple(sorted(kept)), defaults=defaults)
 
     def matching(self, own: Options) -> "QueueDefinition":
-        """Return the definition with the fewest further explicit options that give it these own ones."""
-        definition = self
-        for is_choice in (False, True):  # The defaults of the choices depend on the other options.
-            has = derive_options(definition, {})
-            names = (name for name in own if (name in _CHOICES) == is_choice and own[name] != has[name])
-            definition = definition.with_options({name: own[name] for name in names})
-        return definition
+        """Return the definition with the fewest further explicit options that yield `own` when no policy applies."""
+        independent = {name: value for name, value in own.items() if name not in _DEPENDENT}
+        dependent = {name: value for name, value in own.items() if name in _DEPENDENT}
+        return self._with_differing(independent)._with_differing(dependent)
+
+    def _with_differing(self, wanted: Options) -> "QueueDefinition":
+        current = derive_options(self, {})
+        return self.with_options({name: value for name, value in wanted.items() if value != current[name]})
 
 
-@dataclass(frozen=True)
-class Declared:
-    """The definition of a queue, and the one that it was created with, which redeclarations still match (Q-9)."""
+# A source returns values for some options. Its last parameter has the values from the sources above it.
+_Source: TypeAlias = Callable[[QueueDefinition, PolicyKeys, Options], Options]
 
-    definition: QueueDefinition
-    original: QueueDefinition
 
-    @property
-    def type(self) -> QueueType:
-        return TYPES[self.definition.type]
+def _list_sources(queue_type: str) -> tuple[_Source, ...]:
+    """Return the table of precedence. An option gets its value from the first source that has one, or from BUILT_IN."""
+    if queue_type == arguments.STREAM:
+        return _policy_retention, _explicit_options, _arguments, _default_limits
+    return (
+        # Source              Options                       It has a value if
+        _lower_limits,        # lengths, attempts, TTLs     the policy has that limit; a lower stated one is kept
+        _policy_target,       # dead-letter exchange, key   the policy has a part that the queue does not state
+        _rejecting_policy,    # overflow                    the policy's `reject-publish` meets the option `drop_oldest`
+        _explicit_options,    # any                         the user has set the option
+        _rabbitmq_overflow,   # overflow, excluded unacked  the queue or the policy states a length limit
+        _rabbitmq_strategy,   # unroutable dead letters     an argument or the policy gives the dead-letter exchange
+        _arguments,           # any                         the queue has the `x-` argument
+        _unlimited_lengths,   # lengths                     a default limit would drop messages under the policy
+        _default_limits,      # lengths, attempts           the queue got a default when it was created
+    )  # fmt: skip
 
-    @property
-    def is_stream(self) -> bool:
-        return self.definition.type == arguments.STREAM
 
-    @cached_property
-    def own(self) -> StoredOptions:
-        """Return the options that the queue has without policies."""
-        return derive_own(self.definition)
+def derive_options(definition: QueueDefinition, policy: PolicyKeys) -> dict[str, Any]:
+    """Return all effective options of a queue, given the combined keys of its policies."""
+    options = _combine(definition, policy)
+    if options["overflow"] == "reject" and (options["exclusive"] or options["auto_delete"]):
+        options["overflow"] = "skip"  # One subscriber's full queue must not block publishes to the others (F-11).
+    return options
 
-    @property
-    def first(self) -> StoredOptions:
-        """Like `own`, at its creation."""
-        return derive_own(self.original)
 
-    def with_own(self, own: StoredOptions) -> "Declared":
-        """Return the result of a change that gives only values. Those that differ become explicit."""
-        return Declared(self.definition.matching(own.by_name()), self.original)
+def _combine(definition: QueueDefinition, policy: PolicyKeys) -> dict[str, Any]:
+    found: Options = {}
+    for source in _list_sources(definition.type):
+        found = {**source(definition, policy, found), **found}
+    return {**BUILT_IN, **found}
 
 
 @lru_cache(maxsize=256)  # Most queues are alike.
@@ -144,80 +162,93 @@ def translate(stored: bytes, queue_type: str) -> Options:
     return arguments.queue_options(arguments.with_type(read_arguments(stored), queue_type)).specified()
 
 
-def derive_options(definition: QueueDefinition, policy: policy_keys.Definition) -> dict[str, Any]:
-    """Return all effective options of a queue, given the combined definition of its policies.
-
-    Of an explicit limit and the policy's, the lower one applies. Any other explicit value overrides the policy, and the
-    policy overrides a default.
-    """
-    options = _combine(definition, policy)
-    if options["overflow"] == "reject" and (options["exclusive"] or options["auto_delete"]):
-        options["overflow"] = "skip"  # F-11
-    return options
-
-
-def _combine(definition: QueueDefinition, policy: policy_keys.Definition) -> dict[str, Any]:
-    explicit = dict(definition.options)
-    given = {**translate(definition.arguments, definition.type), **explicit}
-    if definition.type == arguments.STREAM:
-        return {**BUILT_IN, **dict(definition.defaults), **given, **_read_retention(policy)}
-    of_policy = arguments.queue_options({f"x-{key}": policy.get(key) for key in policy_keys.LIMIT_KEYS})
-    for name in _LIMITS:
-        if (value := getattr(of_policy, name)) is not None:
-            given[name] = min({value, given.get(name, value)} - {BUILT_IN[name]}, default=value)
-    if is_limited := _has_length_limit(given):
-        given |= _choose_overflow(definition, policy)
-    if not definition.dead_letters:
-        given |= _choose_dead_letter_target(definition, given, policy)
-    if (explicit.get("overflow"), policy.get("overflow"), given.get("overflow")) == _REJECTING_POLICY:
-        del explicit["overflow"]
-    given |= {name: explicit[name] for name in _CHOICES if name in explicit}
-    defaults = dict(definition.defaults)
-    if is_limited and given.get("overflow", "reject") != "reject" and not _LENGTH_KEYS.isdisjoint(policy):
-        # A default limit may reject publishes, but must not drop what the stated limits have room for.
-        defaults |= {name: NO_LIMITS[name] for name in _LENGTHS}
-    return {**BUILT_IN, **defaults, **given}
-
-
-def _read_retention(policy: policy_keys.Definition) -> Options:
+# --- the sources, in the order of the table ---
+def _policy_retention(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """As in RabbitMQ, this overrides a stream's own retention. Release 0.4.0 may have stored an invalid age."""
     age_ms, body_bytes = arguments.parse_age_ms(policy.get(policy_keys.MAX_AGE)), policy.get("max-length-bytes")
     found = {"retention_ms": age_ms, "retention_bytes": None if body_bytes is None else max(1, body_bytes)}
     return {name: value for name, value in found.items() if value}
 
 
-def _has_length_limit(options: Options) -> bool:
-    return any(options[name] != NO_LIMITS[name] for name in _LENGTHS if name in options)
+def _lower_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    """For each limit of the policy, return the lower of it and the stated one. The built-in value means no limit."""
+    of_policy = arguments.queue_options({f"x-{key}": policy.get(key) for key in policy_keys.LIMIT_KEYS})
+    stated = definition.stated
+    return {
+        name: min({value, stated.get(name, value)} - {BUILT_IN[name]}, default=value)
+        for name in _LIMITS
+        if (value := getattr(of_policy, name)) is not None
+    }
 
 
-def _choose_overflow(definition: QueueDefinition, policy: policy_keys.Definition) -> Options:
+def _policy_target(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    """Return the policy's dead-letter target, or only its routing key if the queue states only an exchange."""
+    exchange, key, has_empty_key = map(definition.stated.get, _TARGET)
+    if definition.dead_letters or key:
+        return {}
+    if not exchange and "dead-letter-exchange" in policy:
+        of_policy = arguments.queue_options(policy_keys.to_arguments(policy))
+        return {name: value for name in _TARGET if (value := getattr(of_policy, name))}
+    if exchange and not has_empty_key and "dead-letter-routing-key" in policy:
+        key = policy["dead-letter-routing-key"]
+        return {"dead_letter_routing_key": key, "empty_dead_letter_routing_key": not key and exchange != BY_QUEUE_NAME}
+    return {}
+
+
+def _rejecting_policy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    """Release 0.4.0 lets this policy override this option on a queue with a type, and an upgrade must not drop more."""
+    is_conflict = policy.get("overflow") == "reject-publish" and ("overflow", "drop_oldest") in definition.options
+    if is_conflict and _rabbitmq_overflow(definition, policy, above).get("overflow") == "skip":
+        return {"overflow": "skip"}
+    return {}
+
+
+def _explicit_options(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    return dict(definition.options)
+
+
+def _rabbitmq_overflow(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    """Return what `x-overflow`, or else the policy's `overflow`, or else RabbitMQ's default means for this type."""
+    if not _has_length_limit({**definition.stated, **above}):
+        return {}
     queue_type, of_policy = TYPES[definition.type], policy.get("overflow", "")
     named = definition.table.get("x-overflow") or of_policy
     if queue_type.prefers_rejecting_policy and of_policy == "reject-publish":
         named = of_policy
-    # RabbitMQ's default goes only with RabbitMQ's names. Whoever sets `max_messages` expects `reject`.
-    if named not in queue_type.overflows or (
-        not named and _has_length_limit(dict(definition.defaults + definition.options))
-    ):
+    if not named and _has_length_limit(dict(definition.defaults + definition.options)):
+        return {}  # A user who sets `max_messages` expects `reject`, and not RabbitMQ's default.
+    if named not in queue_type.overflows:
         return {}
     return {"overflow": queue_type.overflows[named], "limits_exclude_unacked": queue_type.limits_exclude_unacked}
 
 
-def _choose_dead_letter_target(definition: QueueDefinition, given: Options, policy: policy_keys.Definition) -> Options:
-    table, key = definition.table, policy.get("dead-letter-routing-key")
-    exchange, own_key, has_empty_key = map(given.get, _TARGET)
-    changes: dict[str, Any] = {}
-    if not (exchange or own_key):
-        if "dead-letter-exchange" not in policy:
-            return {}
-        chosen = arguments.queue_options(policy_keys.to_arguments(policy))
-        changes = {name: value for name in _TARGET if (value := getattr(chosen, name))}
+def _rabbitmq_strategy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    """Return what `x-dead-letter-strategy`, or else the policy's, or else RabbitMQ's default means for this type."""
+    stated = definition.stated
+    if stated.get("dead_letter_exchange") or stated.get("dead_letter_routing_key"):
+        applies = definition.table.get("x-dead-letter-exchange") is not None
     else:
-        if key is not None and not (own_key or has_empty_key):
-            is_empty = not key and exchange != BY_QUEUE_NAME
-            changes = {"dead_letter_routing_key": key, "empty_dead_letter_routing_key": is_empty}
-        if table.get("x-dead-letter-exchange") is None:  # A target that an option names has the built-in default.
-            return changes
-    strategy = table.get("x-dead-letter-strategy") or policy.get("dead-letter-strategy")
+        applies = "dead-letter-exchange" in policy
+    if definition.dead_letters or not applies:
+        return {}
+    strategy = definition.table.get("x-dead-letter-strategy") or policy.get("dead-letter-strategy")
     drops = TYPES[definition.type].drops_unroutable_dead_letters and strategy != "at-least-once"
-    return changes | {"drop_unroutable_dead_letters": drops}
+    return {"drop_unroutable_dead_letters": drops}
+
+
+def _arguments(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    return translate(definition.arguments, definition.type)
+
+
+def _unlimited_lengths(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    """A default limit may reject publishes, but must not drop what the stated limits have room for."""
+    drops = _has_length_limit(above) and above.get("overflow", "reject") != "reject"
+    return {name: NO_LIMITS[name] for name in _LENGTHS} if drops and not _LENGTH_KEYS.isdisjoint(policy) else {}
+
+
+def _default_limits(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    return dict(definition.defaults)
+
+
+def _has_length_limit(options: Options) -> bool:
+    return any(options[name] != NO_LIMITS[name] for name in _LENGTHS if name in options)

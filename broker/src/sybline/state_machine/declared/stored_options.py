@@ -24,7 +24,7 @@ class QueueConfig(Stored, frozen=True):
 
 
 class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """It is stored as a map without defaults, so unlike other nested structures it can grow."""
+    """The options besides the limits. It is stored as a map without defaults, so it can grow."""
 
     message_ttl_ms: int = 0
     overflow: Overflow = "reject"

@@ -19,8 +19,7 @@ from sybline.state_machine.commands import (
     Unbind,
 )
 from sybline.state_machine.declared.declarations import read_declaration
-from sybline.state_machine.declared.legacy_options import LegacyOptions
-from sybline.state_machine.declared.queue_definition import Declared
+from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import (
     FIXED_FIELDS,
     NO_RETRY_LIMIT,
@@ -122,7 +121,7 @@ def _shown(value: int | str) -> str | int:
     return str(value).lower() if isinstance(value, bool) else value
 
 
-def _create(state: State, command: DeclareQueue, declared: Declared | LegacyOptions) -> AnyReply:
+def _create(state: State, command: DeclareQueue, declared: Declared) -> AnyReply:
     vhost = state.vhost_of(command.caller)
     queue = state.add_queue(vhost.number, command.name, declared, dead_letter_of="")
     subscriptions.track(state, queue, command.caller)
@@ -139,11 +138,11 @@ def _attach_dead_letter_queue(state: State, queue: Queue) -> None:
     name = queue.name + limits.DEAD_LETTER_SUFFIX
     letters = state.vhosts[queue.vhost].queues.get(name)
     if letters is None:
-        declared = options.upgrade(state, LegacyOptions(StoredOptions(config)))
+        declared = options.upgrade(state, Declared(StoredOptions(config)))
         letters = state.add_queue(queue.vhost, name, declared, dead_letter_of=queue.name)
     else:
         had, own = letters.declared, StoredOptions(config, letters.options)
-        declared = replace(had, own=own) if isinstance(had, LegacyOptions) else had.with_own(own)
+        declared = had.with_own(own) if had.definitions else replace(had, own=own)
     letters.changes()
     letters.declared, letters.config, letters.source = declared, config, queue
     state.waits.wake(letters.number)
@@ -191,14 +190,14 @@ def _read_options(queue: Queue, command: ConfigureQueue) -> StoredOptions:
     return StoredOptions(config, command.features or own.features)
 
 
-def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared | LegacyOptions:
+def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared:
     """Return what a queue is declared with after a command."""
     has, own = options.upgrade(state, queue.declared), _read_options(queue, command)
     if command.definition is not None:
-        has = Declared(command.definition, has.original)
+        has = Declared.of(command.definition, has.original)
     elif command.explicit:
         values = own.by_name()
-        has = Declared(has.definition.with_options({name: values[name] for name in command.explicit}), has.original)
+        has = Declared.of(has.definition.with_options({name: values[name] for name in command.explicit}), has.original)
     return has.with_own(own)
 
 

@@ -8,9 +8,8 @@ from typing import Final
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.declared.legacy_options import LegacyOptions
-from sybline.state_machine.declared.queue_definition import Declared, derive_options
-from sybline.state_machine.declared.stored_options import Options, StoredOptions
+from sybline.state_machine.declared.declared_queue import Declared
+from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
@@ -23,14 +22,14 @@ _MATCH_STEPS: Final = 10  # Besides those of the patterns.
 _CHANGE_STEPS: Final = 300
 
 
-def upgrade(state: State, declared: Declared | LegacyOptions) -> Declared | LegacyOptions:
+def upgrade(state: State, declared: Declared) -> Declared:
     """Return what a queue was declared with, in the form of the state's version."""
-    if isinstance(declared, LegacyOptions) and state.version >= versions.QUEUE_DEFINITIONS:
+    if not declared.definitions and state.version >= versions.QUEUE_DEFINITIONS:
         return declared.upgrade({**state.settings.adopted, **state.settings.chosen})
     return declared
 
 
-def redefine(state: State, queue: Queue, declared: Declared | LegacyOptions, caller: Caller) -> None:
+def redefine(state: State, queue: Queue, declared: Declared, caller: Caller) -> None:
     """Replace the definition of a queue. With another type, it may match other policies."""
     matched = queue.policies
     if state.version >= versions.QUEUE_DEFINITIONS:
@@ -54,7 +53,7 @@ def follow_policies(state: State, queue: Queue, *, is_new: bool = False) -> int:
     return steps + _CHANGE_STEPS * (1 + state.moved_dead_letters - moved_before)
 
 
-def match_policies(policies: Policies, queue: Queue, declared: Declared | LegacyOptions) -> tuple[PolicyMatch, int]:
+def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tuple[PolicyMatch, int]:
     """Return the policies of a queue, and the steps of finding them.
 
     A dead-letter queue and a hidden reply queue follow no policy, because they belong to something else.
@@ -66,23 +65,17 @@ def match_policies(policies: Policies, queue: Queue, declared: Declared | Legacy
     return policies.match(name, kind), _MATCH_STEPS + policies.match_steps(name, kind)
 
 
-def _derive(declared: Declared | LegacyOptions, matched: PolicyMatch) -> Options:
-    if isinstance(declared, LegacyOptions):
-        return declared.under_policy(matched.definition())
-    return derive_options(declared.definition, matched.definition())
-
-
-def derive_effective(declared: Declared | LegacyOptions, matched: PolicyMatch) -> StoredOptions:
+def derive_effective(declared: Declared, matched: PolicyMatch) -> StoredOptions:
     """Return the options of a queue under its policies."""
     if matched == NO_MATCH:
         return declared.own
-    return StoredOptions.of(_derive(declared, matched), dead_letters=declared.own.config.dead_letter)
+    return StoredOptions.of(declared.under_policy(matched.definition()), dead_letters=declared.own.config.dead_letter)
 
 
 def find_sources(queue: Queue) -> dict[str, str]:
     """Return "policy" or "operator policy" for each option that one of them has changed."""
     stages = (NO_MATCH, PolicyMatch(queue.policies.policy), queue.policies)
-    own, by_policy, effective = (_derive(queue.declared, each) for each in stages)
+    own, by_policy, effective = (queue.declared.under_policy(each.definition()) for each in stages)
     changed = (name for name, value in effective.items() if value != own[name])
     return {name: "policy" if effective[name] == by_policy[name] else "operator policy" for name in changed}
 
@@ -90,7 +83,7 @@ def find_sources(queue: Queue) -> dict[str, str]:
 def _set(
     state: State,
     queue: Queue,
-    declared: Declared | LegacyOptions,
+    declared: Declared,
     matched: PolicyMatch,
     caller: Caller,
     *,

@@ -15,8 +15,8 @@ from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader
 from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.commands import Policy
-from sybline.state_machine.declared.legacy_options import LegacyOptions
-from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
+from sybline.state_machine.declared.declared_queue import Declared
+from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.lanes import LanesPages
@@ -167,7 +167,7 @@ class Queue(QueueMessages):
         self,
         number: int,
         name: str,
-        declared: Declared | LegacyOptions,
+        declared: Declared,
         dead_letter_of: str,
         vhost: int = DEFAULT_VHOST,
     ) -> None:
@@ -336,8 +336,8 @@ class Queue(QueueMessages):
         fields: dict[str, Any] = (
             {"policies": AppliedPolicies(*declared.own, *self.policies)} if any(self.policies) else {}
         )
-        if isinstance(declared, Declared):
-            return fields | {"definitions": tuple(dict.fromkeys((declared.definition, declared.original)))}
+        if declared.definitions:
+            return fields | {"definitions": tuple(dict.fromkeys(declared.definitions))}
         first = {"declared": declared.first_config, "declared_features": declared.first_features}
         return fields | first | {"declaration": declared.declaration}
 
@@ -431,12 +431,12 @@ class Queue(QueueMessages):
         self._pages.extend(column_from(PAGE_NUMBERS, saved.segments + saved.readers))
 
 
-def _decode_declared(saved: QueuePage) -> Declared | LegacyOptions:
+def _decode_declared(saved: QueuePage) -> Declared:
     if saved.definitions:
-        return Declared(saved.definitions[0], saved.definitions[-1])
+        return Declared.of(saved.definitions[0], saved.definitions[-1])
     own = saved.policies or saved
-    return LegacyOptions(
-        StoredOptions(own.config, own.features), saved.declaration, saved.declared, saved.declared_features
+    return Declared(
+        StoredOptions(own.config, own.features), None, saved.declaration, saved.declared, saved.declared_features
     )
 
 

@@ -12,8 +12,8 @@ from msgspec import Struct, structs
 
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PositionRange, Redrive
-from sybline.state_machine.declared.legacy_options import LegacyOptions
-from sybline.state_machine.declared.queue_definition import Declared, QueueDefinition
+from sybline.state_machine.declared.declared_queue import Declared
+from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
 from sybline.state_machine.permissions import access
 from sybline.state_machine.queues import live_bodies, options, peeking
@@ -67,7 +67,7 @@ class QueueStats(Struct, frozen=True):
     oldest_ms: int | None  # When its oldest message entered, to the second, or None if it is empty.
     counters: QueueCounters
     # The limits and `options` are the effective options that follow from this and from `policies`.
-    declared: Declared | LegacyOptions = Declared(QueueDefinition(), QueueDefinition())
+    declared: Declared = Declared.of(QueueDefinition())
     number: int = 0  # Identifies this incarnation. A recreated queue gets a new number.
     oldest_unacked_ms: int | None = None  # when the message that has been leased longest was delivered
     last_rejected_ms: int | None = None  # when it last rejected a publish; a loaded checkpoint does not have that

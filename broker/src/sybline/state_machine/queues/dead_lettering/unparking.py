@@ -4,7 +4,6 @@ from typing import Final
 
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RouteDeadLetters
-from sybline.state_machine.declared.legacy_options import LegacyOptions
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues.dead_lettering import dead_letters, moving, passing
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTING_KEYS, TICK
@@ -65,7 +64,7 @@ def begin_version_4(state: State) -> None:
     """Put the queues with parked messages on the wait lists, and note those that may lack routing keys."""
     state.unparking.clear()
     for queue in state.queues.values():
-        is_changed = isinstance(queue.declared, LegacyOptions) and queue.declared.first_features is not None
+        is_changed = queue.declared.first_features is not None
         if queue.options.keeps_routing_keys and is_changed:
             queue.changes()
             queue.keys_kept_from = state.first_free_key

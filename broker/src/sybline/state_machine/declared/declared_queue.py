@@ -1,0 +1,76 @@
+"""What a queue keeps of its declaration: its own options now, and those that it was created with."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from sybline.state_machine.declared import arguments, legacy_options, policy_keys
+from sybline.state_machine.declared.queue_definition import (
+    TYPES,
+    QueueDefinition,
+    QueueType,
+    derive_options,
+    derive_own,
+)
+from sybline.state_machine.declared.stored_options import Options, QueueConfig, QueueFeatures, StoredOptions
+
+
+@dataclass(frozen=True)
+class Declared:
+    """The declaration of a queue. The original is kept because redeclarations still match it after a change (Q-9)."""
+
+    own: StoredOptions  # The options that the queue has without policies.
+    definitions: tuple[QueueDefinition, QueueDefinition] | None = None  # The current one and the original.
+    # State versions 1 to 4 store the following instead of definitions.
+    declaration: bytes = b""  # Some arguments and flags of a queue that was declared over AMQP.
+    first_config: QueueConfig | None = None  # Each of these two is set when its part of `own` first changes.
+    first_features: QueueFeatures | None = None
+
+    @classmethod
+    def of(cls, definition: QueueDefinition, original: QueueDefinition | None = None) -> "Declared":
+        return cls(derive_own(definition), (definition, original or definition))
+
+    @cached_property
+    def definition(self) -> QueueDefinition:
+        return self.definitions[0] if self.definitions else self.upgrade({}).definition
+
+    @property
+    def original(self) -> QueueDefinition:
+        return self.definitions[1] if self.definitions else self.upgrade({}).original
+
+    @cached_property
+    def type(self) -> QueueType:
+        return TYPES[self.definition.type if self.definitions else legacy_options.read_type(self.declaration)]
+
+    @property
+    def is_stream(self) -> bool:
+        """Unlike `type`, this reads no `declaration`, which may be opaque before state version 4."""
+        return self.definitions is not None and self.definition.type == arguments.STREAM
+
+    @property
+    def first(self) -> StoredOptions:
+        """Return what `own` was when the queue was created."""
+        if self.definitions:
+            return derive_own(self.original)
+        return StoredOptions(self.first_config or self.own.config, self.first_features or self.own.features)
+
+    def under_policy(self, policy: policy_keys.Definition) -> Options:
+        """Return the effective options, given the combined keys of the queue's policies."""
+        if self.definitions:
+            return derive_options(self.definition, policy)
+        return legacy_options.apply_policy(self.own, self.declaration, policy)
+
+    def with_own(self, own: StoredOptions) -> "Declared":
+        """Return the declaration with other own options. Those that differ become explicit."""
+        if self.definitions:
+            return Declared.of(self.definition.matching(own.by_name()), self.original)
+        config = self.first_config if own.config == self.own.config else self.first.config
+        features = self.first_features if own.features == self.own.features else self.first.features
+        return Declared(own, None, self.declaration, config, features)
+
+    def upgrade(self, settings: Mapping[str, str]) -> "Declared":
+        """Return a declaration of state versions 1 to 4 with definitions, given the cluster's settings."""
+        return Declared.of(
+            legacy_options.infer_definition(self.own, self.declaration, settings),
+            legacy_options.infer_definition(self.first, self.declaration, settings),
+        )
