@@ -9,7 +9,7 @@ ROOT = Path(__file__).resolve().parents[1]
 
 
 @pytest.mark.parametrize("image", ["broker", "operator"])
-def test_every_package_in_an_image_and_every_tool_that_builds_it_is_named_by_a_hash(image: str) -> None:
+def test_image_packages_and_build_tools_are_pinned_by_hash(image: str) -> None:
     commands = (ROOT / image / "Dockerfile").read_text().replace("\\\n", " ")
     calls = re.findall(r"/pip ((?:install|wheel) [^&\n]*)", commands)
     assert len(calls) == 2 + commands.count("/*.whl")

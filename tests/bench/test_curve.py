@@ -16,7 +16,7 @@ def sample(at_s: float, live_mib: int, disk_mib: int) -> Sample:
 CURVE = [sample(10, 0, 128), sample(20, 100, 320), sample(30, 200, 500)]
 
 
-def test_the_verdict_is_on_the_worst_sample_beyond_twice_the_live_bytes() -> None:
+def test_verdict_uses_the_largest_excess_over_twice_the_live_bytes() -> None:
     verdict = judge(CURVE, constant_bytes=128 * MIB)
     assert verdict.holds
     assert verdict.worst_excess_bytes == 128 * MIB
@@ -24,7 +24,7 @@ def test_the_verdict_is_on_the_worst_sample_beyond_twice_the_live_bytes() -> Non
     assert "at most 128 MiB of 128 MiB allowed: held" in str(verdict)
 
 
-def test_one_byte_too_many_breaks_it() -> None:
+def test_verdict_fails_one_byte_above_the_limit() -> None:
     verdict = judge(CURVE, constant_bytes=128 * MIB - 1)
     assert not verdict.holds
     assert str(verdict).endswith("BROKEN")
@@ -48,7 +48,7 @@ def test_the_chart_fits_its_frame_whatever_the_number_of_samples(count: int) -> 
     assert ends.endswith(f"{samples[-1].at_s:,.0f} s")
 
 
-def test_the_chart_shows_the_largest_value_on_top_and_nothing_at_the_bottom() -> None:
+def test_chart_axis_runs_from_zero_to_the_largest_value() -> None:
     chart = draw_chart([sample(1, 0, 10), sample(2, 0, 100)], constant_bytes=20 * MIB)
     lines = chart.splitlines()
     assert lines[1].startswith("100 MiB |")

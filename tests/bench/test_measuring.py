@@ -20,13 +20,13 @@ a line that is no JSON
 """
 
 
-def test_the_moments_of_a_start_are_those_of_the_first_event_of_each_name() -> None:
+def test_startup_timings_use_the_first_occurrence_of_each_event() -> None:
     moments = event_moments_s(LOG)
     assert moments[SERVES] - moments[VOTES] == 1.5
     assert moments["leader_changed"] - moments[VOTES] == 0.5
 
 
-def test_batches_are_as_large_as_a_request_may_be_and_add_up() -> None:
+def test_batches_fill_the_request_limit_and_sum_to_the_total() -> None:
     backlog = Backlog("queue", 100_000, 100)
     assert backlog.total_bytes == 10_000_000
     request = backlog.encode(backlog.per_batch)
@@ -36,11 +36,11 @@ def test_batches_are_as_large_as_a_request_may_be_and_add_up() -> None:
     assert {(m.routingKey, len(m.data)) for m in messages} == {("queue", 100)}
 
 
-def test_a_message_larger_than_a_batch_goes_alone() -> None:
+def test_oversized_message_gets_its_own_batch() -> None:
     assert Backlog("queue", 10, BATCH_BYTES_MAX).per_batch == 1
 
 
-def test_the_files_of_a_member_are_measured_copied_and_read(tmp_path: Path) -> None:
+def test_disk_helpers_measure_size_copy_rate_and_read_time(tmp_path: Path) -> None:
     source = tmp_path / "source"
     (source / "inner").mkdir(parents=True)
     (source / "inner" / "a").write_bytes(bytes(3 * MIB))
@@ -52,7 +52,7 @@ def test_the_files_of_a_member_are_measured_copied_and_read(tmp_path: Path) -> N
     assert read_seconds(source) > 0
 
 
-def test_a_section_without_room_says_what_it_needs(tmp_path: Path) -> None:
+def test_insufficient_disk_space_error_suggests_a_smaller_scale(tmp_path: Path) -> None:
     require_free(tmp_path, 0)
     with pytest.raises(NoRoom, match="try a smaller --scale"):
         require_free(tmp_path, 1 << 60)

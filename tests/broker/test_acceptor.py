@@ -21,27 +21,27 @@ def answers(address: str, port: int) -> bool:
     ("host", "families"),
     [("0.0.0.0", {"127.0.0.1", "::1"}), ("::", {"127.0.0.1", "::1"}), ("127.0.0.1", {"127.0.0.1"}), ("::1", {"::1"})],
 )
-def test_every_address_is_every_one_of_both_families_as_grpc_has_it(host: str, families: set[str]) -> None:
+def test_wildcard_address_listens_on_ipv4_and_ipv6(host: str, families: set[str]) -> None:
     with listen(host, 0, purpose="members") as listener:
         port = listener.getsockname()[1]
         assert {each for each in ("127.0.0.1", "::1") if answers(each, port)} == families
 
 
-def test_without_ipv6_every_address_is_every_one_of_ipv4(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wildcard_address_falls_back_to_ipv4(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: False)
     with listen("0.0.0.0", 0, purpose="members") as listener:
         assert listener.family == socket.AF_INET
         assert answers("127.0.0.1", listener.getsockname()[1])
 
 
-def test_what_is_in_use_is_reported_with_its_port_and_what_it_was_for() -> None:
+def test_port_in_use_is_reported_with_its_purpose() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(OSError, match=f"cannot listen for members on 127.0.0.1 port {port}: A"):
             listen("127.0.0.1", port, purpose="members")
 
 
-def test_an_answer_in_two_parts_does_not_wait_for_the_client_between_them() -> None:
+def test_accepted_sockets_disable_nagle() -> None:
     with listen("127.0.0.1", 0, purpose="members") as listener:
         listener.setblocking(True)
         with socket.create_connection(listener.getsockname(), timeout=60), listener.accept()[0] as accepted:

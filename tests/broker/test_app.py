@@ -13,7 +13,7 @@ from sybline.storage.errors import CorruptData
 from tests.support.ports import free_port
 
 
-def test_once_it_has_caught_up_a_member_stays_ready_while_it_applies_what_has_just_come(
+def test_caught_up_member_stays_ready_while_applying_new_entries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Under load some probes of a healthy follower come just then, and two in a row would take it out of service."""

@@ -79,7 +79,7 @@ def _fields(message: Any) -> Iterator[str]:
         yield from _fields(nested)
 
 
-def test_the_api_has_everything_that_it_had() -> None:
+def test_api_is_backward_compatible() -> None:
     """Otherwise a program that was written for it fails, or reads a wrong field."""
     kept, found = KEPT.read_text(encoding="utf-8").splitlines(), set(_lines())
     assert not [line for line in kept if line not in found]

@@ -21,7 +21,7 @@ end_process("the disk is broken")
 """
 
 
-def test_a_console_without_a_reader_does_not_keep_a_broken_member_alive() -> None:
+def test_blocked_stderr_does_not_prevent_a_fail_stop() -> None:
     unread, console = os.pipe()
     ended = subprocess.run([sys.executable, "-c", FILLS_ITS_CONSOLE], stderr=console, timeout=60 + LAST_WORDS_S)
     os.close(console)
@@ -29,7 +29,7 @@ def test_a_console_without_a_reader_does_not_keep_a_broken_member_alive() -> Non
     assert ended.returncode == EXIT_CODE
 
 
-def test_a_member_without_words_for_its_error_ends_all_the_same() -> None:
+def test_member_stops_even_if_formatting_the_error_fails() -> None:
     def describe() -> str:
         raise MemoryError
 

@@ -26,7 +26,7 @@ def listed(integrity: Integrity | None) -> admin.Membership:
     return show_membership(view, 1.0, is_confirmed=True)
 
 
-def test_the_list_of_members_ends_with_scrub_age_damage_and_repairs() -> None:
+def test_member_list_shows_scrub_age_damage_and_repairs() -> None:
     assert format_membership(listed(DAMAGED)).splitlines()[3:] == [
         "scrub age: 2 h (member 1)",
         "member 1 (orders-0): damaged files that wait for their repair: 2",
@@ -34,7 +34,7 @@ def test_the_list_of_members_ends_with_scrub_age_damage_and_repairs() -> None:
     ]
 
 
-def test_the_card_in_the_console_has_an_alarm() -> None:
+def test_console_member_card_shows_an_integrity_alarm() -> None:
     card = _show(listed(DAMAGED).members[0], None, admin.MayStopResponse())
     assert card["alarms"] == ["Damaged files that wait for their repair: 2"]
     assert (card["integrity"]["repairs"], card["integrity"]["scrub_age_s"]) == (3, 7_200)

@@ -26,9 +26,7 @@ def requests() -> st.SearchStrategy[pb.PublishRequest]:
 
 @pytest.mark.slow
 @given(requests(), st.lists(SIZES, max_size=3))
-def test_a_message_with_a_large_field_is_the_one_that_protobuf_knows(
-    request: pb.PublishRequest, sizes: list[int]
-) -> None:
+def test_large_field_encoding_matches_protobuf(request: pb.PublishRequest, sizes: list[int]) -> None:
     parts = [bytes((number + 1,)) * size for number, size in enumerate(sizes)]
     whole = pb.PublishRequest()
     whole.CopyFrom(request)
@@ -42,7 +40,7 @@ def test_a_message_with_a_large_field_is_the_one_that_protobuf_knows(
         assert message == whole
 
 
-def test_the_last_one_of_several_counts() -> None:
+def test_last_occurrence_of_a_field_wins() -> None:
     first, last = (BODIES.encode(pb.PublishRequest(), [letter * 20_000], 20_000) for letter in (b"a", b"b"))
     _, data, start, end = BODIES.decode(first + last)
     assert data[start:end] == b"b" * 20_000
@@ -50,7 +48,7 @@ def test_the_last_one_of_several_counts() -> None:
 
 @given(st.integers(0, 40_000), st.binary(min_size=1, max_size=12))
 @example(20_000, b"\xff" * 12)
-def test_what_protobuf_refuses_is_refused_and_all_else_means_the_same(at: int, damage: bytes) -> None:
+def test_decoder_accepts_and_rejects_the_same_input_as_protobuf(at: int, damage: bytes) -> None:
     whole = pb.PublishRequest(producer=b"p", sequence=3, routing_keys=["key"], sizes=[40_000], bodies=b"x" * 40_000)
     data = bytearray(whole.SerializeToString())
     data[at : at + len(damage)] = damage

@@ -8,7 +8,7 @@ import pytest
 from sybline.util import operating_system
 
 
-def test_the_work_of_a_thread_includes_its_waiting_and_is_its_processor_time_where_the_system_tells_no_more(
+def test_thread_busy_time_includes_scheduler_wait_or_falls_back_to_cpu_time(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     times = tmp_path / "schedstat"

@@ -24,7 +24,7 @@ assert open_files() == 128
 """
 
 
-def test_a_process_gets_as_many_files_as_it_may_have_and_knows_when_none_is_left() -> None:
+def test_open_file_limit_is_raised_and_exhaustion_is_detected() -> None:
     done = subprocess.run(
         [sys.executable, "-W", "ignore", "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False
     )

@@ -33,12 +33,12 @@ assert resident_mib() - before < 8, resident_mib() - before
 
 
 @pytest.mark.slow
-def test_large_buffers_go_back_to_the_system_and_the_collector_is_calm() -> None:
+def test_large_buffers_are_returned_to_the_os_and_gc_runs_rarely() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
 
 
-def test_a_process_knows_what_it_uses_and_what_it_may_use() -> None:
+def test_memory_usage_and_limit_are_read() -> None:
     release_free_memory()
     assert 1 << 20 < resident_bytes() < usable_bytes()
 
@@ -48,7 +48,7 @@ def write(path: Path, text: str) -> None:
     path.write_text(text)
 
 
-def test_the_limits_of_all_groups_around_a_process_count(tmp_path: Path) -> None:
+def test_limits_of_all_ancestor_cgroups_apply(tmp_path: Path) -> None:
     root, own = tmp_path / "groups", tmp_path / "own"
     write(own, "0::/pods/broker\n")
     write(root / "pods/broker/memory.max", "max\n")
@@ -58,18 +58,18 @@ def test_the_limits_of_all_groups_around_a_process_count(tmp_path: Path) -> None
     assert group_limits(own, root) == [2000, 9000]
 
 
-def test_inside_a_container_its_own_group_stands_at_the_root(tmp_path: Path) -> None:
+def test_container_cgroup_is_read_from_the_root(tmp_path: Path) -> None:
     write(tmp_path / "own", "0::/kubepods/pod1/abc\n")
     write(tmp_path / "groups/memory.max", "3000\n")
     assert group_limits(tmp_path / "own", tmp_path / "groups") == [3000]
 
 
-def test_groups_of_the_first_version_are_known(tmp_path: Path) -> None:
+def test_cgroup_v1_is_supported(tmp_path: Path) -> None:
     write(tmp_path / "own", "5:cpu,cpuacct:/a\n4:memory:/a\n")
     write(tmp_path / "groups/memory/a/memory.limit_in_bytes", "4000\n")
     write(tmp_path / "groups/memory/memory.limit_in_bytes", "9223372036854771712\n")
     assert group_limits(tmp_path / "own", tmp_path / "groups") == [4000, 9223372036854771712]
 
 
-def test_without_groups_there_is_no_limit(tmp_path: Path) -> None:
+def test_there_is_no_limit_without_cgroups(tmp_path: Path) -> None:
     assert group_limits(tmp_path / "own", tmp_path) == []

@@ -51,9 +51,7 @@ async def run_until(
     assert await running == 0
 
 
-async def test_sighup_makes_a_member_read_its_settings_and_certificates_again_and_it_serves_on(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_sighup_reloads_settings_and_certificates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SETTINGS_CHECK_S", 3_600.0)
     file, ca = tmp_path / "member.yaml", Authority()
     tls = f"tls: {{enabled: true, directory: {tmp_path}, check_s: 3600, peer_identity: {IDENTITY}}}\n"
@@ -73,7 +71,7 @@ async def test_sighup_makes_a_member_read_its_settings_and_certificates_again_an
     assert told["settings_in_force"]["changes"] == ["queues.lease_s: 300 -> 60"]
 
 
-async def test_a_changed_admin_password_in_the_settings_is_told_to_change_nothing(tmp_path: Path) -> None:
+async def test_changed_admin_password_setting_logs_that_it_has_no_effect(tmp_path: Path) -> None:
     with capture_logs() as lines:
         await run_until(lines, (), environment(tmp_path))
         changed = environment(tmp_path, SYBLINE_ADMIN_PASSWORD="new")
@@ -85,7 +83,7 @@ async def test_a_changed_admin_password_in_the_settings_is_told_to_change_nothin
     assert "ChangePassword" in warning["advice"]
 
 
-async def test_messages_that_failed_just_before_the_stop_are_lines_in_the_log_too(tmp_path: Path) -> None:
+async def test_message_failures_just_before_shutdown_are_logged(tmp_path: Path) -> None:
     settings = environment(tmp_path)
 
     async def fail() -> None:

@@ -42,7 +42,7 @@ def from_flags(*words: str):
 @pytest.mark.parametrize(
     ("text", "ms"), [("1.5s", 1_500), ("5min", 300_000), ("30S", 30_000), ("1m30s", 90_000), ("2 Minutes", 120_000)]
 )
-def test_a_duration_means_the_same_everywhere(text: str, ms: int) -> None:
+def test_durations_parse_identically_at_all_entry_points(text: str, ms: int) -> None:
     assert from_flags("queues", "create", "q", "--message-ttl", text).message_ttl_ms == ms
     assert from_flags("publish", "q", "--ttl", text).ttl == seconds(text) == ms / 1000
     assert from_file(f"queues: {{q: {{message_ttl_ms: {text}}}}}").queues["q"]["message_ttl_ms"] == ms
@@ -66,7 +66,7 @@ def test_a_duration_means_the_same_everywhere(text: str, ms: int) -> None:
         ("retention_bytes", "1.5 kB", 1_500),
     ],
 )
-def test_a_retention_means_the_same_everywhere(option: str, text: str, value: int) -> None:
+def test_retention_parses_identically_at_all_entry_points(option: str, text: str, value: int) -> None:
     flag = "--" + option.removesuffix("_ms").replace("_", "-")
     assert getattr(from_flags("queues", "create", "q", flag, text), option) == value
     assert from_file(f"queues: {{q: {{type: stream, {option}: {text}}}}}").queues["q"][option] == value
@@ -75,7 +75,7 @@ def test_a_retention_means_the_same_everywhere(option: str, text: str, value: in
     assert option != "retention_ms" or parse_start(text) == ("age", value)
 
 
-def test_a_capital_m_in_another_duration_means_minutes_and_warns() -> None:
+def test_capital_m_outside_retention_means_minutes_and_warns() -> None:
     warnings: list[str] = []
     assert from_rest(messaging_pb2.PublishMessageRequest, warnings, delayMs="17M").delay_ms == 1_020_000
     with pytest.warns(UserWarning, match="17M is read as 17m"):
@@ -84,19 +84,19 @@ def test_a_capital_m_in_another_duration_means_minutes_and_warns() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "s", "30", "-1s", "1.s", "1e3s", "5 months", "1s 2", "1,5s", "9" * 16 + "s"])
-def test_other_texts_are_no_durations(text: str) -> None:
+def test_invalid_durations_are_rejected(text: str) -> None:
     assert parse_duration_ms(text) is None
 
 
 @pytest.mark.parametrize("text", ["drop_oldest", "drop-oldest", "DROP_OLDEST", "dropOldest"])
-def test_an_enumeration_means_the_same_everywhere(text: str) -> None:
+def test_enums_parse_identically_at_all_entry_points(text: str) -> None:
     assert from_flags("queues", "create", "q", "--overflow", text).overflow == "drop_oldest"
     assert from_file(f"queues: {{q: {{overflow: {text}}}}}").queues["q"]["overflow"] == "drop_oldest"
     assert QueueOptions.read({"overflow": text}).overflow == "drop_oldest"
 
 
 @pytest.mark.parametrize("text", ["topic", "Topic", "EXCHANGE_KIND_TOPIC"])
-def test_rest_takes_the_short_name_of_a_kind(text: str) -> None:
+def test_rest_accepts_short_enum_names(text: str) -> None:
     assert from_rest(exchanges_pb2.CreateExchangeRequest, kind=text).kind == exchanges_pb2.EXCHANGE_KIND_TOPIC
 
 
@@ -116,7 +116,7 @@ def test_rest_names_the_range_of_the_option_and_warns_of_values_without_effect()
     assert [each.split()[0] for each in warnings] == ["ttl_ms", "options.message_ttl_ms"]
 
 
-def test_none_and_a_delay_that_has_just_passed_are_the_defaults() -> None:
+def test_none_and_a_just_elapsed_delay_mean_the_default() -> None:
     assert read_options({"priority": None, "group": None, "exchange": None, "delay": -0.001}) is None
 
 
@@ -126,13 +126,13 @@ def test_a_misspelt_amqp_argument_is_logged() -> None:
     assert [each["argument"] for each in logs] == ["X-Message-TTL", "message-ttl"]
 
 
-def test_a_file_gets_the_warnings_about_options() -> None:
+def test_definitions_file_gets_option_warnings() -> None:
     wanted = from_file("queues: {a: {dead_letter_routing_key: b}, b: {dead_letter_routing_key: typo}}")
     [warning] = compare(from_file(""), wanted, delete=False, caller="root").warnings
     assert warning.startswith("queue b: the dead-letter routing key typo reaches no queue")
 
 
-async def test_options_have_their_effect_or_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+async def test_each_option_takes_effect_or_warns(caplog: pytest.LogCaptureFixture) -> None:
     async with serving_api() as api, sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD) as broker:
         with caplog.at_level(logging.WARNING, "sybline.client"):
             await broker.create_queue("q", retry_delay_ms="2h")

@@ -25,7 +25,7 @@ async def forever() -> None:
     await asyncio.Event().wait()
 
 
-async def test_an_error_ends_the_process_with_the_task_and_the_reason_on_one_line() -> None:
+async def test_task_error_exits_the_process_and_logs_task_and_reason() -> None:
     async def fail() -> None:
         raise ValueError("no such\nthing")
 
@@ -34,13 +34,13 @@ async def test_an_error_ends_the_process_with_the_task_and_the_reason_on_one_lin
     assert await until_first(deaths) == "timer failed: ValueError: no such thing"
 
 
-async def test_a_return_ends_the_process() -> None:
+async def test_returning_task_exits_the_process() -> None:
     deaths = Deaths()
     supervise(asyncio.sleep(0), name="timer", die=deaths.die)
     assert await until_first(deaths) == "timer ended"
 
 
-async def test_a_fail_stop_ends_the_process_with_its_own_words() -> None:
+async def test_fail_stop_exits_with_its_own_message() -> None:
     async def fail() -> None:
         raise FailStop("fsync failed")
 

@@ -104,7 +104,7 @@ def random_call(rng, name):
     return rng.choice(("shop",) * 6 + ("", "/", name)), method, message
 
 
-async def test_grpc_reaches_nothing_of_another_tenant(api):
+async def test_tenants_are_isolated_over_grpc(api):
     async def make_call(client, rng, name):
         try:
             return "ok", str(await send(client, *random_call(rng, name)))
@@ -114,7 +114,7 @@ async def test_grpc_reaches_nothing_of_another_tenant(api):
     await check(api, make_call, 400)
 
 
-async def test_amqp_reaches_nothing_of_another_tenant():
+async def test_tenants_are_isolated_over_amqp():
     async with serving_amqp() as amqp:
         connections = []
 
@@ -161,7 +161,7 @@ def fill_path(rng, path, name, vhost):
     return re.sub(r"\{\w+}", lambda _: quote(rng.choice(NAMES).format(name), safe=""), path)
 
 
-async def test_rest_reaches_nothing_of_another_tenant(api):
+async def test_tenants_are_isolated_over_rest(api):
     async with serving_rest_of(api) as site:
         described = (await site.ask("GET", "/openapi.json")).data["paths"]
         routes = [(verb.upper(), path) for path, verbs in described.items() for verb in verbs if verb != "parameters"]
@@ -180,7 +180,7 @@ async def test_rest_reaches_nothing_of_another_tenant(api):
         await check(api, make_call, 150)
 
 
-async def test_the_management_api_reaches_nothing_of_another_tenant(api):
+async def test_tenants_are_isolated_in_the_management_api(api):
     async with serving_management(api) as site:
         routes = [("GET", path) for path in app._list_reads(site.rates)]
         routes += [(verb, path) for verb, paths in app._list_changes(None).items() for path in paths]

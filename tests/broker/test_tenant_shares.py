@@ -133,7 +133,7 @@ COUNTS: dict[str, tuple[str, Callable[[Tenant, str], Awaitable[None]], int]] = {
 @pytest.mark.parametrize(
     ("what", "max_share"), [(what, share) for what in COUNTS for share in (50, None) if share or what != "channels"]
 )
-async def test_a_leak_stops_only_its_own_tenant(
+async def test_resource_leak_affects_only_its_own_tenant(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch, what: str, max_share: int | None
 ) -> None:
     maximum, add, used = COUNTS[what]
@@ -155,7 +155,7 @@ async def test_a_leak_stops_only_its_own_tenant(
 
 
 @pytest.mark.parametrize(("max_share", "allowed"), [(50, MOST // 2), (None, MOST)])
-async def test_the_declared_users_of_a_tenant_leave_roles_for_others(
+async def test_one_tenants_users_cannot_exhaust_the_role_limit(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch, max_share: int | None, allowed: int
 ) -> None:
     monkeypatch.setattr(limits, "ROLES_MAX", MOST)
@@ -171,7 +171,7 @@ async def test_the_declared_users_of_a_tenant_leave_roles_for_others(
     amqp.api.log.machine.check_invariants()
 
 
-async def test_the_reserve_is_bounded(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_tenant_reserve_is_bounded(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EXCHANGES_MAX", 8)
     for name, count in (("first", 8), ("second", 2), ("third", 0)):
         async with tenant(amqp, name) as each:
@@ -191,7 +191,7 @@ async def test_closed_channels_and_consumers_free_their_share(amqp: Amqp, monkey
         await (channel if closes_channel else channel.client).close()
 
 
-async def test_reply_queues_do_not_depend_on_the_queues_of_others(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reply_queues_count_toward_their_own_tenants_share(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 4)
     for name in ("leaky", "quiet"):
         await add_tenant(amqp.api, name, add_vhost(amqp.api, name), "PRODUCER")
@@ -314,7 +314,7 @@ async def hang(amqp: Amqp, user: str, vhost: str) -> Channel:
 
 
 @pytest.mark.parametrize("max_share", [25, None])
-async def test_hung_workers_leave_others_memory_for_sending(amqp: Amqp, max_share: int | None) -> None:
+async def test_hung_workers_cannot_exhaust_send_memory(amqp: Amqp, max_share: int | None) -> None:
     sending = amqp.api.api_context.in_flight.sending
     for name in ("hung", "also-hung"):
         vhost = add_vhost(amqp.api, name, max_share=max_share)
@@ -341,7 +341,7 @@ async def test_a_hung_worker_holds_few_large_headers(amqp: Amqp) -> None:
 
 
 @pytest.mark.parametrize("max_share", [25, None])
-async def test_stalled_uploads_leave_others_memory_for_receiving(amqp: Amqp, max_share: int | None) -> None:
+async def test_stalled_uploads_cannot_exhaust_receive_memory(amqp: Amqp, max_share: int | None) -> None:
     vhost = add_vhost(amqp.api, "stalled", max_share=max_share)
     for user in "abcde":
         await add_tenant(amqp.api, user, vhost)
@@ -353,7 +353,7 @@ async def test_stalled_uploads_leave_others_memory_for_receiving(amqp: Amqp, max
         await work(quiet, LARGE)
 
 
-async def test_http_uploads_wait_for_memory_and_leave_others_theirs(amqp: Amqp) -> None:
+async def test_http_uploads_wait_for_memory_within_their_tenants_share(amqp: Amqp) -> None:
     message = {"routing_key": "q", "payload": "x" * len(LARGE), "payload_encoding": "string", "properties": {}}
     receiving = amqp.api.api_context.in_flight.receiving
     async with tenant(amqp, "busy", max_share=25), tenant(amqp, "quiet"), serving_management(amqp.api) as site:
@@ -372,7 +372,7 @@ async def test_http_uploads_wait_for_memory_and_leave_others_theirs(amqp: Amqp) 
 
 
 # --- admission ---
-async def test_a_publish_waits_for_only_a_window_of_a_flood_which_keeps_its_order(
+async def test_flood_keeps_its_order_and_delays_other_publishes_by_at_most_one_window(
     amqp: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.delivery.vhost_turns._STALL_S", HANG_S)

@@ -22,7 +22,7 @@ from tests.support.engines import require_nghttp2
 from tests.support.waiting import HANG_S
 
 
-async def test_a_crowded_lane_keeps_its_order_and_lets_another_one_pass() -> None:
+async def test_busy_lane_keeps_its_order_and_does_not_starve_another() -> None:
     crowded, ran = Lane(), list[object]()
     for number in range(1_000):
         crowded.run(partial(ran.append, number))
@@ -34,7 +34,7 @@ async def test_a_crowded_lane_keeps_its_order_and_lets_another_one_pass() -> Non
 
 
 @pytest.mark.slow
-async def test_the_handshakes_of_all_listeners_share_each_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_handshakes_of_all_listeners_share_one_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     require_nghttp2()
     cluster = build_cluster(tmp_path, members=1)
     assert cluster.trust is not None
@@ -58,7 +58,7 @@ async def test_the_handshakes_of_all_listeners_share_each_turn(tmp_path: Path, m
 
 
 @pytest.mark.slow
-async def test_a_handshake_does_not_time_out_while_it_waits_for_its_turn(tmp_path: Path) -> None:
+async def test_queued_handshake_does_not_time_out(tmp_path: Path) -> None:
     authority, lane, (ours, theirs) = Authority(), Lane(), socket.socketpair()
     server, client = server_credentials(authority.issue(), authority).context(), client_context(tmp_path, authority)
     for _ in range(300):

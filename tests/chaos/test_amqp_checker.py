@@ -68,7 +68,7 @@ CASES: dict[str, tuple[list[Event], list[str]]] = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_checker_reports_what_is_certainly_wrong_and_nothing_else(case: str) -> None:
+def test_checker_reports_only_definite_violations(case: str) -> None:
     events, kinds = CASES[case]
     assert [finding.kind for finding in report_of(events).findings] == kinds
 
@@ -89,7 +89,7 @@ def clean_outcome() -> AmqpOutcome:
         (Leftovers(20.0, {1: 0.0}, [*QUEUES, "amq.gen-1"]), "the exclusive queue amq.gen-1 exists"),
     ],
 )
-def test_what_a_client_leaves_behind_fails_the_run(leftovers: Leftovers, text: str) -> None:
+def test_leaked_client_resources_fail_the_run(leftovers: Leftovers, text: str) -> None:
     outcome = clean_outcome()
     outcome.leftovers = leftovers
     assert not outcome.is_clean

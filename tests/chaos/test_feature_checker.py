@@ -64,7 +64,7 @@ CASES: dict[str, tuple[dict[str, Sent], list[Receipt], str | None]] = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_checker_reports_what_is_certainly_wrong_and_nothing_else(case: str) -> None:
+def test_checker_reports_only_definite_violations(case: str) -> None:
     messages, receipts, kind = CASES[case]
     assert [found for found, _ in check(Ledger(messages, receipts))] == ([kind] if kind else [])
 

@@ -59,12 +59,12 @@ async def run_load() -> Report:
     return check(load.history, drained=drained, lease_s=LEASE_S)
 
 
-async def test_the_client_stores_nothing_twice_that_it_sends_again() -> None:
+async def test_client_resends_create_no_duplicates() -> None:
     report = await run_load()
     assert report.is_clean, str(report)
 
 
-async def test_a_client_that_sends_again_under_another_name_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_checker_detects_resends_under_a_new_producer_id(monkeypatch: pytest.MonkeyPatch) -> None:
     stream = Publisher._stream
 
     async def stream_anew(self: Publisher, session: object) -> None:

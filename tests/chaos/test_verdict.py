@@ -21,7 +21,7 @@ def outcome_of(*rounds: Round) -> Outcome:
     return Outcome(Report(findings=[], counts={}), chaos, missing_activity=[])
 
 
-def test_a_killed_leader_that_is_replaced_too_late_fails_the_run_by_round_and_time() -> None:
+def test_slow_failover_fails_the_run_with_its_round_and_duration() -> None:
     in_time = Round(1, KILL, "leader 2", was_leader=True, gap_s=FAILOVER_S_MAX)
     late = Round(2, KILL, "leader 3", was_leader=True, gap_s=LATE_S)
     assert outcome_of(in_time).is_good
@@ -33,5 +33,5 @@ def test_a_killed_leader_that_is_replaced_too_late_fails_the_run_by_round_and_ti
 
 
 @pytest.mark.parametrize("fault", [PAUSE, KILL_ALL, PARTITION])
-def test_a_fault_that_lasts_longer_than_a_failover_may_keep_clients_waiting(fault: str) -> None:
+def test_long_fault_may_block_clients_beyond_the_failover_limit(fault: str) -> None:
     assert outcome_of(Round(1, fault, "leader 2", was_leader=True, gap_s=LATE_S)).is_good

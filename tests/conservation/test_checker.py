@@ -137,14 +137,14 @@ def a_binding_with_other_arguments_is_removed(script: Script) -> None:
         (a_binding_with_other_arguments_is_removed, LOST),
     ],
 )
-def test_a_fault_of_version_3_is_found_and_is_gone(case: Callable[[Script], None], kind: str) -> None:
+def test_known_loss_is_detected_in_version_3_and_fixed_afterwards(case: Callable[[Script], None], kind: str) -> None:
     with pytest.raises(Finding) as found:
         case(Script(3))
     assert found.value.kind == kind
     case(Script(versions.KNOWN))
 
 
-def test_a_removal_that_is_not_counted_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_uncounted_removal_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     script = Script(versions.KNOWN)
     script.create("jobs", message_ttl_ms=50)
     script.publish("jobs")

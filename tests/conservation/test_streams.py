@@ -55,7 +55,7 @@ def test_only_messages_beyond_the_retention_may_be_missing(retention_bytes, deli
 
 
 @pytest.mark.parametrize(("sent", "text"), [("ba", "out of order"), ("abc", "c was confirmed")])
-def test_confirmed_messages_are_there_in_the_order_of_their_channel(sent, text):
+def test_confirmed_messages_are_stored_in_channel_order(sent, text):
     ledger = StreamLedger("s")
     read(ledger, "0a 1b")
     ledger.check_publisher("abc", {"a"})

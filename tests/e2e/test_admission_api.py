@@ -12,7 +12,7 @@ from tests.e2e.test_api_server import IMAGE, settled, told
 pytestmark = pytest.mark.kubernetes
 
 
-def test_default_requests_give_way_to_the_minimum_of_a_limit_range(api: KubernetesApi, names: Names) -> None:
+def test_default_requests_are_raised_to_the_limit_range_minimum(api: KubernetesApi, names: Names) -> None:
     about = {"name": "large", "namespace": names.namespace}
     item = {"type": "Container", "min": {"memory": "256Mi"}}
     api.create({"apiVersion": "v1", "kind": "LimitRange", "metadata": about, "spec": {"limits": [item]}})

@@ -71,7 +71,7 @@ def has_failed(operator: HostOperator) -> bool:
 
 
 @pytest.mark.parametrize("fault", ["cut", "silence"])
-def test_what_happened_while_the_api_server_was_out_of_reach_is_found_afterwards(
+def test_changes_during_an_api_server_outage_are_reconciled_afterwards(
     kube: Kube, proxy: ApiProxy, watching: HostOperator, fault: str
 ) -> None:
     {"cut": proxy.cut, "silence": proxy.silence}[fault]()
@@ -89,9 +89,7 @@ def test_what_happened_while_the_api_server_was_out_of_reach_is_found_afterwards
     assert watching.is_running
 
 
-def test_an_operator_that_starts_without_an_api_server_begins_when_one_answers(
-    kube: Kube, proxy: ApiProxy, operator: HostOperator
-) -> None:
+def test_operator_waits_for_the_api_server_at_startup(kube: Kube, proxy: ApiProxy, operator: HostOperator) -> None:
     proxy.cut()
     kube.apply(cluster("orders"))
     operator.start()
@@ -116,7 +114,7 @@ def kubeconfig_of_account(kube: Kube, directory: Path) -> Path:
     return file
 
 
-def test_a_namespace_that_is_closed_to_the_operator_keeps_it_from_no_other(kube: Kube, tmp_path: Path) -> None:
+def test_forbidden_namespace_does_not_block_other_namespaces(kube: Kube, tmp_path: Path) -> None:
     environment = {"KUBECONFIG": str(kubeconfig_of_account(kube, tmp_path))}
     kube.apply(cluster("orders"))
     with HostOperator(

@@ -47,14 +47,12 @@ def reconcile_once(api: KubernetesApi, names: Names, *, now: str = NOW) -> float
         ({"sessions": {"redis": {"addresses": ["a"], "caSecretRef": {"name": "a"}}}}, "must begin with rediss://"),
     ],
 )
-def test_the_api_server_refuses_what_can_be_known_to_be_wrong(
-    api: KubernetesApi, names: Names, spec: Json, words: str
-) -> None:
+def test_api_server_rejects_invalid_specs(api: KubernetesApi, names: Names, spec: Json, words: str) -> None:
     with pytest.raises(ApiError, match=words):
         api.apply(cluster(names, **spec))
 
 
-def test_a_name_that_pods_could_not_bear_is_refused(api: KubernetesApi, names: Names) -> None:
+def test_cluster_name_that_is_invalid_for_pods_is_rejected(api: KubernetesApi, names: Names) -> None:
     for name in ("o" * 53, "0rders", "my.orders"):
         body = cluster(names, image=IMAGE)
         body["metadata"]["name"] = name
@@ -69,7 +67,9 @@ def test_storage_never_shrinks(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, storage={"size": "3Gi"}))
 
 
-def test_a_size_that_disks_never_got_is_taken_back_and_no_smaller_one(api: KubernetesApi, names: Names) -> None:
+def test_failed_volume_expansion_can_be_reverted_but_not_below_the_actual_size(
+    api: KubernetesApi, names: Names
+) -> None:
     api.apply(cluster(names, image=IMAGE, storage={"size": "2Gi"}))
     settled(api, names)
     # No reconcile in between, so that nothing grows.
@@ -81,7 +81,7 @@ def test_a_size_that_disks_never_got_is_taken_back_and_no_smaller_one(api: Kuber
     assert told(api, names)["SpecValid"]["status"] == "True"
 
 
-def test_the_class_of_disks_is_refused_with_the_way_to_another(api: KubernetesApi, names: Names) -> None:
+def test_storage_class_change_is_rejected_with_migration_advice(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, storage={"className": "slow"}))
     with pytest.raises(ApiError, match="delete the resource and its claims"):
         api.apply(cluster(names, storage={"className": "fast"}))
@@ -101,7 +101,7 @@ def test_a_pepper_moves_from_the_configuration_into_a_secret(api: KubernetesApi,
     assert told(api, names)["SpecValid"]["status"] == "True"
 
 
-def test_a_new_cluster_gets_its_children_and_one_permission_to_be_founded(api: KubernetesApi, names: Names) -> None:
+def test_new_cluster_gets_its_child_objects_and_a_bootstrap_seed(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     for _ in range(3):
         reconcile_once(api, names)
@@ -116,13 +116,13 @@ def test_a_new_cluster_gets_its_children_and_one_permission_to_be_founded(api: K
     assert seed["data"] == {"member": names.pod(0), "voters": "2"}
 
 
-def test_at_rest_nothing_is_written(api: KubernetesApi, names: Names) -> None:
+def test_steady_state_causes_no_writes(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
     assert_at_rest(api, names, [NOW] * 5, writes=0)
 
 
-def test_at_rest_nothing_is_written_beside_an_object_of_another_owner(api: KubernetesApi, names: Names) -> None:
+def test_steady_state_with_a_foreign_object_causes_no_writes(api: KubernetesApi, names: Names) -> None:
     service = {"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"port": 80}]}}
     where = {"name": names.client_service, "namespace": names.namespace}
     api.create({**service, "metadata": where})
@@ -144,7 +144,7 @@ def assert_at_rest(api: KubernetesApi, names: Names, times: list[str], *, writes
     assert writes <= api.writes - before <= writes + pods_changed * len(pods)
 
 
-def test_a_seed_of_another_owner_is_neither_used_nor_deleted(api: KubernetesApi, names: Names) -> None:
+def test_foreign_bootstrap_seed_is_neither_used_nor_deleted(api: KubernetesApi, names: Names) -> None:
     where = {"name": names.seed_config_map, "namespace": names.namespace}
     theirs = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": where, "data": {"rows": "1,2"}}
     api.create(theirs)
@@ -158,9 +158,7 @@ def test_a_seed_of_another_owner_is_neither_used_nor_deleted(api: KubernetesApi,
     assert api.get("apps/v1", "StatefulSet", names.namespace, names.stateful_set) is None
 
 
-def test_what_a_quota_refuses_is_reported_and_keeps_nothing_else_from_being_done(
-    api: KubernetesApi, names: Names
-) -> None:
+def test_quota_rejection_is_reported_and_blocks_nothing_else(api: KubernetesApi, names: Names) -> None:
     quota = {"hard": {"services.loadbalancers": "0"}}
     where = {"name": "none", "namespace": names.namespace}
     api.create({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": where, "spec": quota})
@@ -182,7 +180,7 @@ def test_what_a_quota_refuses_is_reported_and_keeps_nothing_else_from_being_done
     assert "services.loadbalancers" in found["message"]
 
 
-def test_where_disks_go_with_the_cluster_can_be_changed(api: KubernetesApi, names: Names) -> None:
+def test_volume_retention_policy_can_be_changed(api: KubernetesApi, names: Names) -> None:
     def owners() -> list[str]:
         found = api.get("v1", "PersistentVolumeClaim", names.namespace, names.claim(0))
         assert found is not None
@@ -196,7 +194,7 @@ def test_where_disks_go_with_the_cluster_can_be_changed(api: KubernetesApi, name
     assert owners() == []
 
 
-def test_disks_outlive_the_statefulset_and_go_with_the_resource_before_the_next_one_begins(
+def test_volumes_outlive_the_statefulset_and_are_deleted_before_the_cluster_is_recreated(
     api: KubernetesApi, names: Names
 ) -> None:
     def disk() -> str:
@@ -219,7 +217,7 @@ def test_disks_outlive_the_statefulset_and_go_with_the_resource_before_the_next_
     wait_for("the new cluster has a disk of its own", has_a_new_disk, deadline_s=60.0)
 
 
-def test_a_secret_that_members_have_is_not_made_again(api: KubernetesApi, names: Names) -> None:
+def test_secret_in_use_is_not_regenerated(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
     api.delete("v1", "Secret", names.namespace, names.admin_secret)
@@ -289,7 +287,7 @@ def test_drift_in_children_is_repaired(api: KubernetesApi, names: Names) -> None
     ],
     ids=["another field", "another entry"],
 )
-def test_drift_that_is_not_valid_beside_what_is_wanted_is_repaired(
+def test_drift_that_conflicts_with_the_desired_state_is_repaired(
     api: KubernetesApi, names: Names, version: str, kind: str, change: Json
 ) -> None:
     api.apply(cluster(names, image=IMAGE))
@@ -336,9 +334,7 @@ def test_generated_passwords_are_never_generated_again(api: KubernetesApi, names
     assert first["data"] == again["data"]
 
 
-def test_a_spec_that_the_operator_refuses_is_said_in_a_condition_and_changes_nothing(
-    api: KubernetesApi, names: Names
-) -> None:
+def test_invalid_spec_sets_a_condition_and_changes_nothing(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
     before = template(api, names)
@@ -350,7 +346,7 @@ def test_a_spec_that_the_operator_refuses_is_said_in_a_condition_and_changes_not
     assert template(api, names) == before
 
 
-def test_what_happens_to_a_cluster_is_reported_while_its_spec_is_refused(api: KubernetesApi, names: Names) -> None:
+def test_status_is_updated_while_the_spec_is_invalid(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
     api.apply(cluster(names, image=IMAGE, config={"member": {"id": 9}}))
@@ -384,7 +380,7 @@ def template(api: KubernetesApi, names: Names) -> Json:
     return made
 
 
-def test_a_statefulset_of_another_owner_is_left_alone_and_named(api: KubernetesApi, names: Names) -> None:
+def test_foreign_statefulset_is_reported_and_not_modified(api: KubernetesApi, names: Names) -> None:
     pod = {"containers": [{"name": "shop", "image": IMAGE}], **NOWHERE}
     labels = {"app": "shop"}
     theirs = api.apply(
@@ -413,7 +409,7 @@ def test_a_statefulset_of_another_owner_is_left_alone_and_named(api: KubernetesA
     settled(api, names)
 
 
-def test_a_paused_cluster_is_left_alone(api: KubernetesApi, names: Names) -> None:
+def test_a_paused_cluster_is_not_modified(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE, paused=True))
     reconcile_once(api, names)
     assert api.get("apps/v1", "StatefulSet", names.namespace, names.stateful_set) is None
@@ -426,7 +422,7 @@ def test_deleting_the_namespace_never_hangs_without_an_operator(api: KubernetesA
     run(["kubectl", "delete", "namespace", names.namespace, "--timeout=60s"])
 
 
-def test_an_event_that_happens_again_is_counted_as_kubectl_shows_it(api: KubernetesApi, names: Names) -> None:
+def test_repeated_event_increments_its_count(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     body = api.get(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster)
     assert body is not None
@@ -444,7 +440,7 @@ class Ended(BaseException):
     """The operator ends here; not an error that it could handle."""
 
 
-def test_an_operator_that_never_outlives_its_first_write_gets_on_all_the_same(
+def test_operator_converges_despite_crashing_after_every_write(
     api: KubernetesApi, names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def ends_after_a_write(point: str) -> None:

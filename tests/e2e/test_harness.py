@@ -40,7 +40,7 @@ def program(directory: Path, name: str, status: int) -> None:
     file.chmod(0o755)
 
 
-def test_a_chosen_kubeconfig_comes_before_everything(bare: pytest.MonkeyPatch) -> None:
+def test_explicit_kubeconfig_has_the_highest_precedence(bare: pytest.MonkeyPatch) -> None:
     bare.setenv(chosen.VARIABLE, "/some/where")
     assert isinstance(cluster.find(), cluster.Given)
 
@@ -75,7 +75,7 @@ def test_kind_gets_a_cluster_of_its_own_whose_logs_outlive_a_failed_run(kind_cal
     assert all("--kubeconfig" in call for call in (calls[0], calls[-1]))
 
 
-def test_a_kind_cluster_of_another_run_is_left_alone(
+def test_a_kind_cluster_of_another_run_is_not_modified(
     bare: pytest.MonkeyPatch, kind_calls: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     bare.setenv("CLUSTERS", kind.NAME)
@@ -84,7 +84,7 @@ def test_a_kind_cluster_of_another_run_is_left_alone(
     assert kind_calls.read_text().splitlines() == ["docker info", "kind get clusters"]
 
 
-def test_a_missing_program_is_named_before_anything_is_created(
+def test_a_missing_program_is_reported_before_anything_is_created(
     kind_calls: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "helm").unlink()
@@ -114,9 +114,7 @@ def test_a_cluster_that_was_running_before_is_not_stopped(bare: pytest.MonkeyPat
     cluster.end_all()
 
 
-def test_where_docker_does_not_answer_the_cluster_beside_the_repository_is_used(
-    bare: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_local_cluster_is_used_if_docker_is_unavailable(bare: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in KIND_NEEDS:
         program(tmp_path, name, int(name == "docker"))
     program(tmp_path, "up", 0)
@@ -124,7 +122,7 @@ def test_where_docker_does_not_answer_the_cluster_beside_the_repository_is_used(
     assert isinstance(cluster.find(), cluster.Local)
 
 
-def test_a_cluster_that_does_not_start_is_tried_once_more_from_nothing(
+def test_failed_cluster_start_is_retried_once_from_scratch(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     calls = tmp_path / "calls"
@@ -140,7 +138,7 @@ def test_a_cluster_that_does_not_start_is_tried_once_more_from_nothing(
     assert "exit status 1; once more" in capfd.readouterr().err
 
 
-def test_what_was_left_running_is_ended_although_another_cluster_would_be_taken_now(
+def test_leftover_cluster_is_stopped_even_if_another_provider_is_selected(
     bare: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     for name in (*KIND_NEEDS, "down"):
@@ -153,7 +151,7 @@ def test_what_was_left_running_is_ended_although_another_cluster_would_be_taken_
     assert (tmp_path / "started").read_text() == ""
 
 
-def test_an_engine_that_only_builds_images_is_nothing_for_kind(bare: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_build_only_container_engine_is_not_used_for_kind(bare: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in KIND_NEEDS:
         program(tmp_path, name, 0)
     bare.setenv("SYBLINE_ENGINE_STATE", str(tmp_path))
@@ -161,7 +159,7 @@ def test_an_engine_that_only_builds_images_is_nothing_for_kind(bare: pytest.Monk
     assert cluster.find() is None
 
 
-def test_with_nothing_it_says_what_to_do_and_ends_with_status_2(
+def test_missing_cluster_provider_exits_with_status_2_and_advice(
     bare: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     bare.setattr("sys.argv", ["cluster", "run", "true"])
@@ -170,13 +168,13 @@ def test_with_nothing_it_says_what_to_do_and_ends_with_status_2(
 
 
 # --- commands with a deadline ---
-def test_a_command_that_takes_too_long_is_ended_with_what_it_started() -> None:
+def test_timed_out_command_is_killed_with_its_children() -> None:
     with pytest.raises(Failed, match=r"no end within 0\.2 s"):
         stream(["sh", "-c", "sleep 60 & wait"], deadline_s=0.2)
     assert follow(["sleep", "60"], deadline_s=0.2, environment={}) == 1
 
 
-def test_the_exit_status_and_what_was_printed_come_back() -> None:
+def test_exit_status_and_output_are_returned() -> None:
     assert stream(["echo", "words"], deadline_s=60) == "words\n"
     assert follow(["sh", "-c", "exit $WANTED"], deadline_s=60, environment={"WANTED": "7"}) == 7
     with pytest.raises(Failed, match="exit status 3"):
@@ -184,7 +182,7 @@ def test_the_exit_status_and_what_was_printed_come_back() -> None:
 
 
 # --- images ---
-def test_a_tag_changes_with_what_gets_into_an_image_and_with_nothing_else(tmp_path: Path) -> None:
+def test_image_tag_depends_only_on_the_image_inputs(tmp_path: Path) -> None:
     source = tmp_path / "broker" / "src" / "sybline"
     source.mkdir(parents=True)
     (source / "app.py").write_text("one")
@@ -200,7 +198,7 @@ def test_a_tag_changes_with_what_gets_into_an_image_and_with_nothing_else(tmp_pa
 # --- the README ---
 
 
-def test_the_manifest_comes_and_goes_by_the_commands_of_the_documentation() -> None:
+def test_manifest_is_installed_and_removed_by_the_documented_commands() -> None:
     apply, delete = manifest_commands()
     operations = ROOT / "docs/operations"
     assert apply.replace("operator/", "dist/") in (operations / "install.md").read_text()
@@ -208,7 +206,7 @@ def test_the_manifest_comes_and_goes_by_the_commands_of_the_documentation() -> N
     assert " -l " in delete, "without a selector every cluster would go"
 
 
-def test_only_objects_outside_the_tests_namespaces_belong_to_other_users() -> None:
+def test_only_objects_outside_test_namespaces_count_as_foreign() -> None:
     def body(kind: str, name: str, namespace: str = "") -> Json:
         return {"kind": kind, "metadata": {"name": name, "namespace": namespace}}
 
@@ -218,14 +216,14 @@ def test_only_objects_outside_the_tests_namespaces_belong_to_other_users() -> No
 
 
 # --- scenarios ---
-def test_scenarios_of_all_modules_have_different_names_and_the_core_comes_first() -> None:
+def test_scenario_names_are_unique_and_core_scenarios_run_first() -> None:
     scenarios = all_scenarios()
     names = [scenario.name for scenario in scenarios]
     assert len(names) == len(set(names))
     assert names[0] == "kill the leader's pod"
 
 
-def test_a_name_that_does_not_exist_is_refused() -> None:
+def test_unknown_scenario_name_is_rejected() -> None:
     def nothing(_: Life) -> None: ...
 
     scenarios = [Scenario("one", nothing, core=True), Scenario("two", nothing)]
@@ -235,7 +233,7 @@ def test_a_name_that_does_not_exist_is_refused() -> None:
         choose(scenarios, ["three"], long=True)
 
 
-def test_a_cluster_is_at_rest_only_when_the_operator_has_seen_the_latest_spec() -> None:
+def test_cluster_is_stable_only_after_the_latest_spec_is_observed() -> None:
     conditions = [{"type": kind, "status": "False"} for kind in ("Progressing", "Degraded")]
     status = {
         "observedGeneration": 3,
@@ -250,12 +248,12 @@ def test_a_cluster_is_at_rest_only_when_the_operator_has_seen_the_latest_spec() 
 
 
 # --- crash matrix ---
-def test_some_workflow_passes_every_point_at_which_an_operator_can_be_killed() -> None:
+def test_workflows_cover_every_operator_crash_point() -> None:
     assert left_out() == []
 
 
 # --- figures ---
-def test_writes_are_counted_from_the_audit_log_without_reads_others_and_the_lease(tmp_path: Path) -> None:
+def test_write_count_excludes_reads_other_users_and_lease_renewals(tmp_path: Path) -> None:
     log, operator = tmp_path / "audit.log", account("here", "sybline-operator")
 
     def add(verb: str, resource: str, *, user: str = operator, stage: str = "ResponseComplete") -> None:
@@ -285,7 +283,7 @@ def test_writes_are_counted_from_the_audit_log_without_reads_others_and_the_leas
     trail.close()
 
 
-def test_what_is_forbidden_in_a_namespace_that_is_being_deleted_is_left_out(tmp_path: Path) -> None:
+def test_forbidden_requests_in_a_terminating_namespace_are_ignored(tmp_path: Path) -> None:
     log, operator = tmp_path / "audit.log", account("here", "sybline-operator")
     log.touch()
     trail = AuditTrail(log, operator)
@@ -312,7 +310,7 @@ def test_what_is_forbidden_in_a_namespace_that_is_being_deleted_is_left_out(tmp_
     trail.close()
 
 
-def test_without_an_audit_log_the_operators_own_count_tells_whether_it_rests() -> None:
+def test_idle_check_uses_operator_metrics_without_an_audit_log() -> None:
     metrics = Metrics()
     metrics.count_request("list", 200)
     before = count_writes(metrics.render().decode())
@@ -326,7 +324,7 @@ def test_without_an_audit_log_the_operators_own_count_tells_whether_it_rests() -
         check_rest(None, before, count_writes(metrics.render().decode()))
 
 
-def test_without_an_audit_log_the_operators_own_count_tells_that_it_lacks_a_right() -> None:
+def test_permission_check_uses_operator_metrics_without_an_audit_log() -> None:
     metrics = Metrics()
     metrics.count_request("get", 404)
     metrics.count_request("create", 409)
@@ -336,7 +334,7 @@ def test_without_an_audit_log_the_operators_own_count_tells_that_it_lacks_a_righ
     assert 'verb="create"' in line
 
 
-def test_a_rest_without_log_and_metrics_is_refused() -> None:
+def test_idle_check_fails_without_audit_log_and_metrics() -> None:
     assert count_writes("") is None
     with pytest.raises(AssertionError, match="neither an audit log nor the operator"):
         check_rest(None, None, None)
@@ -350,7 +348,7 @@ def test_a_metric_is_read_with_and_without_labels() -> None:
     assert metric(page, "nothing") is None
 
 
-def test_the_table_shows_what_is_not_known_as_a_dash_and_each_kind_of_finding() -> None:
+def test_result_table_shows_each_finding_kind_and_dashes_for_unknown_values() -> None:
     table = Table("title")
     assert "ended before" in table.markdown()
     table.rows.append(Row("scale", 1.24, 0.345, 100, 2, elections=1, writes=None))

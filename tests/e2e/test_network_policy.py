@@ -108,7 +108,7 @@ def require_enforcement(kube: Kube, client: ProbePod, address: str) -> None:
     kube.kubectl("delete", "networkpolicy", "deny-all")
 
 
-def test_other_pods_reach_what_the_spec_allows_and_the_operator_what_it_needs(
+def test_network_policy_admits_configured_pods_and_the_operator(
     api: KubernetesApi, names: Names, elsewhere: Kube
 ) -> None:
     here = Kube(names.namespace)

@@ -47,17 +47,17 @@ def dry_run(objects: list[Json], namespace: str) -> None:
 
 # --- what is generated ---
 @pytest.mark.parametrize("name", sorted(CHARTS))
-def test_a_chart_is_rendered_as_its_golden_file_says(name: str) -> None:
+def test_rendered_chart_matches_its_golden_file(name: str) -> None:
     assert render(name) == (GOLDEN / f"chart-{name}.yaml").read_text(), "see golden_objects.py"
 
 
-def test_the_manifest_is_the_chart() -> None:
+def test_install_manifest_matches_the_chart() -> None:
     written, wanted = generate.MANIFEST.read_text(), generate.manifest()
     assert list(yaml.safe_load_all(written)) == list(yaml.safe_load_all(wanted)), "make manifest"
 
 
 @pytest.mark.parametrize("chart", ["sybline-operator", "sybline-cluster"])
-def test_helm_finds_nothing_to_criticise(chart: str) -> None:
+def test_helm_lint_passes(chart: str) -> None:
     run(["helm", "lint", KUBE_VERSION_FLAG, "--strict", str(ROOT / "charts" / chart)])
 
 
@@ -72,32 +72,32 @@ def test_helm_finds_nothing_to_criticise(chart: str) -> None:
         ("sybline-cluster", "spec.storage.retention.ondelete=Delete", "ondelete"),
     ],
 )
-def test_helm_refuses_unknown_values(chart: str, value: str, words: str) -> None:
+def test_helm_rejects_unknown_values(chart: str, value: str, words: str) -> None:
     with pytest.raises(Failed, match=words):
         run([*HELM_TEMPLATE, "x", str(ROOT / "charts" / chart), "--set", value])
 
 
 # --- what the API server accepts ---
 @pytest.mark.parametrize("name", sorted(specs()))
-def test_the_api_server_accepts_every_child_strictly(api: KubernetesApi, names: Names, name: str) -> None:
+def test_child_objects_pass_strict_validation(api: KubernetesApi, names: Names, name: str) -> None:
     found = list(yaml.safe_load_all((GOLDEN / f"{name}.yaml").read_text()))
     mine = [body for body in found if not body["apiVersion"].startswith("cert-manager.io/")]
     dry_run(mine, names.namespace)
 
 
 @pytest.mark.parametrize("name", sorted(CHARTS))
-def test_the_api_server_accepts_every_object_of_a_chart_strictly(api: KubernetesApi, names: Names, name: str) -> None:
+def test_chart_objects_pass_strict_validation(api: KubernetesApi, names: Names, name: str) -> None:
     found = list(yaml.safe_load_all((GOLDEN / f"chart-{name}.yaml").read_text()))
     dry_run(found, names.namespace)
 
 
-def test_the_api_server_accepts_the_manifest_strictly(api: KubernetesApi, names: Names) -> None:
+def test_install_manifest_passes_strict_validation(api: KubernetesApi, names: Names) -> None:
     found = list(yaml.safe_load_all(generate.MANIFEST.read_text()))
     dry_run(found, names.namespace)
 
 
 @pytest.mark.parametrize("example", sorted(str(path.relative_to(EXAMPLES)) for path in EXAMPLES.rglob("*.yaml")))
-def test_the_api_server_accepts_every_example_strictly(api: KubernetesApi, names: Names, example: str) -> None:
+def test_examples_pass_strict_validation(api: KubernetesApi, names: Names, example: str) -> None:
     for body in yaml.safe_load_all((EXAMPLES / example).read_text()):
         if body["kind"] == "Pod" and (account := body["spec"].get("serviceAccountName")):  # A dry run creates none.
             run(["kubectl", "-n", names.namespace, "create", "serviceaccount", account])
@@ -105,7 +105,7 @@ def test_the_api_server_accepts_every_example_strictly(api: KubernetesApi, names
 
 
 @pytest.mark.parametrize("case", [case for case in FORBIDDEN if case.by_definition], ids=lambda case: str(case.name))
-def test_the_definition_refuses_what_would_break_safety(api: KubernetesApi, names: Names, case: Forbidden) -> None:
+def test_crd_rejects_unsafe_specs(api: KubernetesApi, names: Names, case: Forbidden) -> None:
     with pytest.raises(ApiError, match=r"operator's|broker|node|rights|setting"):
         api.apply(cluster(names, **case.spec))
 
@@ -113,15 +113,13 @@ def test_the_definition_refuses_what_would_break_safety(api: KubernetesApi, name
 @pytest.mark.parametrize(
     ("resources", "words"), [({"requests": {"cpu": "much"}}, "should match"), ({"requests": {"cpu": True}}, "must be")]
 )
-def test_the_definition_refuses_quantities_that_are_none(
-    api: KubernetesApi, names: Names, resources: Json, words: str
-) -> None:
+def test_crd_rejects_invalid_quantities(api: KubernetesApi, names: Names, resources: Json, words: str) -> None:
     with pytest.raises(ApiError, match=words):
         api.apply(cluster(names, resources=resources))
     api.apply(cluster(names, resources={"requests": {"cpu": 1, "memory": "1.5Gi"}}))
 
 
-def test_kubectl_explains_every_part(api: KubernetesApi) -> None:
+def test_kubectl_explain_describes_every_field(api: KubernetesApi) -> None:
     said = run(["kubectl", "explain", "syb", "--recursive", "--api-version", f"{GROUP}/{VERSION}"])
     assert "networkPolicy" in said
     said = run(["kubectl", "explain", "syb.spec.networkPolicy.clients"])
@@ -136,7 +134,7 @@ def reconcile_once(api: KubernetesApi, names: Names) -> Json:
     return {found["type"]: found for found in body["status"]["conditions"]}
 
 
-def test_a_pod_monitor_comes_and_goes_with_the_spec(api: KubernetesApi, names: Names) -> None:
+def test_pod_monitor_is_created_and_deleted_with_the_spec(api: KubernetesApi, names: Names) -> None:
     key = (MONITORS, "PodMonitor", names.namespace, names.pod_monitor)
     api.apply(cluster(names, image=IMAGE, monitoring={"podMonitor": True}))
     assert reconcile_once(api, names)["Monitored"]["reason"] == "NotScraped"
@@ -146,7 +144,7 @@ def test_a_pod_monitor_comes_and_goes_with_the_spec(api: KubernetesApi, names: N
     assert api.get(*key) is None
 
 
-def test_one_child_that_the_api_server_refuses_keeps_no_other_from_being_made(api: KubernetesApi, names: Names) -> None:
+def test_rejected_child_object_does_not_block_the_others(api: KubernetesApi, names: Names) -> None:
     wrong = {"service": {"annotations": {"not a name": "x"}}}
     api.apply(cluster(names, image=IMAGE, **wrong))
     found = reconcile_once(api, names)
@@ -158,7 +156,7 @@ def test_one_child_that_the_api_server_refuses_keeps_no_other_from_being_made(ap
     assert reconcile_once(api, names)["SpecValid"]["status"] == "True"
 
 
-def test_a_service_of_an_application_with_the_clusters_name_is_left_alone(api: KubernetesApi, names: Names) -> None:
+def test_a_service_of_an_application_with_the_clusters_name_is_not_modified(api: KubernetesApi, names: Names) -> None:
     spec: Json = {"selector": {"app": "shop"}, "ports": [{"port": 80}]}
     key = ("v1", "Service", names.namespace, names.client_service)
     name = {"name": names.client_service, "namespace": names.namespace}
@@ -173,12 +171,12 @@ def test_a_service_of_an_application_with_the_clusters_name_is_left_alone(api: K
 
 
 @pytest.mark.parametrize("peer", [{}, {"podSelektor": {}}, {"podSelector": {}, "ipBlock": {"cidr": "192.0.2.0/24"}}])
-def test_a_peer_that_is_none_is_refused(api: KubernetesApi, names: Names, peer: Json) -> None:
+def test_invalid_network_policy_peer_is_rejected(api: KubernetesApi, names: Names, peer: Json) -> None:
     with pytest.raises(ApiError, match=r"a peer is either|field not declared"):
         api.apply(cluster(names, networkPolicy={"clients": [peer]}))
 
 
-def test_a_network_policy_that_is_not_wanted_goes_and_that_of_others_stays(api: KubernetesApi, names: Names) -> None:
+def test_disabled_network_policy_is_deleted_and_foreign_ones_are_kept(api: KubernetesApi, names: Names) -> None:
     key = ("networking.k8s.io/v1", "NetworkPolicy", names.namespace, names.network_policy)
     api.apply(cluster(names, image=IMAGE))
     reconcile_once(api, names)
@@ -210,7 +208,7 @@ class _Unique(yaml.SafeLoader):
         ("sybline-cluster", "labels"),
     ],
 )
-def test_a_label_that_the_chart_sets_itself_is_there_once(chart: str, value: str) -> None:
+def test_chart_labels_are_not_duplicated(chart: str, value: str) -> None:
     sets = f"{value}.app\\.kubernetes\\.io/managed-by=platform"
     text = run([*HELM_TEMPLATE, "x", str(ROOT / "charts" / chart), "--set", sets])
     assert "platform" not in text, "the chart's own labels win"

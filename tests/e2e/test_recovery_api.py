@@ -87,7 +87,7 @@ def record_of(place: Place, victim: FenceTarget) -> RecoveryRecord:
     return RecoveryRecord("r", place.names.pod(0), "pod uid", 1 << 60, 5, (1 << 63) - 1, 4, 100, (victim,))
 
 
-def test_every_step_may_be_repeated_and_the_record_is_read_as_it_was_written(place: Place) -> None:
+def test_recovery_steps_are_idempotent_and_the_record_round_trips(place: Place) -> None:
     victim = FenceTarget(place.pod, place.pod_uid, place.claim, place.claim_uid)
     record = record_of(place, victim)
     for _ in range(2):
@@ -107,7 +107,7 @@ def test_every_step_may_be_repeated_and_the_record_is_read_as_it_was_written(pla
         assert place.seen() == RecoverySeen()
 
 
-def test_of_what_was_taken_back_the_request_is_remembered_until_it_is_gone(place: Place) -> None:
+def test_cancelled_request_is_remembered_until_it_is_removed(place: Place) -> None:
     place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     for _ in range(2):
         place.do(CancelRecovery("a quorum answers", "r"))
@@ -116,13 +116,13 @@ def test_of_what_was_taken_back_the_request_is_remembered_until_it_is_gone(place
     assert place.seen() == RecoverySeen()
 
 
-def test_a_pod_and_a_disk_that_came_later_under_the_same_names_are_not_fenced(place: Place) -> None:
+def test_recreated_pod_and_volume_are_not_fenced(place: Place) -> None:
     place.do(FenceMember(FenceTarget(place.pod, "another", place.claim, "another")))
     assert place.is_there("Pod", place.pod)
     assert place.is_there("PersistentVolumeClaim", place.claim)
 
 
-def test_an_order_is_never_written_where_nothing_was_begun(place: Place) -> None:
+def test_recovery_file_is_not_written_before_a_recovery_begins(place: Place) -> None:
     record = record_of(place, FenceTarget("", "", "", ""))
     with pytest.raises(ApiError, match="not found"):
         place.do(OrderRecovery(record))
@@ -130,14 +130,14 @@ def test_an_order_is_never_written_where_nothing_was_begun(place: Place) -> None
     assert place.seen() == RecoverySeen()
 
 
-def test_the_order_alone_is_what_pods_are_shown(place: Place) -> None:
+def test_beginning_a_recovery_does_not_write_the_recovery_file(place: Place) -> None:
     place.do(BeginRecovery(record_of(place, FenceTarget("", "", "", ""))))
     found = place.api.get("v1", "ConfigMap", place.names.namespace, place.names.recovery_config_map)
     assert found is not None
     assert ORDER_KEY not in found["data"]
 
 
-def test_what_status_says_of_a_recovery_is_kept_by_the_schema_to_the_letter(place: Place) -> None:
+def test_crd_schema_preserves_the_recovery_status(place: Place) -> None:
     told = recovery.show_completed("orders-0/5/9223372036854775807/4-100")
     told["survivors"] = [{"name": "orders-0", "memberId": "1", "lastTerm": 4, "lastIndex": 1 << 60, "commitIndex": 100}]
     told["missing"] = ["orders-1"]

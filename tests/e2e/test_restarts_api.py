@@ -72,7 +72,7 @@ def site(api: KubernetesApi, names: Names) -> Site:
     return found
 
 
-def test_another_default_image_announces_a_restart_and_touches_no_template(site: Site) -> None:
+def test_new_default_image_reports_a_pending_restart_and_keeps_the_template(site: Site) -> None:
     before = site.template()
     site.settle("sybline:2")
     assert site.template() == before
@@ -83,7 +83,7 @@ def test_another_default_image_announces_a_restart_and_touches_no_template(site:
     assert "pendingRestart" not in site.status()
 
 
-def test_another_way_to_build_pods_announces_a_restart_and_touches_no_template(
+def test_new_pod_layout_reports_a_pending_restart_and_keeps_the_template(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = site.template()
@@ -93,7 +93,7 @@ def test_another_way_to_build_pods_announces_a_restart_and_touches_no_template(
     assert site.status()["pendingRestart"]["cause"] == "operator"
 
 
-def test_a_live_setting_reaches_the_file_and_no_template(site: Site) -> None:
+def test_reloadable_setting_updates_the_config_file_but_not_the_template(site: Site) -> None:
     before = site.template()
     site.apply(config={"queues": {"lease_s": 6}, "log": {"level": "debug"}})
     site.settle()
@@ -101,7 +101,7 @@ def test_a_live_setting_reaches_the_file_and_no_template(site: Site) -> None:
     assert site.template() == before
 
 
-def test_a_setting_that_needs_a_restart_reaches_the_file_with_the_template(site: Site) -> None:
+def test_restart_only_setting_is_written_together_with_the_template(site: Site) -> None:
     site.apply(config={"queues": {"lease_s": 5}, "raft": {"heartbeat_s": 0.2}})
     site.settle("sybline:1")
     assert site.file()["raft"] == {"heartbeat_s": 0.2}
@@ -109,7 +109,7 @@ def test_a_setting_that_needs_a_restart_reaches_the_file_with_the_template(site:
     assert '"raft":{"heartbeat_s":0.2}' in made_of
 
 
-def test_an_edited_file_is_corrected(site: Site) -> None:
+def test_config_file_drift_is_repaired(site: Site) -> None:
     before = site.file()
     config_map = ("v1", "ConfigMap", site.names.namespace, site.names.config_map)
     site.api.patch(*config_map, {"data": {"sybline.yaml": "queues: 7"}})
@@ -117,7 +117,7 @@ def test_an_edited_file_is_corrected(site: Site) -> None:
     assert site.file() == before
 
 
-def test_a_configuration_that_the_broker_would_refuse_changes_nothing(site: Site) -> None:
+def test_a_configuration_that_the_broker_would_reject_changes_nothing(site: Site) -> None:
     before, template = site.file(), site.template()
     site.apply(config={"queues": {"lease_s": 9_999}, "raft": {"heartbeat": 1}}, image="sybline:3")
     site.settle()

@@ -11,39 +11,39 @@ def request(verb: str, resource: str, status: int = 200, subresource: str = "") 
     return Request(verb, "", resource, subresource, "here", "", status)
 
 
-def test_rights_that_are_all_used_are_fine() -> None:
+def test_check_passes_if_all_permissions_are_used() -> None:
     assert judge({PODS}, [request("list", "pods")]) == []
 
 
-def test_an_unused_right_is_named() -> None:
+def test_unused_permission_is_reported() -> None:
     assert judge({PODS, SECRETS}, [request("list", "pods")]) == ["granted and never used: get secrets"]
 
 
-def test_a_request_that_was_forbidden_is_named_and_uses_no_right() -> None:
+def test_forbidden_request_is_reported_and_uses_no_permission() -> None:
     requests = [request("list", "pods"), request("get", "secrets", 403)]
     assert judge({PODS}, requests) == ["forbidden: get secrets"]
     assert judge({PODS, SECRETS}, requests) == ["granted and never used: get secrets"]
 
 
-def test_what_admission_refuses_although_a_role_allows_it_is_no_missing_right() -> None:
+def test_admission_rejection_is_not_a_missing_permission() -> None:
     requests = [request("get", "secrets", 200), request("get", "secrets", 403)]
     assert judge({SECRETS}, requests) == []
 
 
-def test_what_is_not_there_was_asked_for_all_the_same() -> None:
+def test_not_found_response_still_uses_the_permission() -> None:
     assert judge({PODS, SECRETS}, [request("list", "pods"), request("get", "secrets", 404)]) == []
 
 
-def test_an_apply_that_made_an_object_used_the_right_to_create_it() -> None:
+def test_apply_that_creates_an_object_uses_the_create_permission() -> None:
     rights = {Right("", "services", "create"), Right("", "services", "patch")}
     assert judge(rights, [request("patch", "services", 201)]) == []
     assert judge(rights, [request("patch", "services", 200)]) == ["granted and never used: create services"]
 
 
-def test_a_subresource_is_a_right_of_its_own() -> None:
+def test_subresource_is_a_separate_permission() -> None:
     rights = {Right("", "things/status", "patch")}
     assert judge(rights, [request("patch", "things", 200, "status")]) == []
 
 
-def test_a_log_without_the_account_proves_nothing() -> None:
+def test_audit_log_without_the_service_account_fails_the_check() -> None:
     assert judge({PODS}, []) == ["the log has no request of the account"]

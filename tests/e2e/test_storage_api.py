@@ -193,7 +193,7 @@ def site() -> Iterator[Site]:
         yield made
 
 
-def test_disks_grow_the_statefulset_is_made_again_and_its_pods_stay(site: Site) -> None:
+def test_volume_expansion_recreates_the_statefulset_and_keeps_its_pods(site: Site) -> None:
     pods, before = site.pod_uids(), site.workload()["metadata"]["uid"]
     site.apply("2Gi")
     site.settle("2Gi")
@@ -204,7 +204,7 @@ def test_disks_grow_the_statefulset_is_made_again_and_its_pods_stay(site: Site) 
     assert len(site.events("ReplaceWorkload")) == 1
 
 
-def test_the_statefulset_waits_until_the_provisioner_has_done_it(site: Site) -> None:
+def test_statefulset_waits_until_volumes_are_expanded(site: Site) -> None:
     site.apply("2Gi")
     before = site.workload()["metadata"]["uid"]
     for _ in range(8):
@@ -214,7 +214,7 @@ def test_the_statefulset_waits_until_the_provisioner_has_done_it(site: Site) -> 
     site.settle("2Gi")
 
 
-def test_a_class_that_does_not_allow_it_is_reported_once_and_nothing_is_half_done() -> None:
+def test_non_expandable_storage_class_is_reported_once_and_changes_nothing() -> None:
     with a_site(may_grow=False) as site:
         site.apply("2Gi")
         for _ in range(4):
@@ -230,7 +230,7 @@ def test_a_class_that_does_not_allow_it_is_reported_once_and_nothing_is_half_don
         site.settle("2Gi")
 
 
-def test_other_changes_are_made_while_disks_may_not_grow() -> None:
+def test_other_changes_proceed_while_expansion_is_blocked() -> None:
     with a_site(may_grow=False) as site:
         site.apply("2Gi", service={"type": "NodePort"})
         site.reconcile_once()
@@ -239,7 +239,7 @@ def test_other_changes_are_made_while_disks_may_not_grow() -> None:
         assert service["spec"]["type"] == "NodePort"
 
 
-def test_a_quota_is_asked_too(site: Site) -> None:
+def test_expansion_checks_the_resource_quota(site: Site) -> None:
     site.api.create(
         {
             "apiVersion": "v1",
@@ -258,7 +258,7 @@ def test_a_quota_is_asked_too(site: Site) -> None:
     assert "quota" in site.condition("Progressing")["message"]
 
 
-def test_a_statefulset_that_a_policy_would_refuse_now_is_not_made_again(site: Site) -> None:
+def test_statefulset_is_not_recreated_if_admission_would_reject_it(site: Site) -> None:
     before = site.workload()["metadata"]["uid"]
     with no_new_statefulsets(site):
         site.apply("2Gi")
@@ -298,7 +298,7 @@ def no_new_statefulsets(site: Site) -> Iterator[None]:
             site.api.delete("admissionregistration.k8s.io/v1", kind, "", name)
 
 
-def test_a_quota_of_one_statefulset_has_room_for_the_one_that_is_made_again(site: Site) -> None:
+def test_quota_of_one_statefulset_allows_recreating_it(site: Site) -> None:
     about = {"name": "one", "namespace": site.names.namespace}
     quota = {"hard": {"count/statefulsets.apps": "1"}}
     site.api.create({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": about, "spec": quota})
@@ -313,9 +313,7 @@ def test_a_quota_of_one_statefulset_has_room_for_the_one_that_is_made_again(site
 
 
 @pytest.mark.parametrize("point", ["before-write", "after-write"])
-def test_an_operator_that_ends_at_any_write_goes_on_from_there(
-    site: Site, monkeypatch: pytest.MonkeyPatch, point: str
-) -> None:
+def test_expansion_resumes_after_a_crash_at_any_write(site: Site, monkeypatch: pytest.MonkeyPatch, point: str) -> None:
     pods = site.pod_uids()
     in_force = template_hash(site.workload())
     for gibibytes, at in enumerate(range(1, 9), start=2):
@@ -347,7 +345,7 @@ def template_hash(workload: Json) -> str:
     return found
 
 
-def test_a_deleted_statefulset_comes_back_unchanged_around_its_pods(site: Site) -> None:
+def test_deleted_statefulset_is_recreated_unchanged_and_adopts_its_pods(site: Site) -> None:
     pods, before = site.pod_uids(), site.workload()
     run(["kubectl", "-n", site.names.namespace, "delete", "statefulset", site.names.stateful_set, "--cascade=orphan"])
     site.apply("1Gi", podTemplate={"annotations": {"changed": "meanwhile"}})
@@ -364,7 +362,7 @@ def owners(site: Site) -> set[str]:
     return {owner["uid"] for pod in found for owner in pod["metadata"].get("ownerReferences", [])}
 
 
-def test_at_rest_growing_disks_costs_nothing(site: Site) -> None:
+def test_expansion_causes_no_writes_in_steady_state(site: Site) -> None:
     site.apply("2Gi")
     site.settle("2Gi")
 

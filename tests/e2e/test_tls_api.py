@@ -133,7 +133,7 @@ def test_a_secret_of_another_owner_is_neither_served_nor_overwritten(world: Worl
     world.settle()
 
 
-def test_by_default_the_operator_makes_a_ca_a_certificate_and_what_clients_need(world: World) -> None:
+def test_operator_issues_ca_certificate_and_client_bundle_by_default(world: World) -> None:
     world.apply()
     status = world.look()
     material = world.in_force()
@@ -161,7 +161,7 @@ def test_a_new_ca_is_trusted_before_it_is_used_and_the_request_is_recorded_at_th
     assert world.settle()["tls"] == after["tls"]
 
 
-def test_a_resource_that_is_made_again_finds_its_ca(world: World) -> None:
+def test_recreated_cluster_reuses_its_ca(world: World) -> None:
     world.apply()
     world.settle()
     before = world.published()
@@ -175,7 +175,7 @@ def test_a_resource_that_is_made_again_finds_its_ca(world: World) -> None:
     assert world.published() == before
 
 
-def test_what_was_decided_on_an_older_secret_is_not_written(world: World) -> None:
+def test_update_based_on_a_stale_secret_is_not_written(world: World) -> None:
     world.apply()
     world.settle()
     old = world.secret(world.names.tls_secret)
@@ -190,7 +190,7 @@ def test_what_was_decided_on_an_older_secret_is_not_written(world: World) -> Non
     assert world.in_force().leaf.serial != read_material(old["data"]).leaf.serial
 
 
-def test_a_rotation_ends_although_the_time_of_its_phase_was_deleted(world: World) -> None:
+def test_rotation_completes_even_if_its_phase_timestamp_was_deleted(world: World) -> None:
     world.apply()
     before = world.settle()["tls"]["serial"]
     world.apply(rotateCA="please")
@@ -224,7 +224,7 @@ def test_a_paused_cluster_keeps_its_certificates_as_they_are(world: World) -> No
 
 
 # --- a Secret of the user ---
-def test_a_secret_that_is_not_there_yet_is_waited_for_by_name(world: World) -> None:
+def test_missing_secret_is_reported_and_awaited(world: World) -> None:
     world.apply(mode="Secret", secretName="mine")
     condition = world.ready(world.look())
     assert condition["reason"] == "CertificateMissing"
@@ -235,7 +235,7 @@ def test_a_secret_that_is_not_there_yet_is_waited_for_by_name(world: World) -> N
     assert world.settle()["tls"]["serial"] == pair.serial
 
 
-def test_a_broken_secret_is_refused_once_by_name_while_the_good_one_stays(world: World) -> None:
+def test_invalid_secret_is_reported_once_and_the_valid_one_is_kept(world: World) -> None:
     authority = Authority()
     good = world.issue(authority)
     world.store("mine", authority, good)
@@ -255,7 +255,7 @@ def test_a_broken_secret_is_refused_once_by_name_while_the_good_one_stays(world:
 
 # --- cert-manager ---
 @pytest.mark.usefixtures("cert_manager")
-def test_cert_manager_is_given_an_order_and_what_it_issues_is_served(world: World) -> None:
+def test_certificate_is_requested_from_cert_manager_and_served(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER}, extraNames=["mq.test", "10.0.0.7"])
     condition = world.ready(world.look())
     assert condition["reason"] == "CertificateMissing"
@@ -274,7 +274,7 @@ def test_cert_manager_is_given_an_order_and_what_it_issues_is_served(world: Worl
 
 
 @pytest.mark.usefixtures("cert_manager")
-def test_an_issuer_with_another_ca_is_followed_in_two_phases(world: World) -> None:
+def test_new_issuer_ca_is_rolled_out_in_two_phases(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
     world.look()
     old, new = Authority(), Authority()
@@ -288,7 +288,7 @@ def test_an_issuer_with_another_ca_is_followed_in_two_phases(world: World) -> No
 
 
 @pytest.mark.usefixtures("cert_manager")
-def test_the_order_is_taken_back_when_another_source_is_named(world: World) -> None:
+def test_cert_manager_certificate_is_deleted_when_the_source_changes(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
     world.look()
     issued = sign(world.kube, world.names.cluster, Authority())
@@ -300,7 +300,7 @@ def test_the_order_is_taken_back_when_another_source_is_named(world: World) -> N
     assert order is None
 
 
-def test_without_cert_manager_the_condition_says_so_and_the_cluster_goes_on(world: World) -> None:
+def test_missing_cert_manager_sets_a_condition_and_the_cluster_keeps_running(world: World) -> None:
     world.apply()
     world.settle()
     before = world.in_force()
@@ -313,7 +313,7 @@ def test_without_cert_manager_the_condition_says_so_and_the_cluster_goes_on(worl
     assert world.in_force() == before
 
 
-def test_a_new_cluster_without_cert_manager_gets_no_pods_that_cannot_start(world: World) -> None:
+def test_new_cluster_creates_no_pods_without_cert_manager(world: World) -> None:
     world.apply(mode="CertManager", issuerRef={"name": ISSUER})
     with cert_manager_reserved():
         for _ in range(3):

@@ -107,7 +107,7 @@ def pair(kube: Kube, tmp_path: Path) -> Iterator[Pair]:
             operator.kill()
 
 
-def test_the_other_takes_over_when_the_acting_one_is_killed(pair: Pair) -> None:
+def test_standby_takes_over_when_the_leader_is_killed(pair: Pair) -> None:
     pair.acts_on_drift()
     pair.operators["one"].kill()
     killed_s = wall_s()
@@ -118,7 +118,7 @@ def test_the_other_takes_over_when_the_acting_one_is_killed(pair: Pair) -> None:
     assert max(pair.times_of_acting("one")) < killed_s
 
 
-def test_one_that_was_stopped_for_long_finds_that_it_no_longer_acts_and_ends(pair: Pair) -> None:
+def test_suspended_leader_exits_after_losing_its_lease(pair: Pair) -> None:
     one, two = pair.operators["one"], pair.operators["two"]
     one.signal(signal.SIGSTOP)
     stopped_s = wall_s()
@@ -134,7 +134,7 @@ def test_one_that_was_stopped_for_long_finds_that_it_no_longer_acts_and_ends(pai
     assert pair.holder() == "two"
 
 
-def test_one_that_is_stopped_in_order_gives_the_lease_away_at_once(pair: Pair) -> None:
+def test_graceful_shutdown_releases_the_lease_immediately(pair: Pair) -> None:
     assert pair.operators["one"].stop() == 0
     assert pair.wait_for_holder("two", deadline_s=limits.LEASE_S) < limits.LEASE_S
     pair.acts_on_drift()

@@ -76,7 +76,7 @@ def commands(name: str) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize(("name", "tool"), [("go", "go"), ("java", "mvn"), ("node", "npm")])
-async def test_a_program_stores_and_handles_each_order_once_although_streams_break_and_end(
+async def test_example_handles_each_order_once_despite_broken_streams(
     cluster: Cluster, tmp_path: Path, name: str, tool: str
 ) -> None:
     if shutil.which(tool) is None:

@@ -24,14 +24,14 @@ async def test_a_scheduled_message_counts_toward_the_limits(broker: Broker) -> N
         await broker.publish("q", b"2")
 
 
-async def test_a_scheduled_message_does_not_hold_up_later_ones(broker: Broker) -> None:
+async def test_a_scheduled_message_does_not_block_later_ones(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.publish("q", b"later", delay=3600)
     await broker.publish("q", b"now")
     assert await drain(broker, "q") == [b"now"]
 
 
-async def test_a_past_time_means_now(broker: Broker) -> None:
+async def test_delivery_time_in_the_past_delivers_immediately(broker: Broker) -> None:
     await broker.create_queue("q")
     await broker.publish("q", b"1", deliver_at=datetime(2020, 1, 1, tzinfo=UTC))
     assert await drain(broker, "q") == [b"1"]

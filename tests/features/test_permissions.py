@@ -57,7 +57,7 @@ OPERATIONS = (
 )
 
 
-async def test_each_call_needs_exactly_the_expressions_of_the_table(api):
+async def test_each_call_needs_exactly_the_documented_permissions(api):
     async with api.client("ann") as ann:
         for method, fields, needs in OPERATIONS:
             for side, name in needs.items():
@@ -68,7 +68,7 @@ async def test_each_call_needs_exactly_the_expressions_of_the_table(api):
             await call(ann, "", method, **fields)
 
 
-async def test_a_disabled_user_keeps_nothing_of_its_expressions_and_tags(api):
+async def test_disabled_user_loses_all_permissions_and_tags(api):
     permit(api, ".*", ".*", ".*")
     api.log.apply(c.SetUserTags(api.admin, "ann", ("administrator",)))
     api.log.apply(c.AssignRole(api.admin, "ann", "DENY"))
@@ -95,7 +95,7 @@ async def test_a_role_adds_to_the_expressions_and_its_deny_overrides_them(api):
                 await call(ann, "", method, **fields)
 
 
-async def test_a_topic_permission_restricts_a_role_too_and_covers_copies(amqp, api):
+async def test_topic_permission_also_restricts_roles_and_cc_keys(amqp, api):
     api.log.apply(c.AssignRole(api.admin, "ann", "PRODUCER"))
     api.log.apply(c.SetTopicPermissions(api.admin, "ann", "events", c.TopicExpressions(r"^{username}\.", "", "/")))
     replies = [
@@ -106,7 +106,7 @@ async def test_a_topic_permission_restricts_a_role_too_and_covers_copies(amqp, a
 
 
 @pytest.mark.parametrize(("user", "other"), [("a.b", "aXb"), ("a+b_c-d@e", "aab_c-d@e"), ("a(b", "ab")])
-async def test_the_user_name_in_a_topic_permission_is_no_expression(amqp, api, user, other):
+async def test_user_name_in_a_topic_permission_is_matched_literally(amqp, api, user, other):
     await api.add_user(user, "PRODUCER")
     api.log.apply(c.SetTopicPermissions(api.admin, user, "events", c.TopicExpressions(r"^{username}\.", "", "/")))
     channel = await confirming(amqp, user=user)
@@ -151,7 +151,7 @@ def test_a_publish_with_expressions_takes_the_fast_path():
         assert isinstance(replicas.apply(batch(ann, ("jobs", b"1"))), Enqueued)
 
 
-def test_a_costly_topic_permission_counts_toward_the_work_of_a_frame():
+def test_an_expensive_topic_permission_counts_toward_the_work_of_a_frame():
     replicas = Replicas()
     replicas.apply(c.SetTopicPermissions(replicas.root, "root", "amq.topic", c.TopicExpressions("a{2000}", "", "/")))
     messages = [(f"{number:0250}", b"1") for number in range(30)]

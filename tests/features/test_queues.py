@@ -19,7 +19,7 @@ async def test_creating_a_queue_again_with_another_option_fails(broker: Broker) 
         await broker.create_queue("q", max_messages=6)
 
 
-async def test_an_omitted_option_accepts_any_value_of_an_existing_queue(broker: Broker) -> None:
+async def test_omitted_option_matches_any_value_of_an_existing_queue(broker: Broker) -> None:
     await broker.create_queue("q", max_messages=5)
     await broker.create_queue("q")
     assert (await broker.queue_info("q")).max_messages == 5
@@ -32,7 +32,7 @@ async def test_every_queue_of_a_key_gets_the_message(broker: Broker) -> None:
     assert [await drain(broker, queue) for queue in "ab"] == [[b"1"], [b"1"]]
 
 
-async def test_a_queue_keeps_its_last_binding(broker: Broker) -> None:
+async def test_last_binding_of_a_queue_cannot_be_removed(broker: Broker) -> None:
     await broker.create_queue("q")
     with pytest.raises(BrokerError):
         await broker.unbind("q", "q")

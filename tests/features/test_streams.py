@@ -30,7 +30,7 @@ async def read(consumer: Consumer, messages: int) -> list[Message]:
         (datetime(2001, 1, 1, tzinfo=UTC), 0),
     ],
 )
-async def test_every_reader_gets_the_messages_from_its_start_on(broker: Broker, start: Any, first: int) -> None:
+async def test_every_reader_gets_all_messages_from_its_start_offset(broker: Broker, start: Any, first: int) -> None:
     await fill(broker, 3)
     for _ in range(2):
         async with broker.consume("s", start=start, prefetch=1) as consumer:
@@ -112,7 +112,7 @@ async def test_a_filter_is_exact_and_does_not_hold_back_the_offset(
         assert (await anext(reader)).offset == 5
 
 
-async def test_next_is_fixed_when_the_block_begins(broker: Broker) -> None:
+async def test_offset_next_is_resolved_when_the_reader_opens(broker: Broker) -> None:
     await fill(broker, 1)
     async with broker.consume("s", start="next") as reader:
         await broker.publish("s", b"new")
@@ -132,7 +132,7 @@ async def test_a_full_stream_rejects_publishes_and_deletes_nothing(broker: Broke
 
 
 @pytest.mark.parametrize("option", [{"message_ttl_ms": 100}, {"max_attempts": 3}, {"max_messages": 100_000_001}])
-async def test_an_option_without_a_meaning_is_rejected_by_name(broker: Broker, option: dict[str, Any]) -> None:
+async def test_option_unsupported_by_streams_is_rejected(broker: Broker, option: dict[str, Any]) -> None:
     with pytest.raises(BrokerError, match=next(iter(option))):
         await fill(broker, 0, **option)
     await fill(broker, 0)

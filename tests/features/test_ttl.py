@@ -15,7 +15,7 @@ async def test_the_shorter_of_the_two_ttls_applies(broker: Broker, queue_ms: int
     assert message.dead_letter.reason == "expired"
 
 
-async def test_a_message_expires_behind_one_that_lasts_longer(broker: Broker) -> None:
+async def test_message_expires_even_behind_one_with_a_longer_ttl(broker: Broker) -> None:
     await broker.create_queue("q", max_attempts=3, dead_letters=True)
     await broker.publish("q", b"lasting")
     await broker.publish("q", b"stale", ttl=0.05)

@@ -7,7 +7,7 @@ from tests.support.refusals import refused
 from tests.support.tenants import add_tenant, add_vhost, call, confirming, drain, publish
 
 
-async def test_the_same_name_is_another_queue_in_each_virtual_host(amqp):
+async def test_queue_names_are_scoped_to_their_virtual_host(amqp):
     add_vhost(amqp.api, "a/b ü")
     default, other = await confirming(amqp, "q"), await confirming(amqp, "q", virtual_host="a/b ü")
     await publish(default, "q", b"default")
@@ -26,7 +26,7 @@ async def test_dead_letters_stay_in_their_virtual_host(amqp):
     assert (await drain(default, "dead"), await drain(shop, "dead")) == ([], [b"1"])
 
 
-async def test_an_idempotency_key_counts_in_one_virtual_host(amqp):
+async def test_idempotency_keys_are_scoped_to_their_virtual_host(amqp):
     add_vhost(amqp.api, "shop")
     channels = [await confirming(amqp, "q", virtual_host=name) for name in ("/", "shop")]
     async with amqp.api.client() as client:
@@ -37,7 +37,7 @@ async def test_an_idempotency_key_counts_in_one_virtual_host(amqp):
 
 
 @pytest.mark.parametrize("vhost", ["bank", "missing"])
-async def test_a_virtual_host_without_a_role_looks_like_a_missing_one(amqp, vhost):
+async def test_inaccessible_virtual_host_looks_like_a_missing_one(amqp, vhost):
     add_vhost(amqp.api, "bank")
     await add_tenant(amqp.api, "ann", add_vhost(amqp.api, "shop"))
     reply = await (await amqp.dial()).log_in("ann", virtual_host=vhost)

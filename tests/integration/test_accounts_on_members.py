@@ -67,7 +67,7 @@ async def test_a_token_is_valid_after_the_leader_was_killed_right_after_the_logi
     await client.close()
 
 
-async def test_a_logout_gives_the_leases_back_at_once_and_uncounted(cluster: Cluster, client: Client) -> None:
+async def test_logout_requeues_immediately_without_counting_a_failure(cluster: Cluster, client: Client) -> None:
     await client.create_queue("a6", retry_limit=1)
     await client.publish("a6", b"a")
     for address in cluster.addresses:
@@ -94,14 +94,14 @@ async def test_a_resumed_session_keeps_its_leases(cluster: Cluster, other: Clien
         await client.logout()
 
 
-async def test_nobody_changes_the_password_of_another(client: Client) -> None:
+async def test_user_cannot_change_another_users_password(client: Client) -> None:
     await create_user(client, "a8-user")
     request = mq_pb2.ChangeCredentials(username="a8-user", oldPassword=ADMIN_PASSWORD, newPassword="stolen")
     with refused("PERMISSION_DENIED", "password of another user cannot be changed"):
         await client.call("ChangePassword", request)
 
 
-async def test_rights_change_at_once_on_every_member(clients: list[Client]) -> None:
+async def test_permission_changes_apply_immediately_on_every_member(clients: list[Client]) -> None:
     admin = clients[0]
     await admin.create_queue("a11-yes")
     await admin.create_queue("a11-no")
@@ -138,9 +138,7 @@ async def test_an_admin_cannot_make_itself_root(client: Client) -> None:
             await admin.call("AssignRole", mq_pb2.AssignRoleRequest(role="ROOT", username="s5d"))
 
 
-async def test_no_restart_brings_the_first_administrator_back(
-    own_cluster: Callable[..., Cluster],
-) -> None:
+async def test_restart_does_not_recreate_a_deleted_first_administrator(own_cluster: Callable[..., Cluster]) -> None:
     cluster = own_cluster(members=1)
     await cluster.start_and_wait()
     async with await logged_in(cluster.addresses[0]) as first:

@@ -54,7 +54,9 @@ async def list_connections(members: Cluster, member: int) -> list[str]:
     return [each.connection.address for each in listed.sessions if each.HasField("connection")]
 
 
-async def test_a_killed_leader_pauses_the_clients_of_a_follower_and_ends_its_own(members: Cluster, leader: int) -> None:
+async def test_leader_crash_pauses_follower_clients_and_disconnects_leader_clients(
+    members: Cluster, leader: int
+) -> None:
     follower = leader % 3 + 1
     parameters = pika.URLParameters(members.amqp_url(follower))
     sent: list[bytes] = []
@@ -174,7 +176,7 @@ async def test_messages_and_declarations_survive_a_crash_of_all_members(members:
 
 
 @pytest.mark.skipif(not IS_LINUX, reason="it reads /proc")
-async def test_without_the_setting_a_member_listens_on_no_further_port(cluster: Cluster) -> None:
+async def test_amqp_port_is_closed_unless_configured(cluster: Cluster) -> None:
     member = cluster[1]
     assert listening_ports(member) == {member.grpc_port, member.http_port, member.peer_port}
 

@@ -180,7 +180,7 @@ async def test_a_killed_backup_leaves_earlier_ones_whole_and_the_next_one_reuses
     succeeded(await store.verify())
 
 
-async def test_a_damaged_object_is_named_never_restored_and_repaired_by_a_full_backup(
+async def test_damaged_object_is_reported_and_not_restored_until_a_full_backup_repairs_it(
     source: Cluster, store: Store, s3: S3Server, own_cluster: MakeCluster
 ) -> None:
     first = await store.backup(source)

@@ -94,7 +94,7 @@ async def test_a_damaged_member_is_not_backed_up(source: Cluster, store: Store) 
     assert await store.ids() == [taken["id"]]
 
 
-async def test_old_files_are_not_read_again_and_their_damage_replaces_no_chunk(
+async def test_incremental_backup_skips_old_files_so_their_damage_is_not_copied(
     own_cluster: MakeCluster, tmp_path: Path
 ) -> None:
     cluster, store = own_cluster(members=1), Store(str(tmp_path / "store"))
@@ -154,7 +154,9 @@ async def test_plain_and_encrypted_backups_of_a_release_restore(
             assert await drain(restored) == BODIES[:2]
 
 
-async def test_a_drill_is_never_the_latest_backup_and_a_successor_is(own_cluster: MakeCluster, tmp_path: Path) -> None:
+async def test_latest_backup_follows_a_successor_cluster_but_not_a_restore_drill(
+    own_cluster: MakeCluster, tmp_path: Path
+) -> None:
     store = Store(str(tmp_path / "store"))
     production, drill, again = (own_cluster(members=1) for _ in range(3))
     await store.backup(await fill(production, BODIES[:1]))
@@ -193,7 +195,7 @@ async def test_an_encrypted_backup_needs_its_key_and_its_restore_resumes(
     assert await drain(restored) == BODIES
 
 
-async def test_a_backup_replaces_damaged_and_archived_chunks_before_older_backups_go(
+async def test_damaged_and_archived_chunks_are_replaced_before_pruning(
     source: Cluster, store: Store, s3: FaultyS3
 ) -> None:
     await store.backup(source)
@@ -207,7 +209,7 @@ async def test_a_backup_replaces_damaged_and_archived_chunks_before_older_backup
     assert shared not in s3.archived
 
 
-async def test_a_lower_retention_gets_a_full_store_going_again(source: Cluster, store: Store, s3: FaultyS3) -> None:
+async def test_lower_retention_frees_a_full_store(source: Cluster, store: Store, s3: FaultyS3) -> None:
     def used() -> int:
         return sum(map(len, s3.objects.copy().values()))
 

@@ -152,7 +152,7 @@ def test_a_short_outage_changes_nothing(site: Site) -> None:
         assert not site.s3.keys("locks")
 
 
-def test_an_error_that_outlasts_the_retries_leaves_no_verdict(site: Site) -> None:
+def test_persistent_store_error_records_no_verification_result(site: Site) -> None:
     for command, point, (fault, requests) in site.trials([(503, 10**6), (500, 4), ("ExpiredToken", 1)]):
         expected = site.rehearse(command)[1]
         site.fail(range(point, point + requests), fault)
@@ -164,7 +164,7 @@ def test_an_error_that_outlasts_the_retries_leaves_no_verdict(site: Site) -> Non
         assert not command.startswith("take") or (4 in found) == (status == 0), "a complete backup is no failure"
 
 
-def test_concurrent_commands_keep_their_promises(site: Site) -> None:
+def test_concurrent_backup_commands_stay_consistent(site: Site) -> None:
     for command, point, rival in site.trials(RIVALS):
         statuses = site.race(command, rival, lambda _, point=point: len(site.s3.requests) > point)
         found = site.check()
@@ -178,7 +178,7 @@ def test_concurrent_commands_keep_their_promises(site: Site) -> None:
 
 
 @pytest.mark.parametrize(("method", "folder", "status"), [("GET", "chunks", 0), ("DELETE", "backups", 1)])
-def test_a_pin_during_pruning_holds_or_fails(site: Site, method: str, folder: str, status: int) -> None:
+def test_pin_during_pruning_protects_the_backup_or_fails(site: Site, method: str, folder: str, status: int) -> None:
     site.reset()
     assert site.race("prune", "pin", lambda each: each.method == method and f"/{folder}/" in each.key) == (0, status)
     assert (1 in site.check()) == (status == 0)
@@ -190,7 +190,7 @@ def test_pruning_notices_that_the_backup_which_it_relies_on_is_gone(site: Site) 
     assert [*site.check()] == [0, 1, 2]
 
 
-def test_a_denied_download_is_no_damage(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+def test_denied_download_is_not_reported_as_damage(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     site.reset()
     site.s3.fault = lambda each: "ExpiredToken" if "/chunks/" in each.key or site.ids[0] in each.key else None
     assert site.run("verify") == 1

@@ -35,7 +35,7 @@ async def queues(cluster: Cluster) -> list[str]:
     return [name for name in metrics if name.startswith('sybline_queue_messages{queue="sybline-bench-')]
 
 
-async def test_each_measurement_tells_its_figures_and_leaves_no_queue(cluster: Cluster) -> None:
+async def test_each_benchmark_prints_results_and_deletes_its_queue(cluster: Cluster) -> None:
     for arguments, messages, size, is_timed in (
         (("publish", "--count", "300", "--producers", "3", "--in-flight", "10", "--size", "10,20"), 300, 15, True),
         (("publish", "--count", "300", "--no-wait"), 300, 1024, False),
@@ -55,7 +55,7 @@ async def test_each_measurement_tells_its_figures_and_leaves_no_queue(cluster: C
     assert await queues(cluster) == []
 
 
-async def test_ctrl_c_ends_a_measurement_with_the_figures_so_far(cluster: Cluster) -> None:
+async def test_ctrl_c_prints_partial_results(cluster: Cluster) -> None:
     process = await start(cluster, "latency", "--seconds", "3600", "--rate", "50")
 
     async def consumed() -> bool:

@@ -22,7 +22,7 @@ def broker(cluster: Cluster) -> Iterator[sybline.BlockingBroker]:
         yield broker
 
 
-async def test_threads_share_a_broker_and_a_block_answers_its_message(broker: sybline.BlockingBroker) -> None:
+async def test_threads_share_a_broker_and_a_with_block_acks_or_nacks(broker: sybline.BlockingBroker) -> None:
     broker.create_queue("threads")
     bodies = [str(number).encode() for number in range(200)]
     with ThreadPoolExecutor(20) as threads:
@@ -42,7 +42,7 @@ async def test_threads_share_a_broker_and_a_block_answers_its_message(broker: sy
     assert sorted(seen) == sorted(bodies)
 
 
-async def test_a_blocking_publisher_tells_errors_at_its_end(broker: sybline.BlockingBroker) -> None:
+async def test_blocking_publisher_raises_errors_on_close(broker: sybline.BlockingBroker) -> None:
     broker.create_queue("sent-by-block")
     with broker.publisher() as publisher:
         for _ in range(500):

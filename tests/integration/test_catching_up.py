@@ -15,7 +15,7 @@ pytestmark = pytest.mark.integration
 BACKLOG_MB = 10
 
 
-async def test_snapshots_pass_between_releases_and_the_earlier_one_opens_an_incremental_one(tmp_path: Path) -> None:
+async def test_snapshots_are_compatible_with_the_previous_release(tmp_path: Path) -> None:
     earlier = installed(FIFTH).program
     with Cluster(tmp_path, settings={**SETTINGS, **STEADY}) as cluster:
         absences = Absences(cluster)

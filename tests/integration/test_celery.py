@@ -186,7 +186,7 @@ async def test_no_task_is_lost_when_a_worker_is_killed(application: Application)
     await application.did({f"work {n}" for n in range(TASKS)} | {f"retried {n}" for n in range(10)} | {"work late"})
 
 
-async def test_a_worker_goes_on_when_its_member_dies(application: Application, cluster: Cluster) -> None:
+async def test_a_worker_continues_when_its_member_dies(application: Application, cluster: Cluster) -> None:
     application.start_worker("alone", "-c", "2")
     await application.is_ready("alone")
     application.run("for n in range(10): work.delay(n)")
@@ -197,7 +197,7 @@ async def test_a_worker_goes_on_when_its_member_dies(application: Application, c
     await application.did({f"work {n}" for n in range(20)})
 
 
-async def test_a_worker_is_controlled_and_ends_without_giving_its_task_to_another(application: Application) -> None:
+async def test_worker_obeys_control_commands_and_shuts_down_without_redelivery(application: Application) -> None:
     worker = application.start_worker("one", "-c", "1")
     await application.is_ready("one")
     application.run("hold.delay()")
@@ -220,7 +220,7 @@ async def test_a_worker_is_controlled_and_ends_without_giving_its_task_to_anothe
     assert application.run("print(app.control.purge())") == "5\n"
 
 
-async def test_a_new_worker_learns_what_is_revoked_and_shows_no_password(local: Application, api: Api) -> None:
+async def test_new_worker_syncs_revoked_tasks_and_logs_no_password(local: Application, api: Api) -> None:
     url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address},{api.address}"
     local.configure(broker_url=f"{url};{url}")
     local.start_worker("old", "-P", "solo", "--without-mingle")

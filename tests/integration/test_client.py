@@ -75,7 +75,7 @@ async def test_a_wrong_password_and_an_unknown_key_are_reported_at_once(cluster:
         assert (refused.value.reason, refused.value.may_retry) == ("KEY_NOT_FOUND", False)
 
 
-async def test_a_publisher_that_does_not_wait_tells_errors_at_its_end(cluster: Cluster) -> None:
+async def test_pipelined_publisher_raises_errors_on_close(cluster: Cluster) -> None:
     async with connect(cluster) as broker:
         await broker.create_queue("sent")
         async with broker.publisher() as publisher:

@@ -37,14 +37,14 @@ def programs(page: str) -> list[str]:
 
 
 @pytest.mark.parametrize("page", ["README.md", "docs/getting-started.md"])
-async def test_the_programs_of_the_documents_work(cluster: Cluster, tmp_path: Path, page: str) -> None:
+async def test_documented_programs_work(cluster: Cluster, tmp_path: Path, page: str) -> None:
     [program] = programs(page)
     program = program.replace("localhost:2221", cluster.addresses[0]).replace('"orders"', '"first"')
     (tmp_path / "client.py").write_text(program)
     assert await run(tmp_path, "client.py") == "b'hello'\n"
 
 
-async def test_the_generated_client_of_the_documents_works(cluster: Cluster, tmp_path: Path) -> None:
+async def test_documented_generated_client_works(cluster: Cluster, tmp_path: Path) -> None:
     page = (ROOT / "docs/clients/calls.md").read_text(encoding="utf-8")
     generate = re.search(r"^python (-m grpc_tools.*)$", page, flags=re.MULTILINE)
     client = re.search(r"```python\n(import os\nimport uuid\n.*?)```", page, flags=re.DOTALL)
@@ -56,7 +56,7 @@ async def test_the_generated_client_of_the_documents_works(cluster: Cluster, tmp
     assert await run(tmp_path, "client.py") == "b'hello'\n"
 
 
-async def test_a_program_with_the_role_of_the_documents_may_do_what_they_advise(cluster: Cluster) -> None:
+async def test_documented_role_allows_the_documented_operations(cluster: Cluster) -> None:
     page = (ROOT / "docs/permissions.md").read_text(encoding="utf-8")
     role = re.search(r"```json\n(.*?)```", page, flags=re.DOTALL)
     assert role is not None

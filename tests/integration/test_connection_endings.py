@@ -101,7 +101,7 @@ async def end_connections(directory: Path, rounds: Sequence[Sequence[str]], *, h
 
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("ended_by", ["client", "member"])
-def test_nothing_of_a_connection_stays_in_memory(
+def test_closed_connection_leaks_no_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ended_by: str, has_tls: bool
 ) -> None:
     if ended_by == "member":  # Otherwise the timeouts stay long, because they would hide what a timer holds.

@@ -57,7 +57,7 @@ async def page(console: str) -> AsyncIterator[Page]:
     assert [text for text in wrong if not re.search("status of 50[34]", text)] == [], "without a leader"
 
 
-async def test_a_person_sees_scrubbing_and_lost_messages(page: Page) -> None:
+async def test_console_shows_scrubbing_and_lost_messages(page: Page) -> None:
     await page.get_by_role("link", name="Members").click()
     await expect(page.get_by_text("Scrub age")).to_have_count(3)
     shown = {"has_leader": True, "members": [{"name": "a", "ready": True, "integrity": {"lost_messages": 1}}]}
@@ -65,7 +65,7 @@ async def test_a_person_sees_scrubbing_and_lost_messages(page: Page) -> None:
     assert (await page.evaluate(script, shown))[:2] == ["bad", "Some messages have no good copy left."]
 
 
-async def test_a_person_sees_members_die_and_what_that_means(page: Page, cluster: Cluster) -> None:
+async def test_console_shows_member_failures_and_their_impact(page: Page, cluster: Cluster) -> None:
     heading, meaning = page.get_by_role("heading", level=1), page.locator(".verdict p")
     cluster[3].kill()
     await expect(heading).to_have_text("member-3 is unreachable.")

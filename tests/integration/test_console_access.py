@@ -12,7 +12,7 @@ pytestmark = pytest.mark.integration
 DESK, PHONE = {"width": 1280, "height": 800}, {"width": 360, "height": 740}
 
 
-async def test_axe_finds_no_fault_on_any_page_in_light_dark_and_on_a_phone() -> None:
+async def test_every_page_passes_axe_in_light_dark_and_mobile_views() -> None:
     async with open_shop(samples=3) as console, chromium() as browser:
         page = await open_page(browser, console)
         wrong = watch_for_faults(page, console)

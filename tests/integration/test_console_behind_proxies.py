@@ -98,7 +98,7 @@ async def test_the_configurations_of_the_manual_work(tmp_path: Path) -> None:
         )
 
 
-async def test_usual_configurations_work_by_plain_http_and_other_origins_change_nothing(tmp_path: Path) -> None:
+async def test_common_proxy_setups_work_over_http_and_reject_cross_origin_writes(tmp_path: Path) -> None:
     port, other = free_port(), free_port()
     servers = f"server {{ listen 127.0.0.1:{port}; {' '.join(location for _, location in BY_PLAIN_HTTP)} }}"
     servers += f"server {{ listen 127.0.0.1:{other}; default_type text/html; return 200 'another site'; }}"

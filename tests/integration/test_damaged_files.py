@@ -71,7 +71,7 @@ async def test_an_undamaged_copy_is_served_whole(stored: StoredMember) -> None:
     assert await outcomes(stored, {"nothing": lambda directory: None}) == {"nothing": "served"}
 
 
-async def test_a_flipped_bit_in_any_kind_of_file_is_refused_or_harms_nothing(stored: StoredMember) -> None:
+async def test_flipped_bit_in_any_file_is_detected_or_harmless(stored: StoredMember) -> None:
     damages: dict[str, Callable[[Path], object]] = {}
     for kind, paths in by_kind(stored).items():
         middle = content_bytes(stored.origin / paths[0]) // 2
@@ -80,7 +80,7 @@ async def test_a_flipped_bit_in_any_kind_of_file_is_refused_or_harms_nothing(sto
     assert (found["IDENTITY"], found["CURRENT"], found["MEMBERS"]) == ("refused", "served", "served")
 
 
-async def test_a_missing_file_is_refused_or_made_again(stored: StoredMember) -> None:
+async def test_missing_file_prevents_startup_or_is_rebuilt(stored: StoredMember) -> None:
     newest = by_kind(stored)["log-#"][-1]
     damages: dict[str, Callable[[Path], object]] = {
         "newest segment": lambda directory: (directory / newest).unlink(),
@@ -90,7 +90,7 @@ async def test_a_missing_file_is_refused_or_made_again(stored: StoredMember) -> 
     assert await outcomes(stored, damages) == {"newest segment": "refused", "group": "refused", "made anew": "served"}
 
 
-async def test_a_write_that_was_under_way_is_cut_off_and_nothing_is_lost(stored: StoredMember) -> None:
+async def test_torn_write_is_truncated_without_data_loss(stored: StoredMember) -> None:
     newest = by_kind(stored)["log-#"][-1]
     rng = random.Random(5)
 
@@ -105,7 +105,7 @@ async def test_a_write_that_was_under_way_is_cut_off_and_nothing_is_lost(stored:
     assert set((await outcomes(stored, damages)).values()) == {"served"}
 
 
-async def test_a_log_of_a_clean_stop_that_ends_early_is_refused(stored: StoredMember) -> None:
+async def test_truncated_log_after_a_clean_stop_is_rejected(stored: StoredMember) -> None:
     """The last record promises all records before it. So zeros in their place are damage, not an unfinished write."""
     newest = by_kind(stored)["log-#"][-1]
 
@@ -121,7 +121,7 @@ async def test_a_log_of_a_clean_stop_that_ends_early_is_refused(stored: StoredMe
     assert set((await outcomes(stored, damages)).values()) == {"refused"}
 
 
-async def test_a_vote_of_an_older_moment_is_refused(stored: StoredMember) -> None:
+async def test_stale_vote_file_is_rejected(stored: StoredMember) -> None:
     """A start begins a new term. Then only the vote was restored, from before the start."""
     [vote] = by_kind(stored)["VOTE"]
     directory = stored.copy()

@@ -64,7 +64,7 @@ def become_new(member: Member) -> None:
     del member.environment["RAFT_NODE_ID"]
 
 
-async def test_p2_a_member_without_its_vote_is_refused_wiped_and_added_again_and_has_everything(tmp_path: Path) -> None:
+async def test_member_without_its_vote_file_recovers_by_wipe_and_rejoin(tmp_path: Path) -> None:
     bodies = [f"{number:03}".encode() for number in range(100)]
     with Cluster(tmp_path) as cluster:
         leader = await cluster.start_and_wait()
@@ -94,7 +94,7 @@ async def test_p2_a_member_without_its_vote_is_refused_wiped_and_added_again_and
             assert await client.drain(QUEUE) == bodies
 
 
-async def test_an_emptied_member_that_was_not_removed_does_not_vote_as_what_it_was(tmp_path: Path) -> None:
+async def test_wiped_member_does_not_vote_under_its_old_id(tmp_path: Path) -> None:
     """Its settings still say that it forms the cluster. With its vote, a member without all entries could lead."""
     with Cluster(tmp_path) as cluster:
         leader = await cluster.start_and_wait()

@@ -69,7 +69,7 @@ async def test_a_changed_file_is_applied_at_the_next_start_and_deletes_nothing(
     assert await defined.queues() == {"orders": 600, "orders-dlq": 500, "new": 5}
 
 
-async def test_a_file_that_does_not_fit_the_cluster_is_told_and_applied_once_it_does(
+async def test_conflicting_file_is_reported_and_applied_once_the_conflict_ends(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     defined = Defined(own_cluster, tmp_path)
@@ -91,7 +91,7 @@ async def test_a_file_that_does_not_fit_the_cluster_is_told_and_applied_once_it_
     assert "returns-dlq" in await defined.queues()
 
 
-async def test_a_member_does_not_start_with_a_wrong_file_and_names_the_place(
+async def test_invalid_file_fails_startup_with_its_location(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     defined = Defined(own_cluster, tmp_path)

@@ -110,7 +110,7 @@ async def faulty(all_faulty: FaultyCluster) -> AsyncIterator[FaultyCluster]:
         ("follower", "open_error", CHECKPOINT),
     ],
 )
-async def test_a_disk_error_ends_the_member_by_name_and_nothing_acknowledged_is_lost(
+async def test_disk_error_stops_the_member_and_loses_no_acknowledged_data(
     faulty: FaultyCluster, role: str, operation: str, only: str
 ) -> None:
     cluster = faulty.cluster
@@ -128,7 +128,7 @@ async def test_a_disk_error_ends_the_member_by_name_and_nothing_acknowledged_is_
     await faulty.require_all()
 
 
-async def test_a_vote_that_cannot_be_stored_ends_the_member_before_it_counts(faulty: FaultyCluster) -> None:
+async def test_failed_vote_write_stops_the_member_before_it_votes(faulty: FaultyCluster) -> None:
     cluster = faulty.cluster
     await faulty.publish(10, at=1)
     leader = await cluster.wait_leader()
@@ -144,7 +144,7 @@ async def test_a_vote_that_cannot_be_stored_ends_the_member_before_it_counts(fau
     await faulty.require_all()
 
 
-async def test_an_idle_leader_whose_disk_hangs_says_so_steps_down_and_returns(faulty: FaultyCluster) -> None:
+async def test_idle_leader_with_a_hanging_disk_steps_down_and_recovers(faulty: FaultyCluster) -> None:
     cluster = faulty.cluster
     hung = await cluster.wait_leader()
     faulty.shims[hung].fail(hang_syncs=1)
@@ -159,7 +159,7 @@ async def test_an_idle_leader_whose_disk_hangs_says_so_steps_down_and_returns(fa
     await faulty.require_all()
 
 
-async def test_a_checkpoint_that_finds_the_disk_full_costs_nothing(faulty: FaultyCluster) -> None:
+async def test_checkpoint_on_a_full_disk_loses_nothing(faulty: FaultyCluster) -> None:
     leader = await faulty.cluster.wait_leader()
     faulty.shims[leader].fail(only=CHECKPOINT, write_error=errno.ENOSPC)
     await wait_until(lambda: _published_until_fault(faulty, leader), what="a failed write")
@@ -174,7 +174,7 @@ async def _published_until_fault(faulty: FaultyCluster, member: int) -> bool:
 
 
 @pytest.mark.parametrize("only", [LOG, VOTE])
-async def test_a_file_that_cannot_be_read_stops_the_start_and_is_named(faulty: FaultyCluster, only: str) -> None:
+async def test_a_file_that_cannot_be_read_fails_startup_and_is_reported(faulty: FaultyCluster, only: str) -> None:
     cluster = faulty.cluster
     follower = await cluster.wait_leader() % 3 + 1
     await faulty.publish(120, at=follower)
@@ -189,7 +189,7 @@ async def test_a_file_that_cannot_be_read_stops_the_start_and_is_named(faulty: F
     await faulty.require_all()
 
 
-async def test_a_read_only_file_system_stops_the_start_and_is_named(tmp_path: Path) -> None:
+async def test_a_read_only_file_system_fails_startup_and_is_reported(tmp_path: Path) -> None:
     with SmallDisks(tmp_path / "disks", 1) as disks, Cluster(tmp_path, members=1) as cluster:
         cluster[1].environment["DATA_DIR"] = str(disks.data_dir(1))
         await cluster.start_and_wait()
@@ -204,7 +204,7 @@ async def test_a_read_only_file_system_stops_the_start_and_is_named(tmp_path: Pa
         await cluster.start_and_wait()
 
 
-async def test_a_new_member_on_a_full_disk_is_refused_and_begins_once_there_is_room(tmp_path: Path) -> None:
+async def test_new_member_starts_only_once_disk_space_is_free(tmp_path: Path) -> None:
     with SmallDisks(tmp_path / "disks", 1) as disks, Cluster(tmp_path, members=1) as cluster:
         cluster[1].environment["DATA_DIR"] = str(disks.data_dir(1))
         disks.fill(1)

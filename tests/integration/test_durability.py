@@ -29,7 +29,7 @@ async def assert_same_applied(cluster: Cluster) -> None:
     await wait_until(agreed, what="members that agree", poll_s=0.2)
 
 
-async def test_everything_acknowledged_is_there_after_all_were_killed(cluster: Cluster, client: Client) -> None:
+async def test_acknowledged_messages_survive_killing_all_members(cluster: Cluster, client: Client) -> None:
     await client.create_queue("r1")
     bodies = [f"r1-{number}".encode() for number in range(1_000)]
     for start in range(0, 900, 100):
@@ -44,7 +44,7 @@ async def test_everything_acknowledged_is_there_after_all_were_killed(cluster: C
     await assert_same_applied(cluster)
 
 
-async def test_a_clean_stop_of_all_keeps_everything_and_exits_with_zero(cluster: Cluster, client: Client) -> None:
+async def test_clean_shutdown_keeps_all_data_and_exits_with_zero(cluster: Cluster, client: Client) -> None:
     await client.create_queue("clean-stop")
     await client.publish_batch([("clean-stop", b"a"), ("clean-stop", b"b")])
     [(held, _)] = await client.fetch("clean-stop", 1)
@@ -161,7 +161,7 @@ async def test_a_leader_with_a_minority_confirms_nothing(own_cluster: Callable[.
         assert await inside.drain("split") == [b"majority"]
 
 
-async def test_at_most_one_member_says_it_leads_during_an_election(cluster: Cluster) -> None:
+async def test_at_most_one_member_claims_leadership_during_an_election(cluster: Cluster) -> None:
     old = await cluster.wait_leader()
     await asyncio.to_thread(cluster[old].kill)
     others = sorted(set(cluster.members) - {old})

@@ -29,7 +29,7 @@ runpy.run_module('sybline', run_name='__main__')
 """
 
 
-async def test_each_member_serves_about_a_third_of_what_one_member_receives(
+async def test_messages_published_at_one_member_are_shared_evenly_among_three(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     cluster = own_cluster()

@@ -23,7 +23,7 @@ async def test_a_fleet_loses_nothing_while_members_are_killed(tmp_path: Path) ->
     assert outcome.is_clean, f"seed {SEED}: {outcome.summary()}"
 
 
-async def test_a_fleet_is_served_at_every_step_of_an_upgrade_from_the_fifth_release(
+async def test_a_fleet_is_served_at_every_step_of_an_upgrade_from_release_0_5(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     fifth = await asyncio.to_thread(installed, FIFTH)

@@ -91,9 +91,7 @@ class Publisher:
         assert [body for body in found if body in acknowledged] == self.acknowledged
 
 
-async def test_z5_a_full_disk_of_the_leader_refuses_publishes_and_nothing_else(
-    cluster: Cluster, disks: SmallDisks
-) -> None:
+async def test_full_leader_disk_rejects_only_publishes(cluster: Cluster, disks: SmallDisks) -> None:
     leader = await cluster.wait_leader()
     follower = leader % 3 + 1
     async with await logged_in(cluster[follower].address) as client:
@@ -163,9 +161,7 @@ async def test_a_member_killed_on_a_full_disk_starts_on_it_and_nothing_acknowled
 
 
 @pytest.mark.parametrize("disks", ["btrfs"], indirect=True)
-async def test_on_btrfs_members_settle_and_start_again_while_all_disks_are_full(
-    cluster: Cluster, disks: SmallDisks
-) -> None:
+async def test_members_ack_and_restart_on_full_btrfs_disks(cluster: Cluster, disks: SmallDisks) -> None:
     async with await logged_in(cluster[1].address) as client:
         await client.create_queue(QUEUE)
         publisher = Publisher(client)

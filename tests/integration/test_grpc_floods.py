@@ -122,7 +122,7 @@ async def test_responses_that_are_never_read_stop_their_handlers(member: Member)
         await raw.until(lambda: sum(":status" in each for each in raw.fields.values()) == 100)
 
 
-async def test_calls_without_a_session_get_no_credit_for_data_that_nobody_reads(member: Member) -> None:
+async def test_unauthenticated_calls_get_no_flow_control_credit_for_unread_data(member: Member) -> None:
     streams = range(1, 401, 2)
     async with bounded(member) as raw:
         for stream in streams:
@@ -133,7 +133,7 @@ async def test_calls_without_a_session_get_no_credit_for_data_that_nobody_reads(
         assert not any(raw.windows[stream] for stream in streams)
 
 
-async def test_an_oversized_message_is_rejected_by_its_prefix(member: Member) -> None:
+async def test_oversized_message_is_rejected_by_its_length_prefix(member: Member) -> None:
     async with bounded(member) as raw:
         raw.send(h2.headers(1, LOGIN), h2.data(1, b"\0\xff\xff\xff\xff", ends=False))
         assert await raw.status(1) == "8"

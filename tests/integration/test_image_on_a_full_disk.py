@@ -29,7 +29,7 @@ async def pass_messages(client: Client, total_bytes: int) -> None:
             await client.batch_ack(QUEUE, [message for message, _ in got])
 
 
-async def test_an_image_waits_for_room_on_a_full_disk_and_the_member_lives_on(tmp_path: Path) -> None:
+async def test_snapshot_waits_for_disk_space_without_stopping_the_member(tmp_path: Path) -> None:
     settings = {"SNAPSHOT_THRESHOLD": "100"}
     with (
         SmallDisks(tmp_path / "disks", 1, disk_bytes=DISK_BYTES) as disks,
@@ -63,7 +63,7 @@ async def test_an_image_waits_for_room_on_a_full_disk_and_the_member_lives_on(tm
             assert len(await client.drain(QUEUE)) == 151
 
 
-async def test_a_follower_that_is_full_of_purged_messages_recovers_under_its_identity(tmp_path: Path) -> None:
+async def test_follower_with_a_disk_full_of_purged_messages_recovers_with_its_id(tmp_path: Path) -> None:
     with (
         SmallDisks(tmp_path / "disks", 1, disk_bytes=3 * MIB) as disks,
         Cluster(tmp_path / "members", settings={SMALL_FILES: "1"}) as cluster,

@@ -120,5 +120,5 @@ async def test_commands_find_the_member_of_their_pod_and_log_in(pod: Pod) -> Non
     assert pod.exec("consume", "orders").stdout == "one\n"
 
 
-def test_the_operator_mounts_the_settings_where_commands_look() -> None:
+def test_operator_mounts_the_settings_at_the_path_that_commands_read() -> None:
     assert f"{CONFIG_DIRECTORY}/{CONFIG_KEY}" == str(OPERATOR_CONFIG)

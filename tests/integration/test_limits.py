@@ -21,7 +21,7 @@ LARGE_OPTIONS = (
 )
 
 
-async def test_z5_above_its_memory_mark_a_member_refuses_publishes_and_nothing_else(tmp_path: Path) -> None:
+async def test_memory_alarm_rejects_only_publishes(tmp_path: Path) -> None:
     mark = {"SYBLINE_LIMITS__MEMORY_HIGH_MARK_BYTES": "64MiB"}  # less than an idle member takes
     with Cluster(tmp_path, members=1, settings=mark) as cluster:
         await cluster.start_and_wait()
@@ -54,7 +54,7 @@ async def _until_short(cluster: Cluster) -> None:
     await wait_until(is_short, what="memory above its mark")
 
 
-async def test_z4_a_raised_limit_holds_for_bodies_through_any_member_and_over_a_restart(tmp_path: Path) -> None:
+async def test_raised_body_limit_applies_at_every_member_and_after_a_restart(tmp_path: Path) -> None:
     settings = {"SYBLINE_LIMITS__BODY_BYTES_MAX": "32MiB", "ELECTION_TIMEOUT": "3"}
     body = bytes(range(256)) * (limits.BODY_BYTES_MAX // 256)
     with Cluster(tmp_path, settings=settings) as cluster:
@@ -93,7 +93,7 @@ async def _large_client(address: str) -> Client:
     return client
 
 
-async def test_z3_a_raised_limit_does_not_raise_answers_of_small_messages(tmp_path: Path) -> None:
+async def test_raised_body_limit_does_not_enlarge_responses_of_small_messages(tmp_path: Path) -> None:
     settings = {"SYBLINE_LIMITS__BODY_BYTES_MAX": "16MiB", "ELECTION_TIMEOUT": "3"}
     with Cluster(tmp_path, members=1, settings=settings) as cluster:
         await cluster.start_and_wait()

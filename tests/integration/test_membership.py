@@ -110,7 +110,7 @@ async def test_all_three_members_are_replaced_by_new_disks_under_load(tmp_path: 
             await finish(growing)
 
 
-async def test_a_new_cluster_takes_its_first_message_when_enough_members_vote_and_never_stops(tmp_path: Path) -> None:
+async def test_new_cluster_accepts_publishes_permanently_once_it_has_enough_voters(tmp_path: Path) -> None:
     seed = tmp_path / "seed"
     seed.mkdir()
     (seed / "member").write_text("member-1")
@@ -142,7 +142,7 @@ async def test_a_new_cluster_takes_its_first_message_when_enough_members_vote_an
             assert await client.drain("q") == [b"on two disks", b"taken in any case"]
 
 
-async def test_clients_that_stay_with_a_removed_member_are_reported_at_once(tmp_path: Path) -> None:
+async def test_clients_of_a_removed_member_get_an_error_immediately(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"SYBLINE_GRPC__DRAIN_S": f"{HANG_S:g}"}) as cluster:
         leader = await cluster.start_and_wait()
         leaving, staying = (member for number, member in cluster.members.items() if number != leader)

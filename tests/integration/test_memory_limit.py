@@ -118,7 +118,7 @@ def digests(bodies: list[bytes]) -> list[bytes]:
 
 
 @pytest.mark.parametrize("way", [ByCall, ByStream, ByRest])
-async def test_twelve_messages_of_3_mb_at_once_kill_no_member_with_128_mib(small: Cluster, way: type[ByCall]) -> None:
+async def test_members_with_128_mib_survive_twelve_concurrent_3_mb_messages(small: Cluster, way: type[ByCall]) -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(CLIENTS))
     leader = await small.wait_leader()
     async with await logged_in(small[leader].address) as admin:

@@ -68,9 +68,7 @@ async def states(cluster: Cluster, releases: dict[int, Release]) -> dict[int, St
     return {member: each if each.last == last else await state(member, last) for member, each in found.items()}
 
 
-async def test_an_upgrade_from_the_first_release_under_load_and_back_before_the_version_has_risen(
-    own_cluster: Callable[..., Cluster],
-) -> None:
+async def test_upgrade_from_release_0_1_and_rollback_work_under_load(own_cluster: Callable[..., Cluster]) -> None:
     first = await asyncio.to_thread(installed, FIRST)
     cluster = own_cluster(settings={"NODE_TTL": f"{LIGHT.lease_s:g}"})
     for member in cluster.members.values():
@@ -106,7 +104,7 @@ async def test_an_upgrade_from_the_first_release_under_load_and_back_before_the_
     await refuses_to_go_back(cluster, first)
 
 
-async def test_an_upgrade_from_the_second_release_under_load_and_back(own_cluster: Callable[..., Cluster]) -> None:
+async def test_upgrade_from_release_0_2_and_rollback_work_under_load(own_cluster: Callable[..., Cluster]) -> None:
     second = await asyncio.to_thread(installed, SECOND)
     cluster = own_cluster(settings={"NODE_TTL": f"{LIGHT.lease_s:g}"})
     for member in cluster.members.values():
@@ -173,7 +171,7 @@ async def publish_on_own_stream(broker: sybline.Broker) -> None:
         await publisher.send("unrouted", b"batched", ttl=60)
 
 
-async def test_no_member_ignores_a_publish_option_beside_the_second_release(
+async def test_publish_options_are_never_ignored_in_a_cluster_with_release_0_2(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = own_cluster()

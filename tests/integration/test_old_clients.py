@@ -77,7 +77,9 @@ async def test_the_whole_api_works_for_an_old_client(old_client: OldClient) -> N
         await old_client.get_messages("old-all", 0)
 
 
-async def test_the_leader_killed_between_login_and_publish(cluster: Cluster, old_client: OldClient) -> None:
+async def test_client_survives_a_leader_crash_between_login_and_publish(
+    cluster: Cluster, old_client: OldClient
+) -> None:
     await old_client.connect()
     await old_client.create_queue("between", "between", 100, 3, has_dl_queue=False)
     cluster[old_client.place + 1].kill()
@@ -132,7 +134,7 @@ async def test_a_client_on_a_follower_does_not_notice_a_killed_leader(cluster: C
     assert not any(NON_LEADER in text for text in old_client.seen_texts)
 
 
-async def test_a_nack_goes_to_the_other_consumer_or_back_to_a_lone_one(cluster: Cluster) -> None:
+async def test_nacked_message_prefers_another_consumer_but_returns_to_a_sole_one(cluster: Cluster) -> None:
     one, two = build_client(cluster), build_client(cluster)
     await one.connect()
     await two.connect(prefer=1)
@@ -181,9 +183,7 @@ async def _finds_a_leader(cluster: Cluster) -> bool:
     return True
 
 
-async def test_clients_that_know_one_address_for_all_members_stay_with_the_one_they_reach(
-    own_cluster: Callable[..., Cluster],
-) -> None:
+async def test_clients_behind_a_shared_address_stay_with_their_member(own_cluster: Callable[..., Cluster]) -> None:
     cluster = own_cluster(settings={"SYBLINE_GRPC__SHARED_ADDRESS": "true"})
     await cluster.restart()
 
@@ -214,7 +214,7 @@ async def test_clients_that_know_one_address_for_all_members_stay_with_the_one_t
             await client.close()
 
 
-async def test_short_lived_tokens_and_leases(own_cluster: Callable[..., Cluster]) -> None:
+async def test_client_handles_short_token_and_lease_lifetimes(own_cluster: Callable[..., Cluster]) -> None:
     """One cluster with short times for all tests that need them."""
     cluster = own_cluster(settings={"NODE_TTL": f"{LEASE_S:g}"})
     await cluster.start_and_wait()
@@ -299,7 +299,7 @@ async def _fetch_some(client: Client, queue: str) -> list[tuple[bytes, bytes]]:
     return got
 
 
-async def test_wrong_credentials_are_an_error_and_not_a_loop(cluster: Cluster) -> None:
+async def test_wrong_credentials_fail_without_a_retry_loop(cluster: Cluster) -> None:
     client = OldClient(cluster.addresses, "old-nobody", "wrong", timeout_attempts=1, timeout_s=0.1)
     with pytest.raises(OldClientError, match="invalid login details"):
         await client.connect()

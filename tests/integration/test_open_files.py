@@ -62,9 +62,7 @@ async def publish_numbers(client: Client, numbers: range) -> list[bytes]:
     return bodies
 
 
-async def test_a_member_with_too_few_open_files_for_its_work_does_not_start(
-    tmp_path: Path, allow_open_files: Callable[[int], None]
-) -> None:
+async def test_low_open_file_limit_prevents_startup(tmp_path: Path, allow_open_files: Callable[[int], None]) -> None:
     allow_open_files(100)
     with Cluster(tmp_path / "members", members=1) as cluster:
         cluster[1].start()
@@ -73,7 +71,7 @@ async def test_a_member_with_too_few_open_files_for_its_work_does_not_start(
         assert "ulimit -n" in cluster[1].log_text().splitlines()[-1]
 
 
-async def test_connections_of_clients_leave_storage_and_peers_the_files_they_need(
+async def test_client_connections_cannot_exhaust_descriptors_for_storage_and_peers(
     tmp_path: Path, allow_open_files: Callable[[int], None], flood: Callable[[int, int], list[socket.socket]]
 ) -> None:
     allow_open_files(limits.OWN_OPEN_FILES_MAX + CONNECTIONS)
@@ -104,7 +102,7 @@ async def can_log_in(address: str) -> bool:
         return False
 
 
-async def test_a_member_that_can_open_no_file_any_more_ends_by_name_and_loses_nothing(tmp_path: Path) -> None:
+async def test_descriptor_exhaustion_stops_the_member_without_data_loss(tmp_path: Path) -> None:
     """The limit is set to the number of open files, so that not even storage can open one."""
     with Cluster(tmp_path, members=1, settings={"SNAPSHOT_THRESHOLD": "100"}) as cluster:
         await cluster.start_and_wait()

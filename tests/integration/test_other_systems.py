@@ -14,7 +14,7 @@ from tests.support.waiting import HANG_S, wait_for
 pytestmark = pytest.mark.integration
 
 
-async def test_a_cluster_can_be_tried_out_where_calls_of_linux_are_missing(tmp_path: Path) -> None:
+async def test_cluster_runs_without_linux_specific_system_calls(tmp_path: Path) -> None:
     data, said = tmp_path / "data", tmp_path / "said"
     ports = [f"--{name}-port={free_port()}" for name in ("grpc", "http", "peer")]
     environment = {"PATH": os.environ["PATH"], "SYBLINE_GRPC__DRAIN_S": DRAIN_S}

@@ -24,7 +24,7 @@ async def test_a_short_run_with_power_losses_is_clean(tmp_path: Path) -> None:
     assert outcome.is_clean, outcome.summary()
 
 
-async def test_a_log_whose_syncs_do_nothing_loses_messages_and_the_checker_finds_it(tmp_path: Path) -> None:
+async def test_checker_detects_message_loss_when_fsync_is_disabled(tmp_path: Path) -> None:
     """This shows that the run above would fail if the broker did not sync."""
     settings = LoadSettings(queues=("power",), consumers=0)
     with Cluster(tmp_path) as cluster:

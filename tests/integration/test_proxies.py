@@ -83,7 +83,7 @@ async def test_a_handler_may_work_for_longer_than_the_idle_timeout(
         assert (await broker.queue_info("reports")).ready == 0
 
 
-async def test_one_stream_carries_more_than_the_default_size_of_a_request(proxy: Proxy) -> None:
+async def test_stream_may_exceed_the_default_request_size_limit(proxy: Proxy) -> None:
     bodies = [bytes([number]) * 2 * limits.MIB for number in range(3)]
     async with proxy.connect() as broker:
         await broker.create_queue("large")

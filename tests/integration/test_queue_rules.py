@@ -35,7 +35,7 @@ async def test_a_nack_at_the_limit_without_dead_letters_removes_the_message(clie
     assert await other.drain("q1") == [b"b"]
 
 
-async def test_batch_acks_give_room_back_exactly(client: Client) -> None:
+async def test_batch_acks_free_exactly_their_capacity(client: Client) -> None:
     await client.create_queue("q2", size=5)
     for _ in range(3):
         for body in (b"1", b"2", b"3", b"4", b"5"):
@@ -46,7 +46,7 @@ async def test_batch_acks_give_room_back_exactly(client: Client) -> None:
         await client.batch_ack("q2", [message_id for message_id, _ in fetched])
 
 
-async def test_a_batch_ack_with_an_unknown_id_settles_the_others(client: Client) -> None:
+async def test_batch_ack_with_an_unknown_id_acks_the_others(client: Client) -> None:
     await filled(client, "q3a", b"a", b"b", b"c")
     (one, _), (two, _), _ = await client.fetch("q3a")
     with refused("FAILED_PRECONDITION", "1 of 3 ids could not be settled"):
@@ -62,14 +62,14 @@ async def test_a_partly_failed_batch_ack_keeps_the_order(client: Client) -> None
     assert await client.drain("q3b") == [b"a", b"c", b"d"]
 
 
-async def test_a_batch_nack_returns_the_messages(client: Client) -> None:
+async def test_batch_nack_requeues_the_messages(client: Client) -> None:
     await filled(client, "q4", b"a", b"b", retry_limit=10)
     fetched = await client.fetch("q4")
     await client.batch_nack("q4", [message_id for message_id, _ in fetched])
     assert await client.drain("q4") == [b"a", b"b"]
 
 
-async def test_unbinding_a_key_that_does_not_hold_the_queue_changes_nothing(client: Client) -> None:
+async def test_unbinding_an_unbound_key_changes_nothing(client: Client) -> None:
     await filled(client, "q5", b"a")
     await client.create_queue("q5-other", key="q5-key")
     await client.call("DeleteRoutingKey", mq_pb2.DeleteRoute(queueName="q5", routeName="q5-key"))
@@ -90,7 +90,7 @@ async def test_only_the_message_at_its_limit_is_dead_lettered(client: Client) ->
     assert await client.drain("q6a") == [b"1", b"2", b"3", b"5", b"6"]
 
 
-async def test_a_session_that_holds_nothing_cannot_return(client: Client, other: Client) -> None:
+async def test_session_cannot_nack_messages_that_it_does_not_hold(client: Client, other: Client) -> None:
     await filled(client, "q6b", b"a", retry_limit=1)
     [(message_id, _)] = await client.fetch("q6b")
     with refused("FAILED_PRECONDITION"):
@@ -98,7 +98,7 @@ async def test_a_session_that_holds_nothing_cannot_return(client: Client, other:
     await client.ack("q6b", message_id)
 
 
-async def test_a_full_queue_refuses(client: Client) -> None:
+async def test_full_queue_rejects_publishes(client: Client) -> None:
     await filled(client, "q7a", b"a", size=1)
     with refused("RESOURCE_EXHAUSTED", "queue is full: 'q7a'"):
         await client.publish("q7a", b"b")
@@ -125,7 +125,7 @@ async def test_a_deleted_queue_leaves_no_binding(clients: list[Client]) -> None:
                 await each.publish(key, b"a")
 
 
-async def test_a_queue_created_again_has_no_old_binding(client: Client) -> None:
+async def test_a_queue_recreated_has_no_old_binding(client: Client) -> None:
     await filled(client, "q8b", b"old")
     await client.call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName="q8b"))
     await client.create_queue("q8b", key="q8b-new")
@@ -146,7 +146,7 @@ async def test_a_dead_letter_queue_without_owner_can_be_deleted(client: Client) 
         await client.fetch("q8c-dlq")
 
 
-async def test_a_left_dead_letter_queue_is_adopted_with_its_messages(client: Client) -> None:
+async def test_orphaned_dead_letter_queue_is_adopted_with_its_messages(client: Client) -> None:
     await filled(client, "q9", b"a", retry_limit=1, dead_letter=True)
     [(message_id, _)] = await client.fetch("q9")
     await client.nack("q9", message_id)
@@ -158,14 +158,14 @@ async def test_a_left_dead_letter_queue_is_adopted_with_its_messages(client: Cli
         await client.create_queue("q9-taken", dead_letter=True)
 
 
-async def test_a_pair_bound_twice_gives_one_copy(client: Client) -> None:
+async def test_duplicate_binding_delivers_one_copy(client: Client) -> None:
     await client.create_queue("q11")
     await client.call("AddRoutingKey", mq_pb2.AddRoute(queueName="q11", routeName="q11"))
     await client.publish("q11", b"a")
     assert await client.drain("q11") == [b"a"]
 
 
-async def test_a_key_without_queues_does_not_exist(client: Client) -> None:
+async def test_routing_key_without_queues_is_not_found(client: Client) -> None:
     await client.create_queue("q13")
     await client.call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName="q13"))
     with refused("NOT_FOUND", "routing key does not exist: 'q13'"):
@@ -212,7 +212,7 @@ async def test_a_nack_in_a_dead_letter_queue_keeps_the_message(client: Client) -
     assert await client.drain("q17-dlq") == [b"a"]
 
 
-async def test_a_fan_out_with_one_full_queue_stores_nowhere(client: Client) -> None:
+async def test_fanout_with_one_full_queue_stores_nothing(client: Client) -> None:
     await client.create_queue("q18-small", key="q18", size=1)
     await client.create_queue("q18-large", key="q18")
     await client.publish("q18", b"a")
@@ -221,14 +221,14 @@ async def test_a_fan_out_with_one_full_queue_stores_nowhere(client: Client) -> N
     assert await client.drain("q18-large") == [b"a"]
 
 
-async def test_a_repeated_creation_is_ok(clients: list[Client]) -> None:
+async def test_queue_creation_is_idempotent(clients: list[Client]) -> None:
     for each in clients:
         await each.create_queue("q19", size=7, retry_limit=2, dead_letter=True)
     with refused("ALREADY_EXISTS", "failed to create new queue: "):
         await clients[0].create_queue("q19", size=8, retry_limit=2, dead_letter=True)
 
 
-async def test_a_repeated_ack_is_ok(client: Client) -> None:
+async def test_ack_is_idempotent(client: Client) -> None:
     await filled(client, "q20", b"a")
     [(message_id, _)] = await client.fetch("q20")
     await client.ack("q20", message_id)
@@ -236,7 +236,7 @@ async def test_a_repeated_ack_is_ok(client: Client) -> None:
     await client.batch_ack("q20", [message_id])
 
 
-async def test_large_messages_come_in_answers_that_fit(client: Client) -> None:
+async def test_large_messages_are_split_over_responses_within_the_limit(client: Client) -> None:
     await client.create_queue("q21")
     for number in range(6):
         await client.publish("q21", bytes([number]) * MEGABYTE)
@@ -252,14 +252,14 @@ async def test_large_messages_come_in_answers_that_fit(client: Client) -> None:
     assert await client.fetch("q21", 6) == []
 
 
-async def test_a_retry_limit_of_zero_means_one(client: Client) -> None:
+async def test_retry_limit_of_zero_allows_one_attempt(client: Client) -> None:
     await filled(client, "q22", b"a", retry_limit=0, dead_letter=True)
     [(message_id, _)] = await client.fetch("q22")
     await client.nack("q22", message_id)
     assert await client.drain("q22-dlq") == [b"a"]
 
 
-async def test_an_idempotency_key_stores_once(clients: list[Client]) -> None:
+async def test_idempotency_key_deduplicates(clients: list[Client]) -> None:
     await clients[0].create_queue("keyed")
     for each in clients[:1] * 2:
         await each.publish("keyed", b"a", idempotency_key="k1")
@@ -284,7 +284,7 @@ async def test_every_member_serves_every_call(clients: list[Client]) -> None:
         await each.call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName=queue))
 
 
-async def test_a_fetch_waits_for_a_message_of_another_member_and_ends_without_an_error_when_its_member_stops(
+async def test_long_poll_sees_publishes_at_another_member_and_ends_cleanly_on_shutdown(
     cluster: Cluster, clients: list[Client]
 ) -> None:
     leader = await cluster.wait_leader()

@@ -55,7 +55,7 @@ def work(url: str) -> pika.BlockingConnection:
     return connection
 
 
-async def test_the_figures_are_those_of_rabbitmq_and_count_once_also_after_a_failover(tmp_path: Path) -> None:
+async def test_metrics_match_rabbitmq_without_double_counting_after_failover(tmp_path: Path) -> None:
     settings = {"SYBLINE_LIMITS__MEMORY_HIGH_MARK_BYTES": "4GiB"}
     with (
         Cluster(tmp_path / "cluster", amqp=True, settings=settings) as cluster,

@@ -42,7 +42,7 @@ async def publish(member: Member) -> None:
     assert await asyncio.to_thread(member.stop) == 0
 
 
-async def test_an_order_read_at_start_lets_the_one_survivor_go_on_without_a_word_on_its_console(tmp_path: Path) -> None:
+async def test_recovery_file_is_applied_once_at_startup(tmp_path: Path) -> None:
     order = tmp_path / "order"
     settings = {"SNAPSHOT_THRESHOLD": "100", "SYBLINE_MEMBER__RECOVERY_FILE": str(order)}
     with Cluster(tmp_path, settings=settings) as cluster:
@@ -104,7 +104,7 @@ async def own_status(address: str) -> admin.MemberStatusResponse | None:
     return None
 
 
-async def test_one_survivor_of_three_goes_on_and_the_others_can_never_come_back(tmp_path: Path) -> None:
+async def test_one_survivor_recovers_and_the_old_members_cannot_rejoin(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"SNAPSHOT_THRESHOLD": "100"}) as cluster:
         leader = await cluster.start_and_wait()
         survivor = next(n for n in cluster.members if n != leader)

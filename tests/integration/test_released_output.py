@@ -27,7 +27,7 @@ async def find_missing(cluster: Cluster, commands: Release) -> dict[tuple[str, s
     }
 
 
-async def test_all_output_has_the_keys_of_every_release(own_cluster: Callable[..., Cluster]) -> None:
+async def test_output_keeps_all_keys_of_earlier_releases(own_cluster: Callable[..., Cluster]) -> None:
     assert await find_missing(own_cluster(members=1, management=True), THIS) == {}
 
 

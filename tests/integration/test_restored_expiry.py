@@ -14,7 +14,7 @@ from tests.support.moves import Side, move, numbered
 pytestmark = pytest.mark.integration
 
 
-async def test_expiring_messages_are_announced_kept_and_moved_back(
+async def test_restore_reports_and_keeps_expiring_messages_so_they_can_be_moved_back(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     (tmp_path / "store").mkdir()

@@ -81,7 +81,7 @@ async def scaler(kube: Kube) -> AsyncIterator[Keda]:
             yield Keda(channel)
 
 
-async def test_it_follows_the_backlog_and_never_reports_0_for_a_failure(
+async def test_scaler_tracks_the_backlog_and_never_reports_0_on_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(brokers, "join_address", lambda address, _port: address)  # these members differ by port

@@ -20,9 +20,7 @@ pytestmark = pytest.mark.integration
 OUTAGE_S = 6.0  # longer than a member trusts an answer of Redis without asking again
 
 
-async def test_programs_that_are_logged_in_notice_no_outage_of_redis_and_logins_come_back_with_it(
-    tmp_path: Path,
-) -> None:
+async def test_sessions_survive_a_redis_outage_and_logins_resume_afterwards(tmp_path: Path) -> None:
     redis = RedisServer(tmp_path / "redis", ("requirepass secret",)).start()
     password = tmp_path / "password"
     password.write_text("secret\n")

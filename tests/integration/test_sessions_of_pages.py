@@ -25,7 +25,7 @@ async def member(tmp_path: Path) -> AsyncIterator[Member]:
         yield cluster[1]
 
 
-async def test_a_message_is_published_fetched_and_settled_with_curl(member: Member, tmp_path: Path) -> None:
+async def test_message_is_published_fetched_and_acked_with_curl(member: Member, tmp_path: Path) -> None:
     if shutil.which("curl") is None:
         needs.missing("no curl in PATH")
     printed = await type_in(session("docs/rest.md", "export SYB="), member, tmp_path)

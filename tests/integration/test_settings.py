@@ -23,7 +23,7 @@ def config(level: str, lease_s: float, **more: Any) -> dict[str, bytes]:
     return {"sybline.yaml": yaml.safe_dump(tree).encode()}
 
 
-async def test_a_changed_file_is_in_force_without_a_restart_and_a_bad_one_is_refused(
+async def test_changed_file_is_reloaded_and_an_invalid_one_is_rejected(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     volume = MountedVolume(tmp_path / "config", config("error", 300))
@@ -68,7 +68,7 @@ async def test_a_changed_file_is_in_force_without_a_restart_and_a_bad_one_is_ref
     await wait_for(lambda: "member_stopped" in cluster[1].log_text(), what="its last line")
 
 
-async def test_members_with_different_configurations_go_by_that_of_their_leader_and_say_so(
+async def test_members_use_the_leaders_common_settings_and_report_differences(
     own_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = own_cluster(settings=STEADY)

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 MOVED_S = HANG_S  # pings find it within 15 s; without them the command ends by its own time, after one message
 
 
-async def test_consume_goes_on_at_another_member_when_its_own_falls_silent(cluster: Cluster, client: Client) -> None:
+async def test_consume_fails_over_from_an_unresponsive_member(cluster: Cluster, client: Client) -> None:
     queue = mq_pb2.QueueInfo(routingKey="silence", name="silence", size=10, retryLimit=3)
     await client.call("CreateQueue", queue)
     leader = await cluster.wait_leader()

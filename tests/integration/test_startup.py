@@ -58,7 +58,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
         ("SYBLINE_ADMIN_PASSWORD", "", "SYBLINE_ADMIN_PASSWORD"),
     ],
 )
-def test_a_bad_setting_stops_the_start_and_is_named(
+def test_a_bad_setting_fails_startup_and_is_reported(
     environment: dict[str, str], tmp_path: Path, name: str, value: str, said: str
 ) -> None:
     changed = {**environment, name: value}
@@ -70,9 +70,7 @@ def test_a_bad_setting_stops_the_start_and_is_named(
     assert "Traceback" not in text
 
 
-def test_outside_development_there_is_no_start_without_an_admin_password(
-    environment: dict[str, str], tmp_path: Path
-) -> None:
+def test_admin_password_is_required_outside_development(environment: dict[str, str], tmp_path: Path) -> None:
     del environment["SYBLINE_ADMIN_PASSWORD"]
     code, text = run_until_exit(environment, "serve", directory=tmp_path)
     assert code != 0
@@ -81,7 +79,7 @@ def test_outside_development_there_is_no_start_without_an_admin_password(
 
 
 @pytest.mark.parametrize("port", ["SERVER_PORT", "PROM_PORT", "RAFT_PORT"])
-def test_a_port_in_use_stops_the_start(environment: dict[str, str], tmp_path: Path, port: str) -> None:
+def test_a_port_in_use_fails_startup(environment: dict[str, str], tmp_path: Path, port: str) -> None:
     with socket.create_server(("127.0.0.1", int(environment[port]))):
         code, text = run_until_exit(environment, "serve", directory=tmp_path)
     assert code != 0
@@ -89,7 +87,7 @@ def test_a_port_in_use_stops_the_start(environment: dict[str, str], tmp_path: Pa
     assert "Traceback" not in text
 
 
-def test_a_data_directory_that_cannot_be_made_stops_the_start(environment: dict[str, str], tmp_path: Path) -> None:
+def test_a_data_directory_that_cannot_be_made_fails_startup(environment: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "file").write_text("in the way")
     changed = {**environment, "DATA_DIR": str(tmp_path / "file")}
     code, text = run_until_exit(changed, "serve", directory=tmp_path)
@@ -103,7 +101,7 @@ def healthcheck(cluster: Cluster) -> tuple[int, str]:
     return run_until_exit(cluster[1].environment, "healthcheck", "--timeout=60", directory=cluster.directory)
 
 
-async def test_a_single_member_serves_and_finds_its_data_again(own_cluster: Callable[..., Cluster]) -> None:
+async def test_single_member_keeps_its_data_across_a_restart(own_cluster: Callable[..., Cluster]) -> None:
     cluster = own_cluster(members=1)
     assert await cluster.start_and_wait() == 1
     async with await logged_in(cluster.addresses[0]) as client:
@@ -118,7 +116,7 @@ async def test_a_single_member_serves_and_finds_its_data_again(own_cluster: Call
     assert cluster[1].stop() == 0
 
 
-async def test_strangers_at_the_peer_port_change_nothing(
+async def test_unauthenticated_traffic_on_the_peer_port_has_no_effect(
     cluster: Cluster, own_cluster: Callable[..., Cluster], client: Client
 ) -> None:
     leader = await cluster.wait_leader()

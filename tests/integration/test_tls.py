@@ -150,7 +150,7 @@ async def _wait_confirmed(load: Load) -> None:
     await wait_for(lambda: load.confirmed >= wanted, what=f"{CONFIRMS} more confirms")
 
 
-async def test_a_member_with_bad_certificates_does_not_start_and_says_why(tmp_path: Path) -> None:
+async def test_a_member_with_bad_certificates_does_not_start_and_reports_why(tmp_path: Path) -> None:
     secure = SecureCluster(tmp_path)
     with secure.cluster as cluster:
         secure.volumes[1].update(secure.ca.issue(identity=""), secure.ca)

@@ -15,7 +15,7 @@ BODY_MAX = 4_193_280
 ECHO = ("grpc-accept-encoding", "identity, deflate, gzip")
 
 
-async def test_answers_are_never_compressed(client: Client) -> None:
+async def test_responses_are_never_compressed(client: Client) -> None:
     await client.create_queue("w1")
     await client.publish("w1", bytes(20_000))
     request = mq_pb2.RequestMessageData(queueName="w1", amount=1).SerializeToString()
@@ -45,7 +45,7 @@ async def test_no_error_quotes_a_reserved_text(client: Client, text: str) -> Non
         assert is_from_server(info.value), (method, info.value.code(), details)
 
 
-async def test_the_largest_body_passes_there_and_back(client: Client) -> None:
+async def test_largest_body_round_trips(client: Client) -> None:
     await client.create_queue("w6")
     body = b"x" * BODY_MAX
     await client.publish("w6", body)
@@ -54,7 +54,7 @@ async def test_the_largest_body_passes_there_and_back(client: Client) -> None:
     assert await client.drain("w6") == [body]
 
 
-async def test_a_login_answers_with_exactly_two_keys(cluster: Cluster) -> None:
+async def test_login_response_has_exactly_two_metadata_keys(cluster: Cluster) -> None:
     for address in cluster.addresses:
         async with Client(address) as client:
             metadata = await client.login()
@@ -62,7 +62,7 @@ async def test_a_login_answers_with_exactly_two_keys(cluster: Cluster) -> None:
             assert dict(metadata)["username"] == ADMIN
 
 
-async def test_many_bad_ids_give_a_short_text(client: Client) -> None:
+async def test_many_bad_ids_give_a_short_error(client: Client) -> None:
     await client.create_queue("w11")
     with refused("FAILED_PRECONDITION", "10000 of 10000 ids could not be settled"):
         await client.batch_ack("w11", [n.to_bytes(16, "big") for n in range(10_000)])
@@ -105,7 +105,7 @@ async def test_the_client_port_has_no_peer_endpoint(cluster: Cluster) -> None:
             assert info.value.code() == grpc.StatusCode.UNIMPLEMENTED, path
 
 
-async def test_health_and_http_answer_on_every_member(cluster: Cluster) -> None:
+async def test_every_member_serves_health_checks_and_http(cluster: Cluster) -> None:
     for member in cluster.members:
         assert (await cluster.http_get(member, "/livez"))[0] == 200
         metrics = await cluster.metrics(member)

@@ -34,7 +34,7 @@ def peers(body: Json, port: int) -> list[Json] | None:
 
 # --- containers beside the broker ---
 @pytest.mark.parametrize("case", FORBIDDEN, ids=lambda case: str(case.name))
-def test_what_would_break_safety_is_refused(case: Any) -> None:
+def test_unsafe_pod_additions_are_rejected(case: Any) -> None:
     with pytest.raises(SpecError, match=case.words):
         parse_spec(case.spec)
 
@@ -54,14 +54,14 @@ def test_what_would_break_safety_is_refused(case: Any) -> None:
         ),
     ],
 )
-def test_containers_beside_the_broker_get_at_no_secret_and_no_disk_of_the_members(extra: Json, words: str) -> None:
+def test_sidecars_cannot_mount_member_secrets_or_data(extra: Json, words: str) -> None:
     spec = parse_spec({"podTemplate": extra})
     with pytest.raises(SpecError, match=words):
         check_references(spec, Names("shop", "orders"))
     check_references(spec, Names("shop", "others"))  # their Secrets and disks have other names
 
 
-def test_no_certificate_is_taken_from_where_the_operator_puts_its_own() -> None:
+def test_user_certificate_cannot_come_from_an_operator_secret() -> None:
     spec = parse_spec({"tls": {"mode": "Secret", "secretName": "orders-tls"}})
     with pytest.raises(SpecError, match=r"Secret orders-tls .* name another one"):
         check_references(spec, Names("shop", "orders"))
@@ -69,7 +69,7 @@ def test_no_certificate_is_taken_from_where_the_operator_puts_its_own() -> None:
 
 
 @pytest.mark.parametrize("source", ["dataSource", "dataSourceRef"])
-def test_no_volume_is_a_copy_of_a_members_disk(source: str) -> None:
+def test_extra_volume_cannot_clone_a_member_volume(source: str) -> None:
     def asking(name: str) -> ClusterSpec:
         claim = {"spec": {source: {"kind": "PersistentVolumeClaim", "name": name}}}
         volume = {"name": "x", "ephemeral": {"volumeClaimTemplate": claim}}
@@ -80,14 +80,14 @@ def test_no_volume_is_a_copy_of_a_members_disk(source: str) -> None:
     check_references(asking("price-list"), Names("shop", "orders"))
 
 
-def test_a_container_that_says_nothing_is_restricted_as_the_broker_is() -> None:
+def test_sidecar_gets_the_restricted_security_context_by_default() -> None:
     desired = wanted(podTemplate={"containers": [{"name": "audit", "image": "audit:1"}]})
     broker, audit = workload.pod_template(desired)["spec"]["containers"]
     assert broker["name"] == pod_rules.BROKER
     assert audit["securityContext"] == broker["securityContext"]
 
 
-def test_a_container_keeps_what_it_says_within_the_restrictions() -> None:
+def test_sidecar_keeps_its_compliant_security_settings() -> None:
     context = {"runAsUser": 4711, "capabilities": {"add": ["NET_BIND_SERVICE"], "drop": []}}
     desired = wanted(podTemplate={"containers": [{"name": "a", "image": "a:1", "securityContext": context}]})
     found = workload.pod_template(desired)["spec"]["containers"][1]["securityContext"]
@@ -96,7 +96,7 @@ def test_a_container_keeps_what_it_says_within_the_restrictions() -> None:
     assert found["allowPrivilegeEscalation"] is False
 
 
-def test_a_restriction_that_is_null_is_one_that_is_not_named() -> None:
+def test_null_security_setting_counts_as_unset() -> None:
     names = (
         "seLinuxOptions",
         "appArmorProfile",
@@ -112,7 +112,7 @@ def test_a_restriction_that_is_null_is_one_that_is_not_named() -> None:
         assert beside["securityContext"] == broker["securityContext"]
 
 
-def test_what_is_no_object_where_one_belongs_is_left_for_the_api_server_to_refuse() -> None:
+def test_wrongly_typed_values_are_left_to_api_server_validation() -> None:
     context = {"appArmorProfile": "RuntimeDefault", "seLinuxOptions": "level"}
     container = {"name": "a", "image": "a", "securityContext": context}
     secret = {"name": "a", "secret": {"secretName": ["orders-ca"]}}
@@ -120,13 +120,13 @@ def test_what_is_no_object_where_one_belongs_is_left_for_the_api_server_to_refus
     check_references(spec, Names("shop", "orders"))
 
 
-def test_the_rules_name_every_volume_of_the_members() -> None:
+def test_validation_rules_cover_every_member_volume() -> None:
     pod = workload.pod_template(wanted())["spec"]
     claims = {"data"}
     assert {volume["name"] for volume in pod["volumes"]} | claims == pod_rules.OWN_VOLUMES
 
 
-def test_the_state_of_a_pod_is_that_of_the_broker_whatever_runs_beside_it() -> None:
+def test_pod_state_ignores_sidecars() -> None:
     statuses = [
         {"name": "audit", "state": {"running": {}}},  # the kubelet sorts them by name
         {"name": "broker", "state": {"waiting": {"reason": "ImagePullBackOff"}}},
@@ -138,17 +138,17 @@ def test_the_state_of_a_pod_is_that_of_the_broker_whatever_runs_beside_it() -> N
 
 
 # --- which peers may reach members ---
-def test_only_members_reach_the_port_between_members() -> None:
+def test_only_members_reach_the_peer_port() -> None:
     assert peers(network.network_policy(wanted()), PEER) == [MEMBERS]
 
 
-def test_without_a_list_every_pod_reaches_clients_port_and_metrics() -> None:
+def test_client_and_metrics_ports_are_open_without_an_allow_list() -> None:
     policy = network.network_policy(wanted())
     assert peers(policy, CLIENT) is None
     assert peers(policy, HTTP) is None
 
 
-def test_with_a_list_only_those_and_members_and_the_operator_get_in() -> None:
+def test_allow_list_admits_only_its_peers_members_and_the_operator() -> None:
     policy = network.network_policy(wanted(networkPolicy={"clients": [SHOP], "metrics": []}))
     operator = {
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "sybline-system"}},
@@ -158,7 +158,7 @@ def test_with_a_list_only_those_and_members_and_the_operator_get_in() -> None:
     assert peers(policy, HTTP) == [MEMBERS, operator]
 
 
-def test_a_range_is_written_without_the_bits_of_a_host() -> None:
+def test_cidr_is_written_without_host_bits() -> None:
     """Otherwise Kubernetes refuses the whole policy, from 1.36 on."""
     peer = {"ipBlock": {"cidr": "192.0.2.5/24", "except": ["192.0.2.9/30"]}}
     policy = network.network_policy(wanted(networkPolicy={"clients": [peer]}))
@@ -173,7 +173,7 @@ def test_an_empty_list_admits_no_pod_instead_of_every_pod() -> None:
 
 
 # --- monitoring ---
-def test_prometheus_is_told_how_to_trust_members() -> None:
+def test_pod_monitor_has_the_ca_of_the_members() -> None:
     asked = {"podMonitor": True, "labels": {"release": "p"}, "interval": "15s"}
     body = pod_monitor(wanted(monitoring=asked))
     endpoint = body["spec"]["podMetricsEndpoints"][0]
@@ -186,7 +186,7 @@ def test_prometheus_is_told_how_to_trust_members() -> None:
     }
 
 
-def test_prometheus_shows_a_certificate_where_members_ask_for_one() -> None:
+def test_pod_monitor_has_a_client_certificate_for_mutual_tls() -> None:
     asked = {"podMonitor": True, "secretName": "prometheus"}
     strict = {"metrics": {"require_client_cert": True}}
     body = pod_monitor(wanted(monitoring=asked, config=strict))
@@ -195,7 +195,7 @@ def test_prometheus_shows_a_certificate_where_members_ask_for_one() -> None:
     assert tls["keySecret"] == {"name": "prometheus", "key": "tls.key"}
 
 
-def test_without_tls_prometheus_speaks_plain_text() -> None:
+def test_pod_monitor_uses_http_without_tls() -> None:
     endpoint = pod_monitor(wanted(tls={"mode": "Disabled"}))["spec"]["podMetricsEndpoints"][0]
     assert endpoint["scheme"] == "http"
     assert "tlsConfig" not in endpoint

@@ -7,7 +7,7 @@ from sybline_operator.resource.parsing import SpecError, parse_spec
 
 
 @pytest.mark.parametrize("memory", ["512m", "1024m", "512"])
-def test_a_limit_of_memory_in_which_nothing_runs_is_refused(memory: str) -> None:
+def test_too_low_memory_limit_is_rejected(memory: str) -> None:
     few: Json = {"limits": {"memory": memory}}
     with pytest.raises(SpecError, match=r"spec\.resources\.limits\.memory: .* is too little for any program"):
         parse_spec({"resources": few})
@@ -20,13 +20,13 @@ def test_a_limit_of_memory_in_which_nothing_runs_is_refused(memory: str) -> None
 
 @pytest.mark.parametrize("field", ["clients", "metrics"])
 @pytest.mark.parametrize("cidr", ["10.0.0.1", "10.0.0.0/33", "10.0.0.0/255.0.0.0", "shop"])
-def test_a_range_that_would_cost_the_whole_network_policy_is_refused(field: str, cidr: str) -> None:
+def test_invalid_network_policy_cidr_is_rejected(field: str, cidr: str) -> None:
     with pytest.raises(SpecError, match=f"spec.networkPolicy.{field}: .* is not a range"):
         parse_spec({"networkPolicy": {field: [{"ipBlock": {"cidr": cidr}}]}})
     fine = {"cidr": "10.0.0.5/8", "except": ["10.1.0.0/16"]}
     parse_spec({"networkPolicy": {field: [{"ipBlock": fine}, {"ipBlock": {"cidr": "::/0"}}]}})
 
 
-def test_an_image_of_which_no_pod_could_be_made_is_refused() -> None:
+def test_invalid_image_name_is_rejected() -> None:
     with pytest.raises(SpecError, match=r"spec\.image: .* white space"):
         parse_spec({"image": "registry.example/sybline:1.2.3\n"})

@@ -35,7 +35,7 @@ def set_spec(kube: Kube, **spec: Json) -> None:
         reconcile_once(kube)
 
 
-def test_every_object_and_template_has_them() -> None:
+def test_every_object_and_template_has_the_common_metadata() -> None:
     spec = {**yaml.safe_load((SPECS / "everything.yaml").read_text()), "commonMetadata": COMMON}
     del spec["podTemplate"], spec["monitoring"]["labels"]
     objects = children("orders", spec)
@@ -51,12 +51,12 @@ def test_no_other_pod_matches_a_selector_of_the_members() -> None:
     assert not pod_metadata(wanted(), "backup")["labels"].items() & NAMES.selector.items()
 
 
-def test_they_are_not_a_reason_to_restart() -> None:
+def test_common_metadata_causes_no_restart() -> None:
     assert pod_template(wanted(commonMetadata=COMMON)) == pod_template(wanted())
 
 
 @pytest.mark.slow
-def test_an_existing_cluster_gets_them_and_loses_them_again(kube: Kube) -> None:
+def test_common_metadata_is_added_to_and_removed_from_an_existing_cluster(kube: Kube) -> None:
     settle(kube)
     set_spec(kube, commonMetadata=COMMON)
     stored = {path: body for path, body in kube.objects.items() if path != CLUSTER and "/events/" not in path}
@@ -70,7 +70,7 @@ def test_an_existing_cluster_gets_them_and_loses_them_again(kube: Kube) -> None:
 
 
 @pytest.mark.slow
-def test_pods_and_claims_are_patched_and_keep_the_keys_of_others(kube: Kube) -> None:
+def test_patching_pods_and_claims_keeps_foreign_keys(kube: Kube) -> None:
     settle(kube)
     add_claim(kube)
     labels = {**NAMES.selector, "injected": "yes", "tier": "own"}
@@ -85,7 +85,7 @@ def test_pods_and_claims_are_patched_and_keep_the_keys_of_others(kube: Kube) -> 
 
 
 @pytest.mark.parametrize("edited", ["", "[]", '{"labels": 3}'])
-def test_an_edited_record_is_written_again(edited: str) -> None:
+def test_edited_metadata_record_is_restored(edited: str) -> None:
     about = {"uid": "u", "labels": {"team": "shop"}, "annotations": {KEYS_ANNOTATION: edited}}
     patch = user_metadata_patch(about, Metadata(labels={"team": "shop"}))
     assert patch == {"metadata": {"uid": "u", "annotations": {KEYS_ANNOTATION: '{"labels":["team"]}'}}}
@@ -109,6 +109,6 @@ def test_invalid_and_reserved_entries_are_rejected(section: str, key: str, value
         wanted(commonMetadata={section: {key: value}})
 
 
-def test_certificates_keep_them_while_another_part_of_the_spec_is_invalid() -> None:
+def test_certificates_keep_common_metadata_while_the_spec_is_invalid() -> None:
     assert watched_part({"commonMetadata": COMMON, "image": "a b"}).common_metadata.labels == COMMON["labels"]
     assert watched_part({"commonMetadata": {"labels": {"a b": ""}}}).common_metadata == CommonMetadata()

@@ -28,7 +28,7 @@ finally:
         ("before-AddMember:2", EXIT_STATUS, ["before-AddMember", "after-AddMember"]),
     ],
 )
-def test_the_process_ends_where_it_is_told_to(asked: str, status: int, lines: list[str]) -> None:
+def test_process_exits_at_the_configured_crash_point(asked: str, status: int, lines: list[str]) -> None:
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM],
         env={**os.environ, VARIABLE: asked},

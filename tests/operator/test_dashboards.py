@@ -136,7 +136,7 @@ def result_labels(query: str) -> set[str]:
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-def test_every_panel_asks_for_metrics_and_labels_that_exist(path: Path) -> None:
+def test_every_panel_queries_existing_metrics_and_labels(path: Path) -> None:
     panels = json.loads(path.read_text())["panels"]
     assert panels
     for panel in panels:
@@ -169,12 +169,12 @@ def test_every_variable_in_a_query_exists_and_has_values(path: Path) -> None:
         "sum by (queue) (max(sybline_queue_bytes))",
     ],
 )
-def test_a_query_for_something_that_does_not_exist_is_found(query: str) -> None:
+def test_query_for_an_unknown_metric_is_detected(query: str) -> None:
     with pytest.raises(AssertionError, match=r"no program has|no label"):
         result_labels(query)
 
 
-def test_the_files_are_those_of_their_source() -> None:
+def test_generated_dashboards_are_up_to_date() -> None:
     assert {path.name: path.read_text() for path in FILES} == dashboards.dashboards(), "make manifest"
 
 
@@ -188,7 +188,7 @@ def test_no_query_merges_the_queues_of_two_virtual_hosts() -> None:
 
 # --- alerts ---
 @pytest.mark.parametrize("rule", rules(), ids=lambda rule: rule["alert"])
-def test_every_alert_asks_for_what_exists_and_links_to_a_heading(rule: dict[str, Any]) -> None:
+def test_every_alert_queries_existing_metrics_and_links_to_a_heading(rule: dict[str, Any]) -> None:
     _check(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"]), result_labels(rule["expr"]), rule["alert"])
     page, _, heading = rule["annotations"]["runbook_url"].partition("#")
     assert page.startswith("docs/"), "the chart puts the address of the docs before it"

@@ -70,7 +70,7 @@ def test_members_find_the_file_and_the_passwords_in_one_directory() -> None:
         ({"definitions": {"secretName": "orders-admin"}}, r"secretName: the Secret orders-admin is the operator's"),
     ],
 )
-def test_a_spec_from_which_no_member_could_start_is_rejected_with_the_field(spec: Json, words: str) -> None:
+def test_invalid_definitions_spec_error_names_the_field(spec: Json, words: str) -> None:
     with pytest.raises(SpecError, match=words):
         check_references(parse_spec(spec), NAMES)
 
@@ -117,7 +117,7 @@ def test_members_restart_when_the_file_has_changed_and_not_for_a_changed_passwor
     assert workload.template_hash(template(founded)) != workload.template_hash(before)
 
 
-def test_the_example_can_be_used_as_it_is(kube: Kube, tmp_path: Path) -> None:
+def test_example_works_unmodified(kube: Kube, tmp_path: Path) -> None:
     given, cluster = yaml.safe_load_all((EXAMPLES / "definitions.yaml").read_text())
     for name, text in {**given["data"], "shop": "secret"}.items():
         (tmp_path / name).write_text(text)

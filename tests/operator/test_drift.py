@@ -64,12 +64,12 @@ def test_additions_to_the_pod_template_are_removed_and_annotations_of_the_object
     assert written["metadata"]["annotations"][LEFT_ANNOTATION].startswith("2-")
 
 
-def test_as_it_was_left_nothing_is_written(stub: ApiStub) -> None:
+def test_nothing_is_written_without_drift(stub: ApiStub) -> None:
     mend(stub, store(stub, generation=1))
     assert stub.asked == []
 
 
-def test_what_changed_since_it_was_seen_is_not_written_over(stub: ApiStub) -> None:
+def test_concurrent_change_is_not_overwritten(stub: ApiStub) -> None:
     found = store(stub, generation=2)
     stub.objects[PATH] = {**found, "metadata": {**found["metadata"], "generation": 3}}
     with pytest.raises(ApiError) as refused:

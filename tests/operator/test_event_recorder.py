@@ -60,19 +60,19 @@ def waits(reason: str, text: str) -> Condition:
     return Condition("Progressing", True, reason, text)
 
 
-def test_a_refusal_is_reported_when_it_begins_and_not_while_it_lasts(resource: Resource) -> None:
+def test_blocked_step_emits_one_event_when_it_begins(resource: Resource) -> None:
     for lag in (9, 7, 5):
         resource.reconcile_once(waits(Refusal.NOT_SAFE_TO_STOP, f"lag {lag}"))
     assert resource.events() == [("NotSafeToStop", "lag 9", 1)]
 
 
-def test_a_refusal_that_comes_back_is_counted_in_the_event_that_is_there(resource: Resource) -> None:
+def test_recurring_block_increments_the_existing_event(resource: Resource) -> None:
     for reason in (Refusal.NO_QUORUM, "Waiting", Refusal.NO_QUORUM):
         resource.reconcile_once(waits(reason, "nobody leads"))
     assert resource.events() == [("NoQuorum", "nobody leads", 2)]
 
 
-def test_another_refusal_is_reported_beside_the_first(resource: Resource) -> None:
+def test_different_block_reason_emits_a_separate_event(resource: Resource) -> None:
     resource.reconcile_once(waits(refused("AddMember"), "FAILED_PRECONDITION"))
     resource.reconcile_once(waits(refused("PromoteMember"), "FAILED_PRECONDITION"))
     assert [reason for reason, *_ in resource.events()] == ["AddMemberRefused", "PromoteMemberRefused"]
@@ -91,25 +91,25 @@ def test_a_step_is_reported_and_counted_each_time_it_is_taken(resource: Resource
     assert steps == 3
 
 
-def test_a_step_without_a_reason_of_the_list_cannot_be_told(resource: Resource) -> None:
+def test_unknown_event_reason_is_rejected(resource: Resource) -> None:
     with pytest.raises(AssertionError):
         resource.teller().record_step("Improvise", "")
 
 
-def test_that_events_cannot_be_left_changes_nothing(stub: ApiStub, resource: Resource) -> None:
+def test_failure_to_write_an_event_is_tolerated(stub: ApiStub, resource: Resource) -> None:
     stub.instead = lambda *_: (403, {"message": "you may not"})
     resource.teller().record_step("RestartPod", "Restarting orders-1")
     assert resource.events() == []
 
 
-def test_reasons_are_what_kubernetes_accepts() -> None:
+def test_event_reasons_are_valid_in_kubernetes() -> None:
     for reason in STEPS | REFUSALS:
         assert reason.isalpha()
         assert reason[0].isupper()
         assert len(reason) <= 128  # of an event
 
 
-def test_a_line_of_the_log_names_the_cluster_and_withholds_what_is_called_a_secret(resource: Resource) -> None:
+def test_log_line_names_the_cluster_and_redacts_secrets(resource: Resource) -> None:
     stream = io.StringIO()
     configure_logging(level="info", member=None, stream=stream)
     teller = resource.teller()

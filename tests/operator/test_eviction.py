@@ -53,7 +53,7 @@ def refuse(stub: ApiStub, code: int, *, http_status: int = 0) -> None:
     stub.instead = answer
 
 
-def test_a_member_that_others_can_do_without_is_evicted_that_very_pod(stub: ApiStub) -> None:
+def test_restart_evicts_the_pod_with_a_uid_precondition(stub: ApiStub) -> None:
     seen = cluster(3)
     assert restart(stub, seen) == "Restarting orders-1: a new image"
     assert stub.asked == [EVICTION]
@@ -70,7 +70,7 @@ def test_a_member_that_others_can_do_without_is_evicted_that_very_pod(stub: ApiS
         {"disruptionsAllowed": 1},  # in the meantime
     ],
 )
-def test_while_a_drain_takes_another_member_the_restart_waits(stub: ApiStub, told: Json) -> None:
+def test_restart_waits_while_a_drain_evicts_another_member(stub: ApiStub, told: Json) -> None:
     stub.objects[BUDGET] = {"metadata": {"generation": 2}, "status": CALM | told}
     refuse(stub, 429)
     assert restart(stub, cluster(3)) == ""
@@ -78,7 +78,7 @@ def test_while_a_drain_takes_another_member_the_restart_waits(stub: ApiStub, tol
 
 
 @pytest.mark.parametrize("guests", [0, 1])
-def test_a_budget_that_allows_no_eviction_although_all_are_well_delays_nothing(stub: ApiStub, guests: int) -> None:
+def test_budget_without_allowed_evictions_does_not_block_a_healthy_cluster(stub: ApiStub, guests: int) -> None:
     """`guests`: the number of members outside of the StatefulSet, which no budget counts."""
     stub.objects[BUDGET] = {"metadata": {"generation": 2}, "status": CALM}
     refuse(stub, 429)

@@ -17,7 +17,7 @@ EXTERNAL = f"{ROOT}/services/orders-external"
     ("field", "exposed", "inside"),
     [("externalService", "orders-external", "orders"), ("service", "orders", "orders-http")],
 )
-def test_the_http_apis_stay_inside(kube: Kube, field: str, exposed: str, inside: str) -> None:
+def test_http_apis_are_not_exposed_externally(kube: Kube, field: str, exposed: str, inside: str) -> None:
     spec = kube.objects[CLUSTER]["spec"] = {**ALL, field: {"type": "LoadBalancer"}}
     settle(kube)
     kube.objects[f"{ROOT}/services/{exposed}"]["status"] = {"loadBalancer": {"ingress": [{"hostname": "lb"}]}}

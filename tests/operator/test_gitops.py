@@ -67,7 +67,7 @@ def test_a_resource_that_the_operator_has_not_seen_is_not_current(kind: str) -> 
         ("SyblineBackup", "Expired", True, "Degraded"),
     ],
 )
-def test_the_health_of_queues_users_and_backups(kind: str, reason: str, is_stalled: bool, expected: str) -> None:
+def test_health_checks_assess_queues_users_and_backups(kind: str, reason: str, is_stalled: bool, expected: str) -> None:
     resource = {"metadata": {"generation": 1}}
     conditions = resource_conditions(resource, reason, "", is_ready=reason == "Applied", is_stalled=is_stalled, now=NOW)
     assert health(kind, {**resource, "status": {"observedGeneration": 1, "conditions": conditions}}) == expected
@@ -83,7 +83,7 @@ def test_the_health_of_queues_users_and_backups(kind: str, reason: str, is_stall
         ({"replicas": 2}, "True", "Degraded"),
     ],
 )
-def test_the_health_of_a_cluster(kube: Kube, spec: Json, stalled: str, expected: str) -> None:
+def test_health_check_assesses_a_cluster(kube: Kube, spec: Json, stalled: str, expected: str) -> None:
     kube.objects[CLUSTER]["spec"] = spec
     for _ in range(2):  # This API server counts the changed spec only with the first write.
         told = reconcile_once(kube)

@@ -9,7 +9,7 @@ ADVICE = "run `python -m tests.operator.golden_objects` and look at the differen
 
 
 @pytest.mark.parametrize("name", sorted(FOUND))
-def test_the_children_of_a_cluster_are_those_of_its_golden_file(name: str) -> None:
+def test_child_objects_match_the_golden_file(name: str) -> None:
     assert as_text(children(*FOUND[name])) == (GOLDEN / f"{name}.yaml").read_text(), ADVICE
 
 

@@ -71,12 +71,12 @@ def test_a_wrong_password_is_reported_as_such_and_the_cluster_as_serving(locked_
         assert (told[kind].reason, told[kind].message) == (Refusal.LOGIN_REFUSED, "members refuse the password")
 
 
-def test_without_ready_members_nothing_proves_a_leader(locked_out: Observed) -> None:
+def test_no_leader_is_assumed_without_ready_members(locked_out: Observed) -> None:
     pods = tuple(replace(pod, ready=False) for pod in locked_out.pods)
     told = facts(replace(locked_out, pods=pods))
     assert not told["Available"].is_true
     assert not told["QuorumHealthy"].is_true
 
 
-def test_a_secret_without_username_or_password_is_named() -> None:
+def test_a_secret_without_username_or_password_is_reported() -> None:
     assert "the Secret orders-admin does not have" in _locked_out(NAMES, None, None)

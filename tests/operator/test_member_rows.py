@@ -22,7 +22,7 @@ def may_stop(world: World) -> dict[str, tuple[bool, str]]:
     return {row["name"]: (row["safeToStop"], row["blockedBy"]) for row in rows}
 
 
-def test_each_member_says_whether_it_may_be_stopped_and_why_not() -> None:
+def test_each_member_reports_whether_it_may_be_stopped_and_why_not() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     leader = next(member.name for member in world.members if member.id == world.leader)
@@ -34,7 +34,7 @@ def test_each_member_says_whether_it_may_be_stopped_and_why_not() -> None:
     assert may_stop(world)[left] == (False, "TOO_FEW_HEALTHY")
 
 
-def test_the_next_step_is_named_before_it_is_taken() -> None:
+def test_next_step_is_reported_before_it_runs() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     goal, seen = Goal(3, "b"), world.observe()
@@ -52,9 +52,9 @@ def test_the_next_step_is_named_before_it_is_taken() -> None:
         ({"config_sha256": ""}, ""),
     ],
 )
-def test_a_member_tells_whether_its_file_is_in_force(changed: dict[str, Any], told: str) -> None:
+def test_member_status_shows_whether_its_config_is_applied(changed: dict[str, Any], told: str) -> None:
     assert settings_of(replace(STATUS, **changed), FILE) == told
 
 
-def test_a_member_that_does_not_answer_tells_nothing_of_its_settings() -> None:
+def test_unresponsive_member_has_no_config_status() -> None:
     assert settings_of(None, FILE) == ""

@@ -28,7 +28,7 @@ def shown(kube: Kube) -> tuple[str, str]:
     return kube.objects[CLUSTER]["status"]["phase"], f"{ready['reason']}: {ready['message']}"
 
 
-def test_a_missing_secret_with_certificates_is_named_and_no_pod_starts_without_it(kube: Kube) -> None:
+def test_a_missing_secret_with_certificates_is_reported_and_no_pod_starts_without_it(kube: Kube) -> None:
     """This happens after `kubectl apply -f examples/production.yaml` without the Secret that it needs."""
     kube.objects[CLUSTER]["spec"] = {"tls": {"mode": "Secret", "secretName": "orders-certificate"}}
     settle(kube)
@@ -45,7 +45,7 @@ def test_a_missing_secret_with_certificates_is_named_and_no_pod_starts_without_i
         (None, "there is no disk, because Kubernetes has no default"),
     ],
 )
-def test_a_storage_class_that_does_not_exist_is_named(kube: Kube, storage_class: str | None, words: str) -> None:
+def test_a_storage_class_that_does_not_exist_is_reported(kube: Kube, storage_class: str | None, words: str) -> None:
     settle(kube)
     add_claim(kube)
     kube.objects[CLAIM]["spec"] |= {"storageClassName": storage_class}
@@ -56,7 +56,7 @@ def test_a_storage_class_that_does_not_exist_is_named(kube: Kube, storage_class:
         assert f"orders-0: {words}" in text
 
 
-def test_pods_that_kubernetes_refuses_to_create_are_told_with_the_way_to_the_reason(kube: Kube) -> None:
+def test_rejected_pod_creation_is_reported_with_a_debugging_hint(kube: Kube) -> None:
     """This happens if the priority class of examples/production.yaml was left out, or a quota is used up."""
     settle(kube)
     assert reconcile_once(kube)["Degraded"]["reason"] == "PodsMissing", "the StatefulSet is not acted on yet"
@@ -67,7 +67,7 @@ def test_pods_that_kubernetes_refuses_to_create_are_told_with_the_way_to_the_rea
         assert "kubectl describe statefulset orders" in text
 
 
-def test_a_disk_that_is_only_just_being_made_is_no_trouble(kube: Kube) -> None:
+def test_volume_being_provisioned_is_not_a_problem(kube: Kube) -> None:
     settle(kube)
     add_claim(kube)
     message = "0/3 nodes are available: pod has unbound immediate PersistentVolumeClaims."
@@ -76,7 +76,7 @@ def test_a_disk_that_is_only_just_being_made_is_no_trouble(kube: Kube) -> None:
     assert reconcile_once(kube, "2026-01-01T00:00:03Z")["Degraded"]["reason"] == "PodsMissing"
 
 
-def test_a_broker_that_ends_at_once_is_named(kube: Kube) -> None:
+def test_broker_that_exits_at_startup_is_reported(kube: Kube) -> None:
     """This happens with the operator's image instead of the broker's."""
     settle(kube)
     add_claim(kube)

@@ -19,7 +19,7 @@ def owners(kube: Kube, path: str) -> list[tuple[str, str]]:
     return [(owner["kind"], owner["uid"]) for owner in found]
 
 
-def test_disks_go_with_the_resource_if_asked_for_and_never_with_the_statefulset(kube: Kube) -> None:
+def test_volumes_are_owned_by_the_cluster_on_request_and_never_by_the_statefulset(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
     policy = kube.objects[WORKLOAD]["spec"]["persistentVolumeClaimRetentionPolicy"]
@@ -35,7 +35,7 @@ def test_disks_go_with_the_resource_if_asked_for_and_never_with_the_statefulset(
     assert owners(kube, CLAIM) == [("Backup", "b")]
 
 
-def test_disks_are_kept_as_soon_as_that_is_asked_for_even_beside_a_typing_error(kube: Kube) -> None:
+def test_retain_policy_applies_even_if_the_spec_is_invalid(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
     add_claim(kube)
@@ -73,7 +73,7 @@ def test_a_resource_deleted_during_a_reconcile_gets_no_owner_references_again(ku
     assert {method for method, _ in kube.asked[before:]} == {"GET"}
 
 
-def test_a_disk_that_a_user_brought_does_not_go_with_the_resource(kube: Kube) -> None:
+def test_user_provided_volume_is_not_deleted_with_the_cluster(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
     add_claim(kube)
@@ -84,7 +84,7 @@ def test_a_disk_that_a_user_brought_does_not_go_with_the_resource(kube: Kube) ->
     assert other["metadata"]["ownerReferences"] == []
 
 
-def test_a_disk_under_a_pod_does_not_go_with_the_resource_before_there_is_a_cluster(kube: Kube) -> None:
+def test_mounted_volume_gets_no_owner_reference_before_bootstrap(kube: Kube) -> None:
     """The disk may belong to another program of the same name."""
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
@@ -113,7 +113,7 @@ def test_secrets_of_an_earlier_operator_lose_the_label_by_which_argo_cd_prunes_t
         assert after.get("data") == before[path].get("data")
 
 
-def test_what_an_earlier_resource_of_the_name_had_is_left_to_go(kube: Kube) -> None:
+def test_objects_of_a_deleted_predecessor_are_not_adopted(kube: Kube) -> None:
     """If it were adopted, it would be half of a cluster, because its disks may be gone already."""
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)
@@ -132,7 +132,7 @@ def test_what_an_earlier_resource_of_the_name_had_is_left_to_go(kube: Kube) -> N
     assert owners(kube, WORKLOAD) == [("SyblineCluster", "2")]
 
 
-def test_what_a_resource_left_on_purpose_is_taken_over_by_the_next_one(kube: Kube) -> None:
+def test_retained_objects_are_adopted_by_a_recreated_cluster(kube: Kube) -> None:
     """`kubectl delete --cascade=orphan` removes only the owner references from the StatefulSet."""
     kube.objects[CLUSTER]["spec"] = {"storage": {"retention": {"onDelete": "Delete"}}}
     settle(kube)

@@ -24,12 +24,12 @@ def ready(**changed: bool | str) -> tuple[bool, str]:
     return found.is_true, found.reason
 
 
-def test_a_cluster_that_is_as_wanted_is_ready() -> None:
+def test_cluster_in_its_desired_state_is_ready() -> None:
     assert ready() == (True, "AsWanted")
 
 
 @pytest.mark.parametrize("kind", ["SpecValid", "Available", "TLSReady", "Degraded", "Progressing"])
-def test_the_first_thing_that_is_amiss_is_the_reason(kind: str) -> None:
+def test_first_failing_condition_sets_the_reason(kind: str) -> None:
     assert ready(**{kind: not WELL[kind]}) == (False, f"Because{kind}")
 
 
@@ -43,7 +43,7 @@ def test_the_first_thing_that_is_amiss_is_the_reason(kind: str) -> None:
         ({"Available": "NotServing", "Degraded": "PodsMissing", "Progressing": "Waiting"}, "NotServing"),
     ],
 )
-def test_the_cause_is_the_reason_and_not_what_follows_from_it(amiss: dict[str, str], cause: str) -> None:
+def test_reason_names_the_root_cause(amiss: dict[str, str], cause: str) -> None:
     facts = [
         Condition(kind, not is_true if kind in amiss else is_true, amiss.get(kind, "x"))
         for kind, is_true in WELL.items()
@@ -51,21 +51,21 @@ def test_the_cause_is_the_reason_and_not_what_follows_from_it(amiss: dict[str, s
     assert ready_condition(facts).reason == cause
 
 
-def test_what_was_chosen_is_not_amiss() -> None:
+def test_disabled_tls_and_pausing_do_not_affect_readiness() -> None:
     assert ready(TLSReady="Disabled") == (True, "AsWanted")
     assert ready(Paused=True, Progressing=True) == (True, "AsWanted")
 
 
-def test_a_restart_that_waits_for_its_approval_is_reported_although_all_serve() -> None:
+def test_restart_awaiting_approval_is_reported_although_all_members_are_ready() -> None:
     assert ready(Progressing="RestartWaits") == (True, "RestartWaits")
 
 
-def test_of_two_facts_about_one_condition_the_last_one_counts() -> None:
+def test_last_update_of_a_condition_wins() -> None:
     facts = [Condition(kind, is_true, "x") for kind, is_true in WELL.items()]
     assert not ready_condition([*facts, Condition("SpecValid", False, "SpecRefused")]).is_true
 
 
-def test_the_sentence_for_a_cluster_says_why_it_is_not_as_wanted() -> None:
+def test_status_message_explains_why_the_cluster_is_not_ready() -> None:
     serves = "3 of 3 members serve"
     assert with_trouble(serves, Condition("Ready", True, "AsWanted")) == serves
     refused = Condition("Ready", False, "PublishesRefused", "publishes are rejected: disk is almost full")

@@ -61,7 +61,7 @@ def test_the_data_of_a_member_outlives_its_pod() -> None:
     assert settings_of(objects)["member"]["data_dir"].startswith(mount["mountPath"] + "/")
 
 
-def test_secrets_are_secrets_and_pods_are_probed_spread_and_confined() -> None:
+def test_credentials_are_in_secrets_and_pods_have_probes_spreading_and_security_context() -> None:
     objects = children("orders", {})
     pod = of_kind(objects, "StatefulSet")["spec"]["template"]["spec"]
     broker = pod["containers"][0]

@@ -56,7 +56,7 @@ def member_settings(desired: Wanted, directory: Path) -> Settings:
 
 
 @pytest.mark.parametrize("spec", [{}, {"amqp": {}}, {"amqp": {"enabled": False, "virtualHost": "shop"}}])
-def test_a_cluster_that_does_not_ask_for_amqp_has_no_trace_of_it(spec: Json) -> None:
+def test_no_amqp_configuration_is_rendered_unless_enabled(spec: Json) -> None:
     built = objects(wanted(**spec))
     assert built == objects(wanted())
     assert not [word for word in ("amqp", "5671", "5672") if word in str(built)]
@@ -74,7 +74,7 @@ def test_members_services_and_the_policy_agree_on_the_port(tls: Json, port: int,
     assert [rule.get("from") for rule in rules if {"protocol": "TCP", "port": port} in rule["ports"]] == [[SHOP]]
 
 
-def test_members_get_the_settings_from_the_file_that_earlier_releases_do_not_read(tmp_path: Path) -> None:
+def test_amqp_settings_go_in_the_file_that_older_releases_ignore(tmp_path: Path) -> None:
     desired = wanted(amqp={**ON, "virtualHost": "0123", "maxConnections": 70})
     amqp = member_settings(desired, tmp_path).amqp
     assert (amqp.enabled, amqp.virtual_host, amqp.max_connections) == (True, "0123", 70)
@@ -90,7 +90,7 @@ def test_members_get_the_settings_from_the_file_that_earlier_releases_do_not_rea
         (ON, {**ON, "maxConnections": 70}, "amqp.max_connections"),
     ],
 )
-def test_a_change_restarts_every_member_and_is_named(before: Json, after: Json, change: str) -> None:
+def test_amqp_change_restarts_every_member_and_is_reported(before: Json, after: Json, change: str) -> None:
     old, new = wanted(amqp=before), wanted(amqp=after)
     pending = assess_restart(wish(new), running(old), Restarts(), approved_with="", now=NOON)
     assert pending is not None
@@ -141,7 +141,7 @@ def degraded(seen: Observed) -> str:
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_an_image_without_amqp_is_named_with_the_way_out(version: str) -> None:
+def test_image_without_amqp_is_reported_with_a_remedy(version: str) -> None:
     assert degraded(observe(wanted(amqp=ON, image="sybline:old"), version)) == (
         "MembersTooOld: spec.amqp needs Sybline 0.3.0 or newer, but the image sybline:old is older and serves no AMQP: "
         "set a newer spec.image, or remove spec.amqp"
@@ -153,7 +153,7 @@ def test_an_image_without_amqp_is_named_with_the_way_out(version: str) -> None:
     [(ON, "0.3.0", True), (ON, "0.10.0", True), ({}, "0.1.0", True), (ON, "0.1.0", False)],
     ids=["new", "much newer", "not asked for", "upgrade in the same change"],
 )
-def test_no_other_image_is_called_too_old(amqp: Json, version: str, is_restarted: bool) -> None:
+def test_other_images_are_not_reported_as_too_old(amqp: Json, version: str, is_restarted: bool) -> None:
     assert degraded(observe(wanted(amqp=amqp), version, is_restarted=is_restarted)) == "AllFit: "
 
 
@@ -178,7 +178,7 @@ def test_a_sidecar_may_have_the_port_only_while_amqp_is_off(port: Json) -> None:
         parse_spec({"podTemplate": pods, "amqp": ON})
 
 
-def test_the_definition_has_the_defaults_and_limits_of_the_broker() -> None:
+def test_crd_has_the_defaults_and_limits_of_the_broker() -> None:
     fields = SCHEMA["properties"]["spec"]["properties"]["amqp"]["properties"]
     defaults = {name: field["default"] for name, field in fields.items() if "default" in field}
     assert wanted(amqp=defaults) == wanted()

@@ -17,7 +17,7 @@ OIDC = {"issuer": "https://login.example", "audience": "mq", "caSecretRef": {"na
 CLIENT_CA = {"clientCASecretRef": {"name": "clients"}}
 
 
-def test_members_get_the_settings_and_the_files_that_these_name() -> None:
+def test_members_get_the_login_settings_and_their_files() -> None:
     roles = [{"group": "cn=a,o=b", "role": "x@y", "vhost": "eu"}]
     desired = wanted(oidc=OIDC | {"roles": roles}, serviceAccounts=ON, tls={"clientLogin": "URI"})
     pod = objects(desired)[0]["spec"]
@@ -72,6 +72,6 @@ def test_a_provider_with_two_issuers_and_a_ca_for_clients_reach_the_pods() -> No
         ({"tls": CLIENT_CA}, "spec.tls.clientCASecretRef needs"),
     ],
 )
-def test_a_spec_that_cannot_work_is_rejected(spec: Json, text: str) -> None:
+def test_an_invalid_spec_is_rejected(spec: Json, text: str) -> None:
     with pytest.raises(SpecError, match=text):
         parse_spec(spec)

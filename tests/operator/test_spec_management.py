@@ -33,7 +33,7 @@ def test_a_load_balancer_has_the_port_only_together_with_rest(rest: Json) -> Non
     assert ("management" in [port["name"] for port in clients["spec"]["ports"]]) == bool(rest)
 
 
-def test_only_enabling_it_restarts_the_members_and_the_main_file_stays() -> None:
+def test_only_enabling_management_restarts_members_and_the_main_config_is_unchanged() -> None:
     assert objects(wanted(management={"enabled": False})) == objects(wanted())
     pending = assess_restart(wish(wanted(management=ON)), running(wanted()), Restarts(), approved_with="", now=NOON)
     assert pending is not None
@@ -41,7 +41,7 @@ def test_only_enabling_it_restarts_the_members_and_the_main_file_stays() -> None
     assert files(wanted(management=ON))[CONFIG_KEY] == files(wanted())[CONFIG_KEY]
 
 
-def test_the_setting_and_the_port_are_the_operators() -> None:
+def test_management_setting_and_port_are_reserved_by_the_operator() -> None:
     with pytest.raises(SpecError, match=r"spec\.config\.management is set by the operator"):
         parse_spec({"config": {"management.enabled": True}})
     pods = {"containers": [{"name": "bridge", "image": "bridge:1", "ports": [{"containerPort": 15671}]}]}

@@ -49,7 +49,7 @@ def test_an_unchanged_status_is_written_once_a_minute(kube: Kube) -> None:
         {"state": {"waiting": {"reason": "CrashLoopBackOff"}}, "lastState": {"terminated": KILLED}},
     ],
 )
-def test_the_trouble_of_a_pod_names_an_oom_kill(container: Json) -> None:
+def test_pod_problem_reports_an_oom_kill(container: Json) -> None:
     assert "OOMKilled (out of memory)" in seen_with(container).pods[0].trouble
 
 
@@ -65,11 +65,11 @@ def test_an_oom_kill_is_reported_for_a_day_after_the_member_recovered() -> None:
 
 
 @pytest.mark.parametrize(("limit", "is_low"), [("128Mi", True), (limits.MEMORY_LIMIT_MIN, False), ("", False)])
-def test_a_low_limit_is_found_on_the_pod_where_a_limit_range_puts_it(limit: str, is_low: bool) -> None:
+def test_low_memory_limit_from_a_limit_range_is_detected(limit: str, is_low: bool) -> None:
     assert (memory_trouble(seen_with({}, limit=limit), "") is not None) is is_low
 
 
-def test_a_low_limit_in_the_spec_is_a_warning_and_stops_nothing(kube: Kube) -> None:
+def test_low_memory_limit_in_the_spec_only_warns(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"resources": {"limits": {"memory": "128Mi"}}, "tls": {"mode": "Disabled"}}
     reconcile_once(kube)
     conditions = reconcile_once(kube)
@@ -88,7 +88,7 @@ def test_a_low_limit_in_the_spec_is_a_warning_and_stops_nothing(kube: Kube) -> N
         ({"min": {"memory": "64Mi"}, "default": {"memory": "1Gi"}}, {"cpu": "100m", "memory": "128Mi"}),
     ],
 )
-def test_default_requests_give_way_to_a_limit_range(item: Json, requests: Json) -> None:
+def test_default_requests_adapt_to_a_limit_range(item: Json, requests: Json) -> None:
     template = pod_template(replace(wanted(), container_limits=(item,)))
     assert template["spec"]["containers"][0]["resources"] == {"requests": requests}
     assert template_hash(template) == template_hash(pod_template(wanted()))
@@ -128,7 +128,7 @@ def test_uncordon_and_deletion_are_advised_only_where_they_may_help(other: str, 
     assert ("delete" in trouble.text) is may_delete
 
 
-def test_every_service_port_tells_istio_its_protocol() -> None:
+def test_every_service_port_declares_its_protocol_for_istio() -> None:
     known = {"tcp", "tls", "http", "https", "http2", "grpc", "kubernetes.io/h2c"}
     for cluster, spec in specs().values():
         protocols: dict[int, set[str]] = {}

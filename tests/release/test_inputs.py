@@ -20,7 +20,7 @@ def test_a_registry_is_a_host_with_an_optional_port_and_path(address: str) -> No
 @pytest.mark.parametrize(
     "address", ["", "team", "team/sybline", "oci://registry.example", "registry.example/", "registry.example/Team"]
 )
-def test_anything_else_is_rejected_with_the_expected_form(address: str) -> None:
+def test_invalid_registry_is_rejected_with_the_expected_format(address: str) -> None:
     with pytest.raises(ReleaseError, match=r"must be HOST\[:PORT\]\[/PATH\]"):
         Registry(address)
 
@@ -34,7 +34,7 @@ def fail_to_release(output: Path) -> str:
 
 
 @pytest.mark.slow
-def test_all_missing_tools_are_named_at_once(tmp_path: Path) -> None:
+def test_all_missing_tools_are_reported_at_once(tmp_path: Path) -> None:
     error = fail_to_release(tmp_path / "dist")
     assert all(tool in error for tool in ("Docker engine", "buildx", "Helm", "Syft")), error
     assert not (tmp_path / "dist").exists()

@@ -96,7 +96,7 @@ def test_the_images_start(released: Released) -> None:
     )
 
 
-def test_the_manifest_and_the_charts_of_the_registry_name_its_images(released: Released) -> None:
+def test_published_manifest_and_charts_refer_to_the_registry_images(released: Released) -> None:
     def render(chart: str) -> str:
         return run(*HELM_TEMPLATE, f"oci://{released.registry}/charts/{chart}", "--version", VERSION, "--plain-http")
 

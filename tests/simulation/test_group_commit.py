@@ -38,7 +38,7 @@ def in_flight(stage: Stage, member: int, peer: int) -> list[RaftMessage]:
     return [decode(*frame) for frame in stage._under_way.get((member, peer), [])]
 
 
-def test_proposals_gather_until_the_last_piece_is_committed_and_leave_in_one_message() -> None:
+def test_proposals_are_batched_until_the_previous_batch_commits() -> None:
     stage, node = leading_stage()
     last = node.journal.last
     propose(node)
@@ -55,7 +55,7 @@ def test_proposals_gather_until_the_last_piece_is_committed_and_leave_in_one_mes
     assert (len(second.entries), second.commit) == (3, last + 1), "with the news of the commit"
 
 
-def test_proposals_gather_no_longer_than_they_may_when_no_majority_answers() -> None:
+def test_linger_is_bounded_without_a_majority() -> None:
     stage, node = leading_stage()
     last = node.journal.last
     for _ in range(3):
@@ -71,7 +71,7 @@ def rest(node: Hasty) -> None:
     node.group_commit._work_s = lambda: worked_s
 
 
-def test_proposals_do_not_wait_for_a_distant_majority_while_the_processor_rests() -> None:
+def test_idle_leader_does_not_linger_for_a_slow_majority() -> None:
     stage, node = leading_stage()
     last = node.journal.last
     propose(node)
@@ -94,7 +94,7 @@ def stage_after_callers(callers: int = CALLERS) -> tuple[Stage, Hasty]:
 
 
 @pytest.mark.parametrize("callers", [1, 2, CALLERS])
-def test_proposals_at_a_busy_leader_leave_when_all_callers_are_back(callers: int) -> None:
+def test_busy_leader_flushes_once_all_callers_have_proposed(callers: int) -> None:
     _, node = stage_after_callers(callers)
     last = node.journal.last
     for _ in range(callers - 1):
@@ -104,7 +104,7 @@ def test_proposals_at_a_busy_leader_leave_when_all_callers_are_back(callers: int
     assert (node.journal.last, node.is_lingering) == (last + callers, False)
 
 
-def test_proposals_at_a_leader_that_stays_busy_wait_for_missing_callers_but_not_for_long() -> None:
+def test_busy_leader_lingers_for_missing_callers_for_a_bounded_time() -> None:
     stage, node = stage_after_callers()
     last = node.journal.last
     propose(node)
@@ -116,7 +116,7 @@ def test_proposals_at_a_leader_that_stays_busy_wait_for_missing_callers_but_not_
     assert node.journal.last == last + 1
 
 
-def test_proposals_wait_for_missing_callers_only_until_the_processor_rests() -> None:
+def test_linger_ends_when_the_cpu_is_idle() -> None:
     stage, node = stage_after_callers()
     last = node.journal.last
     propose(node)
@@ -129,7 +129,7 @@ def test_proposals_wait_for_missing_callers_only_until_the_processor_rests() -> 
     assert node.journal.last == last + 1
 
 
-def test_a_proposal_waits_for_no_caller_if_the_processor_has_rested_since_the_last_piece() -> None:
+def test_proposal_does_not_linger_if_the_cpu_was_idle_since_the_last_batch() -> None:
     stage, node = stage_after_callers()
     last = node.journal.last
     rest(node)
@@ -138,7 +138,7 @@ def test_a_proposal_waits_for_no_caller_if_the_processor_has_rested_since_the_la
     assert node.journal.last == last + 1
 
 
-def test_what_gathers_when_leadership_is_lost_is_refused() -> None:
+def test_lingering_proposals_are_rejected_when_leadership_is_lost() -> None:
     _, node = leading_stage()
     refusals: list[bool] = []
     propose(node)
@@ -149,7 +149,7 @@ def test_what_gathers_when_leadership_is_lost_is_refused() -> None:
     assert refusals == [False, False]
 
 
-def test_news_of_a_commit_alone_is_not_answered_unless_it_is_refused() -> None:
+def test_commit_notification_gets_a_reply_only_if_rejected() -> None:
     stage, node = leading_stage()
     propose(node)
     stage.exchange(1, 2)
@@ -170,7 +170,7 @@ def test_news_of_a_commit_alone_is_not_answered_unless_it_is_refused() -> None:
     assert not refusal.ok
 
 
-def test_an_answer_that_changes_nothing_asks_for_no_tick() -> None:
+def test_append_reply_without_effect_requests_no_tick() -> None:
     stage, node = leading_stage()
     propose(node)
     wanted = []
@@ -194,7 +194,7 @@ def stage_with_news_that_waits() -> tuple[Stage, Hasty]:
     return stage, node
 
 
-def test_the_news_of_commits_is_collected_but_not_long_where_no_caller_waits_for_it() -> None:
+def test_unawaited_commit_notifications_are_batched_briefly() -> None:
     stage, node = stage_with_news_that_waits()
     first = node.journal.last
     propose(node)
@@ -209,7 +209,7 @@ def test_the_news_of_commits_is_collected_but_not_long_where_no_caller_waits_for
     assert stage.nodes[2].commit_index == first + 1
 
 
-def test_a_read_brings_the_collected_news_at_once() -> None:
+def test_read_flushes_pending_commit_notifications() -> None:
     stage, node = stage_with_news_that_waits()
     node.read_index(lambda _index: None)
     propose(node)
@@ -217,7 +217,7 @@ def test_a_read_brings_the_collected_news_at_once() -> None:
     assert stage.nodes[2].commit_index == node.commit_index
 
 
-def test_entries_ask_a_follower_for_a_tick_only_if_they_bring_news() -> None:
+def test_append_requests_a_follower_tick_only_if_it_advances_the_commit() -> None:
     stage, node = stage_with_news_that_waits()
     wanted = []
     for after_s in (0.0, limits.COMMIT_NOTICE_DELAY_S):
@@ -229,7 +229,7 @@ def test_entries_ask_a_follower_for_a_tick_only_if_they_bring_news() -> None:
     assert wanted == [False, True]
 
 
-def test_a_configuration_asks_a_follower_for_a_tick() -> None:
+def test_configuration_entry_requests_a_follower_tick() -> None:
     stage, _ = stage_with_news_that_waits()
     assert stage.change(1, Remove(5))
     assert stage.nodes[2].receive(1, decode(*stage._under_way[1, 2].pop(0)))
@@ -245,20 +245,20 @@ def commit_asks_for_a_tick(stage: Stage) -> bool:
     return is_asked
 
 
-def test_a_commit_is_applied_without_a_tick_if_one_is_planned_for_its_news() -> None:
+def test_commit_is_applied_without_a_new_tick_if_one_is_scheduled() -> None:
     stage, node = stage_with_news_that_waits()
     propose(node)
     assert not commit_asks_for_a_tick(stage)
     assert node.applied_index == node.journal.last
 
 
-def test_the_commit_of_a_configuration_asks_for_a_tick() -> None:
+def test_configuration_commit_requests_a_tick() -> None:
     stage, _ = stage_with_news_that_waits()
     assert stage.change(1, Remove(5))
     assert commit_asks_for_a_tick(stage)
 
 
-def test_a_follower_hears_of_a_commit_as_soon_as_a_caller_there_waits_for_it() -> None:
+def test_follower_is_notified_of_a_commit_once_a_caller_waits_for_it() -> None:
     stage, node = leading_stage()
     stage.nodes[4].follower._awaits_commit = lambda: False
     for _ in range(2):
@@ -274,7 +274,7 @@ def test_a_follower_hears_of_a_commit_as_soon_as_a_caller_there_waits_for_it() -
     assert stage.nodes[4].commit_index == node.commit_index == node.journal.last
 
 
-def test_a_follower_hears_at_once_of_the_commit_of_what_its_own_caller_sent() -> None:
+def test_follower_is_notified_immediately_when_its_own_proposal_commits() -> None:
     stage, node = leading_stage()
     stage.nodes[4].follower._awaits_commit = lambda: False
     propose(node)
@@ -289,7 +289,7 @@ def test_a_follower_hears_at_once_of_the_commit_of_what_its_own_caller_sent() ->
     assert stage.nodes[4].commit_index == node.commit_index == node.journal.last
 
 
-def test_a_change_of_members_is_answered_also_if_the_next_one_comes_between_its_commit_and_the_tick() -> None:
+def test_membership_change_gets_its_reply_even_if_the_next_precedes_the_tick() -> None:
     stage, node = leading_stage()
     made = []
     node.change_members(Remove(5), expected_version=node.configuration.version, force=True, done=made.append)
@@ -313,9 +313,7 @@ def test_an_urgent_proposal_ends_the_linger_of_one_batch() -> None:
 
 
 @pytest.mark.parametrize(("cores", "linger_ms"), [(1.0, 26), (0.4, 64), (0.1, 100)])
-def test_a_member_with_a_share_of_a_core_lingers_for_as_much_work_but_not_for_long(
-    cores: float, linger_ms: int
-) -> None:
+def test_linger_scales_with_the_cpu_quota_up_to_a_limit(cores: float, linger_ms: int) -> None:
     now_ms = 0
     commit = GroupCommit(0.1, lambda: now_ms / 1000, lambda: cores * now_ms / 1000)
     commit.on_flush(10, 0.0, in_flight=0)

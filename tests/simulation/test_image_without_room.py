@@ -97,7 +97,7 @@ def test_a_member_that_receives_only_a_snapshot_is_not_ready_before_it_is_instal
     assert behind.ready
 
 
-def test_it_is_installed_once_there_is_room_and_not_before_the_pause_is_over(stage: Stage) -> None:
+def test_snapshot_is_installed_once_space_is_free_and_the_pause_has_ended(stage: Stage) -> None:
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 2)
     stage.disks[BEHIND].capacity = UNLIMITED
@@ -108,7 +108,7 @@ def test_it_is_installed_once_there_is_room_and_not_before_the_pause_is_over(sta
     assert not stage.nodes[BEHIND].lacks_room
 
 
-def test_a_window_of_chunks_is_in_flight_and_a_slow_link_gets_none_twice(stage: Stage) -> None:
+def test_chunks_are_pipelined_and_not_resent_on_a_slow_link(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
     for _ in range(10):
         stage.clock.jumped_s += HEARTBEAT_S
@@ -138,7 +138,7 @@ def test_a_transfer_resumes_where_the_connection_broke(stage: Stage) -> None:
     assert installs(stage)
 
 
-def test_a_member_that_goes_away_keeps_no_old_files_at_the_leader(stage: Stage) -> None:
+def test_disconnected_member_pins_no_old_files_on_the_leader(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
     leader, images = stage.nodes[LEADER], stage.journal(LEADER)._snapshots
     before = len(images)
@@ -175,7 +175,7 @@ def test_a_disk_that_fills_up_during_a_snapshot_transfer_loses_only_the_snapshot
     assert installs(stage)
 
 
-def test_a_snapshot_that_replaces_another_waits_until_that_is_removed(stage: Stage) -> None:
+def test_new_snapshot_waits_until_the_replaced_one_is_removed(stage: Stage) -> None:
     pass_heartbeats(stage, 1)
     stage.exchange(LEADER, BEHIND, rounds=2)
     behind, disk = stage.nodes[BEHIND], stage.disks[BEHIND]
@@ -205,7 +205,7 @@ def test_a_disk_that_is_full_when_the_snapshot_is_verified_loses_only_the_snapsh
     assert installs(stage)
 
 
-def test_another_error_of_the_disk_ends_the_member(stage: Stage) -> None:
+def test_other_disk_errors_stop_the_member(stage: Stage) -> None:
     broken = OSError(errno.EIO, "Input/output error")
     with (
         mock.patch.object(type(stage.journal(BEHIND)), "begin_install", side_effect=broken),
@@ -230,5 +230,5 @@ def test_a_paused_follower_gets_the_newest_snapshot_so_that_the_leader_need_not_
     assert image.snapshot.index == stage.journal(LEADER).checkpoint_index
 
 
-def test_a_reply_without_a_pause_says_so() -> None:
+def test_snapshot_reply_has_no_pause_by_default() -> None:
     assert SnapshotReply(1, 2, 3, 4, 5, 6).pause_ms == 0

@@ -38,7 +38,7 @@ def led_by_one() -> Stage:
     return stage
 
 
-def test_a_follower_whose_disk_is_slow_is_not_sent_everything_again_with_each_read() -> None:
+def test_reads_do_not_resend_entries_to_a_slow_follower() -> None:
     stage = led_by_one()
     stage.nodes[3]._sync_thread = SimpleNamespace(start=lambda *_, is_awaited: None)  # its disk takes its time
     for _ in range(10):
@@ -49,7 +49,7 @@ def test_a_follower_whose_disk_is_slow_is_not_sent_everything_again_with_each_re
     assert sent_bytes < 15_000_000, "a megabyte a few times, not with each of a thousand reads"
 
 
-def test_the_log_is_not_read_with_each_read_for_members_that_do_not_answer() -> None:
+def test_reads_do_not_load_log_entries_for_unresponsive_members() -> None:
     stage = led_by_one()
     stage.nodes[1].peer_disconnected(3)
     stage.propose(1, 50)
@@ -61,7 +61,7 @@ def test_the_log_is_not_read_with_each_read_for_members_that_do_not_answer() -> 
 
 
 @pytest.mark.slow
-def test_a_leader_that_many_read_from_stays_one_however_long_answers_take() -> None:
+def test_leader_under_read_load_keeps_leadership_despite_slow_replies() -> None:
     one_way_s = 0.05
     settings = Configuration(timing=Timing(), is_hasty=False, seconds=10.0, slow_sync_rate=0.0)
     with mock.patch.object(network, "LATENCY_S", (one_way_s, one_way_s * 1.05)):
@@ -85,7 +85,7 @@ def test_a_leader_that_many_read_from_stays_one_however_long_answers_take() -> N
         assert leader.node.quorum_confirmed
 
 
-def test_the_late_word_about_an_image_confirms_nothing_to_a_leader_that_was_restarted() -> None:
+def test_stale_snapshot_reply_confirms_no_read_after_a_leader_restart() -> None:
     """It bears the round of the leader's earlier life, which may be one that the present one has yet to begin."""
     stage = Stage(forgetful=(1,), voters=(1, 2, 5))
     stage.lead(1, 2)

@@ -12,7 +12,7 @@ OTHER_RUNS = 120  # when the product has changed so that the known run no longer
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=[m.rule for m in MUTATIONS])
-def test_a_rule_that_is_switched_off_is_noticed(mutation: Mutation) -> None:
+def test_simulator_detects_each_disabled_raft_rule(mutation: Mutation) -> None:
     known = known_seeds().get(mutation.rule)
     assert find(mutation, [known] if known else [], OTHER_RUNS) is not None
 

@@ -13,7 +13,7 @@ from tests.simulation.tags import TAG
 pytestmark = pytest.mark.simulation
 
 
-def test_a_proposal_that_meets_a_lost_leadership_is_refused_but_not_as_overload() -> None:
+def test_proposal_after_lost_leadership_is_rejected_but_not_as_overload() -> None:
     stage = Stage()
     stage.lead(1, 2, 3)
     stage.exchange(1, 2)
@@ -27,7 +27,7 @@ def test_a_proposal_that_meets_a_lost_leadership_is_refused_but_not_as_overload(
     assert overloaded == [False]
 
 
-def test_a_checkpoint_that_found_the_disk_full_waits_before_it_tries_again() -> None:
+def test_checkpoint_backs_off_on_a_full_disk() -> None:
     stage = Stage(forgetful=(1,))
     stage.lead(1, 2, 3)
     for _ in range(60):
@@ -48,7 +48,7 @@ def test_a_checkpoint_that_found_the_disk_full_waits_before_it_tries_again() -> 
     assert stage.journal(1).checkpoint_index == node.applied_index
 
 
-def test_a_checkpoint_is_due_after_much_work_for_a_restart_does_it_again() -> None:
+def test_accumulated_apply_time_triggers_a_checkpoint() -> None:
     stage = Stage()
     stage.lead(1, 2, 3)
     node = stage.nodes[1]
@@ -70,7 +70,7 @@ def test_a_checkpoint_is_due_after_much_work_for_a_restart_does_it_again() -> No
     assert any(due_after[5:]), "the next one after as much work again"
 
 
-def test_slow_entries_are_applied_a_few_a_turn_so_that_heartbeats_go_on() -> None:
+def test_slow_entries_are_applied_in_small_batches_so_heartbeats_continue() -> None:
     stage = Stage()
     stage.lead(1, 2, 3)
     stage.exchange(1, 2)
@@ -97,7 +97,7 @@ def test_slow_entries_are_applied_a_few_a_turn_so_that_heartbeats_go_on() -> Non
     assert max(turns) == 2
 
 
-def test_a_large_entry_is_not_sent_again_before_it_can_have_arrived() -> None:
+def test_a_large_entry_is_not_resent_before_it_can_have_arrived() -> None:
     stage = Stage()
     stage.lead(1, 2, 3)
     stage.exchange(1, 2)

@@ -89,7 +89,7 @@ def test_a_follower_compares_also_entries_that_it_has_compacted() -> None:
         stage.nodes[2].receive(3, Append(9, prev=2, prev_term=9, commit=0, round=1, entries=()))
 
 
-def test_a_leader_ignores_a_claim_beyond_its_log_and_logs_it_once() -> None:
+def test_leader_ignores_a_match_index_beyond_its_log_and_logs_it_once() -> None:
     stage = led_by_1()
     stage.propose(1, 1)
     leader = stage.nodes[1]
@@ -124,7 +124,7 @@ def test_no_reply_of_a_follower_stops_the_leader(seed: int) -> None:
     assert leader.commit_index == last + 1
 
 
-def test_terms_rise_by_one_unless_the_candidate_has_heard_no_leader_since_its_restart() -> None:
+def test_term_rises_by_one_unless_the_candidate_saw_no_leader_since_its_restart() -> None:
     stage = led_by_1()
     stage.start(2)
     stage.remind(1, 2)
@@ -138,7 +138,7 @@ def test_terms_rise_by_one_unless_the_candidate_has_heard_no_leader_since_its_re
     assert stage.nodes[3].term == stage.clock.wall_ms()
 
 
-def test_a_term_rises_also_if_the_clock_is_behind_it() -> None:
+def test_a_term_rises_even_if_the_clock_is_behind_it() -> None:
     assert {rules.term_after_restart(5_000, wall_ms=wall_ms) for wall_ms in (0, 1_007, 5_000)} == {5_001, 5_008}
 
 
@@ -146,7 +146,7 @@ def opened(disk: SimulatedDisk) -> Journal:
     return Journal.open(ROOT, cluster_id=CLUSTER, member=1, files=disk, options=SMALL)
 
 
-def test_a_restart_forgets_the_commit_index_until_the_cluster_has_formed() -> None:
+def test_commit_index_is_not_kept_across_restarts_before_bootstrap_completes() -> None:
     disk = SimulatedDisk(random.Random(0))
     with closing(opened(disk)) as journal:
         journal.set_vote(1, None)
@@ -156,7 +156,7 @@ def test_a_restart_forgets_the_commit_index_until_the_cluster_has_formed() -> No
     assert opened(disk).committed == 0
 
 
-def test_a_write_stores_as_committed_only_entries_of_earlier_writes() -> None:
+def test_persisted_commit_index_covers_only_earlier_writes() -> None:
     disk = SimulatedDisk(random.Random(0))
     with closing(opened(disk)) as journal:
         journal.set_vote(2, None)

@@ -35,7 +35,7 @@ def pass_time(stage: Stage, seconds: float) -> None:
     stage.nodes[LEADER].tick()
 
 
-def test_an_answer_to_a_heartbeat_does_not_send_again_what_is_being_written() -> None:
+def test_heartbeat_reply_does_not_resend_entries_being_written() -> None:
     stage, [(run, done)] = stage_with_a_slow_follower()
     progress = stage.nodes[LEADER].replicator.progress[SLOW]
     pass_time(stage, QUICK.heartbeat_s)
@@ -50,7 +50,7 @@ def test_an_answer_to_a_heartbeat_does_not_send_again_what_is_being_written() ->
     assert progress.mode is Mode.REPLICATE
 
 
-def test_a_follower_that_lacks_entries_says_so_while_its_disk_is_busy() -> None:
+def test_follower_reports_missing_entries_while_its_disk_is_busy() -> None:
     stage, _ = stage_with_a_slow_follower()
     stage.propose(LEADER, 1)
     stage.lose()

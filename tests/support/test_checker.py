@@ -54,63 +54,63 @@ def test_a_clean_history_has_no_findings() -> None:
     assert report.counts["redeliveries"] == 0
 
 
-def test_a_confirmed_message_that_never_comes_is_lost() -> None:
+def test_confirmed_but_undelivered_message_is_reported_as_lost() -> None:
     history = clean_history()
     history.publishes.append(Publish("gone", "q", "p", 30, 30.1, OK))
     assert_only(checked(history), "lost")
 
 
-def test_a_message_seen_once_and_then_gone_without_a_settle_is_lost() -> None:
+def test_delivered_message_that_vanishes_without_an_ack_is_reported_as_lost() -> None:
     history = clean_history()
     del history.answers[7]
     assert_only(checked(history), "lost")
 
 
-def test_a_message_whose_settle_definitely_failed_and_that_never_returns_is_lost() -> None:
+def test_message_not_redelivered_after_a_failed_ack_is_reported_as_lost() -> None:
     history = clean_history()
     history.answers[7] = replace(history.answers[7], outcome=FAILED)
     assert_only(checked(history), "lost")
 
 
-def test_a_settle_of_unknown_outcome_explains_a_message_that_never_returns() -> None:
+def test_ack_with_unknown_outcome_explains_a_missing_redelivery() -> None:
     history = clean_history()
     history.answers[7] = replace(history.answers[7], outcome=UNKNOWN)
     assert checked(history).is_clean
 
 
-def test_what_is_missing_from_a_queue_that_was_not_emptied_is_stuck() -> None:
+def test_message_missing_from_an_undrained_queue_is_reported_as_stuck() -> None:
     history = clean_history()
     history.publishes.append(Publish("there still", "q", "p", 30, 30.1, OK))
     assert_only(checked(history, drained=False), "stuck")
 
 
-def test_a_settled_message_that_comes_again_is_resurrected() -> None:
+def test_redelivery_after_an_ack_is_reported_as_resurrected() -> None:
     history = clean_history()
     history.deliveries.append(replace(history.deliveries[3], start=40.0, end=40.1))
     assert_only(checked(history), "resurrected")
 
 
-def test_a_fetch_under_way_while_the_settle_is_confirmed_proves_nothing() -> None:
+def test_fetch_concurrent_with_an_ack_is_not_a_violation() -> None:
     history = clean_history()
     settle = history.answers[3]
     history.deliveries.append(replace(history.deliveries[3], start=settle.start, end=settle.end + 1))
     assert checked(history).is_clean
 
 
-def test_a_failed_publish_that_is_delivered_is_a_phantom() -> None:
+def test_delivery_of_a_failed_publish_is_reported_as_a_phantom() -> None:
     history = clean_history()
     history.publishes[5] = replace(history.publishes[5], outcome=FAILED)
     assert_only(checked(history), "phantom")
 
 
-def test_an_unknown_publish_may_be_delivered_or_not() -> None:
+def test_publish_with_unknown_outcome_may_or_may_not_be_delivered() -> None:
     history = clean_history()
     history.publishes[5] = replace(history.publishes[5], outcome=UNKNOWN)
     history.publishes.append(Publish("never came", "q", "p", 30, 30.1, UNKNOWN))
     assert checked(history).is_clean
 
 
-def test_a_message_handed_to_two_consumers_within_one_lease_is_double_held() -> None:
+def test_overlapping_leases_are_reported() -> None:
     history = clean_history()
     late = replace(history.answers[4], start=8.0, end=8.1)
     history.answers[4] = late
@@ -125,7 +125,7 @@ def test_a_message_handed_to_two_consumers_within_one_lease_is_double_held() -> 
         pytest.param(("c1", 4.5), id="session end"),
     ],
 )
-def test_a_message_given_back_may_go_to_another(ends_the_hold: Answer | tuple[str, float]) -> None:
+def test_nacked_message_may_go_to_another_consumer(ends_the_hold: Answer | tuple[str, float]) -> None:
     history = clean_history()
     history.answers[4] = replace(history.answers[4], consumer="c2", start=8.0, end=8.1)
     history.deliveries.append(replace(history.deliveries[4], consumer="c2", start=5.0, end=5.1))
@@ -136,7 +136,7 @@ def test_a_message_given_back_may_go_to_another(ends_the_hold: Answer | tuple[st
     assert checked(history).is_clean
 
 
-def test_a_message_whose_lease_ended_may_go_to_another() -> None:
+def test_message_with_an_expired_lease_may_go_to_another_consumer() -> None:
     history = clean_history()
     start = history.deliveries[4].start + LEASE_S
     history.answers[4] = replace(history.answers[4], consumer="c2", start=start + 1, end=start + 2)
@@ -144,7 +144,7 @@ def test_a_message_whose_lease_ended_may_go_to_another() -> None:
     assert checked(history).is_clean
 
 
-def test_a_message_stored_twice_is_duplicated() -> None:
+def test_message_stored_twice_is_reported_as_duplicated() -> None:
     history = clean_history()
     twin = bytes(15) + b"\xee"
     history.deliveries.append(replace(history.deliveries[19], message_id=twin, start=30.0, end=30.1))
@@ -152,7 +152,7 @@ def test_a_message_stored_twice_is_duplicated() -> None:
     assert_only(checked(history), "duplicated")
 
 
-def test_a_blind_repeat_may_be_stored_twice() -> None:
+def test_retry_without_deduplication_may_be_stored_twice() -> None:
     history = clean_history()
     twin = bytes(15) + b"\xee"
     history.publishes[19] = replace(history.publishes[19], copies_max=2)
@@ -160,7 +160,7 @@ def test_a_blind_repeat_may_be_stored_twice() -> None:
     assert checked(history).is_clean
 
 
-def test_first_deliveries_out_of_order_are_reordered() -> None:
+def test_out_of_order_first_deliveries_are_reported() -> None:
     history = clean_history()
     one, other = history.deliveries[10], history.deliveries[11]
     history.deliveries[10] = replace(one, start=20.0, end=20.1)
@@ -169,7 +169,7 @@ def test_first_deliveries_out_of_order_are_reordered() -> None:
     assert_only(checked(history), "reordered", 9)  # everything after it came before it
 
 
-def test_messages_out_of_order_within_one_answer_are_reordered() -> None:
+def test_reordering_within_a_response_is_reported() -> None:
     history = clean_history(2)
     for number, place in ((0, 1), (1, 0)):
         history.deliveries[number] = replace(history.deliveries[number], start=2.0, end=2.1, place=place)
@@ -178,7 +178,7 @@ def test_messages_out_of_order_within_one_answer_are_reordered() -> None:
 
 
 @pytest.mark.parametrize("is_in_order", [True, False])
-def test_the_order_of_messages_that_were_under_way_together_counts_only_if_it_was_promised(is_in_order: bool) -> None:
+def test_order_of_concurrent_publishes_is_checked_only_if_guaranteed(is_in_order: bool) -> None:
     history = clean_history(2)
     for number in range(2):
         history.publishes[number] = replace(history.publishes[number], end=1.15, is_in_order=is_in_order)
@@ -187,7 +187,7 @@ def test_the_order_of_messages_that_were_under_way_together_counts_only_if_it_wa
     assert checked(history).number("reordered") == is_in_order
 
 
-def test_an_answer_that_was_lost_excuses_the_order() -> None:
+def test_lost_response_permits_reordering() -> None:
     history = clean_history()
     history.deliveries[10] = replace(history.deliveries[10], start=20.0, end=20.1)
     history.answers[10] = replace(history.answers[10], start=20.2, end=20.3)
@@ -195,7 +195,7 @@ def test_an_answer_that_was_lost_excuses_the_order() -> None:
     assert checked(history).is_clean
 
 
-def test_a_fetch_held_up_by_a_fault_excuses_the_order_until_the_members_recovered() -> None:
+def test_fetch_delayed_by_a_fault_permits_reordering_until_recovery() -> None:
     """A cut-off member passed the fetch on after the heal, when its client had long given up."""
     history = clean_history()
     history.deliveries[10] = replace(history.deliveries[10], start=20.0, end=20.1)
@@ -207,29 +207,29 @@ def test_a_fetch_held_up_by_a_fault_excuses_the_order_until_the_members_recovere
     assert_only(checked(history), "reordered", 9)
 
 
-def test_a_message_without_a_publisher_is_unexpected() -> None:
+def test_unpublished_message_is_reported_as_unexpected() -> None:
     history = clean_history()
     del history.publishes[5]
     assert_only(checked(history), "unexpected")
 
 
-def test_a_damaged_body_is_corrupted() -> None:
+def test_damaged_body_is_reported_as_corrupted() -> None:
     history = clean_history()
     history.deliveries[5] = replace(history.deliveries[5], intact=False)
     assert_only(checked(history), "corrupted")
 
 
-def test_unequal_states_are_diverged() -> None:
+def test_unequal_states_are_reported_as_diverged() -> None:
     report = check(clean_history(), drained=True, lease_s=LEASE_S, digests={1: "a", 2: "a", 3: "b"})
     assert_only(report, "diverged")
 
 
-def test_equal_states_are_not() -> None:
+def test_equal_states_are_not_reported() -> None:
     report = check(clean_history(), drained=True, lease_s=LEASE_S, digests={1: "a", 2: "a"})
     assert report.is_clean
 
 
-def test_bodies_carry_their_tag_and_show_any_flipped_bit() -> None:
+def test_bodies_carry_a_tag_and_detect_any_flipped_bit() -> None:
     for size in (0, 30, 100, 1024):
         body = build_body("w3-17", size)
         assert len(body) >= size
@@ -244,7 +244,7 @@ def test_bodies_carry_their_tag_and_show_any_flipped_bit() -> None:
         body = bytearray(build_body("w3-17", 200))
 
 
-def test_the_longest_gap_counts_from_one_moment_to_another() -> None:
+def test_longest_gap_is_measured_within_the_given_interval() -> None:
     history = clean_history(10)
     assert history.longest_gap_s(2.0, 5.5) == pytest.approx(1.0)
     assert history.longest_gap_s(2.0, 14.0) == pytest.approx(14.0 - 9.1)

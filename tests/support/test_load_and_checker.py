@@ -40,14 +40,14 @@ def has_returned(load: Load) -> bool:
     return any(answer.kind == RETURN for answer in load.history.answers)
 
 
-async def test_a_right_broker_is_found_clean() -> None:
+async def test_correct_broker_has_no_findings() -> None:
     report = await run_load("")
     assert report.is_clean, str(report)
     assert report.counts["redeliveries"] > 0
 
 
 @pytest.mark.parametrize("defect", DEFECTS)
-async def test_each_defect_is_found_under_its_own_name(defect: str) -> None:
+async def test_each_injected_defect_gives_its_own_finding(defect: str) -> None:
     assert defect in KINDS
     for seed in range(5, 15):  # some defects show only if two consumers meet, which the machine's speed decides
         report = await run_load(defect, seed)

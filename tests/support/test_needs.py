@@ -33,7 +33,7 @@ def disks(directory: Path) -> None:
 
 
 @pytest.mark.parametrize(("use", "reason"), [(shim, "C compiler"), (disks, "mount a tmpfs")])
-def test_what_the_machine_lacks_skips_a_test_with_the_reason_and_fails_it_in_ci(
+def test_missing_tool_skips_a_test_locally_and_fails_it_in_ci(
     use: Callable[[Path], None], reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(pytest.skip.Exception, match=reason):
@@ -47,7 +47,7 @@ def test_what_the_machine_lacks_skips_a_test_with_the_reason_and_fails_it_in_ci(
     ("program", "use", "reason"),
     [("cc", shim, "headers"), ("unshare", disks, "mount a tmpfs: Operation not permitted")],
 )
-def test_a_program_that_is_there_but_cannot_do_it_skips_a_test_too(
+def test_installed_but_unusable_tool_skips_a_test(
     program: str, use: Callable[[Path], None], reason: str, bare_machine: Path, tmp_path: Path
 ) -> None:
     (bare_machine / program).write_text(REFUSES)

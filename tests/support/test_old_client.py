@@ -82,7 +82,7 @@ async def client(script: Script) -> AsyncIterator[OldClient]:
         await made.close()
 
 
-async def test_an_auth_text_leads_to_a_login_with_the_old_pair_and_a_repeat(script: Script, client: OldClient) -> None:
+async def test_auth_error_triggers_a_login_with_the_old_token_and_a_retry(script: Script, client: OldClient) -> None:
     script.failures = [(grpc.StatusCode.UNAUTHENTICATED, NO_AUTH)]
     await client.submit_message("k", b"a")
     assert script.calls == [("SubmitMessage", "token-1"), ("Login", "token-1"), ("SubmitMessage", "token-2")]
@@ -95,13 +95,13 @@ async def test_the_listed_methods_keep_the_old_token_after_a_login(script: Scrip
     assert {token for method, token in script.calls if method == "Nack"} == {"token-1"}
 
 
-async def test_a_login_younger_than_the_rule_makes_no_call(script: Script, client: OldClient) -> None:
+async def test_login_is_skipped_within_the_minimum_interval(script: Script, client: OldClient) -> None:
     client.login_rule_s = 30.0
     await client.login()
     assert script.calls == []
 
 
-async def test_the_non_leader_text_leads_to_the_sleep_and_a_search(script: Script, client: OldClient) -> None:
+async def test_not_leader_error_triggers_a_sleep_and_leader_discovery(script: Script, client: OldClient) -> None:
     script.failures = [(grpc.StatusCode.UNAVAILABLE, NON_LEADER)]
     start = time.monotonic()
     await client.submit_message("k", b"a")
@@ -109,14 +109,14 @@ async def test_the_non_leader_text_leads_to_the_sleep_and_a_search(script: Scrip
     assert client.reconnects == 1
 
 
-async def test_any_other_text_reaches_the_application_at_once(script: Script, client: OldClient) -> None:
+async def test_other_errors_reach_the_application_immediately(script: Script, client: OldClient) -> None:
     script.failures = [(grpc.StatusCode.UNAVAILABLE, "overloaded, retry later")]
     with pytest.raises(OldClientError, match="overloaded"):
         await client.submit_message("k", b"a")
     assert len(script.calls) == 1
 
 
-async def test_a_false_status_is_repeated_until_the_attempts_are_used_up(script: Script, client: OldClient) -> None:
+async def test_false_status_is_retried_until_attempts_run_out(script: Script, client: OldClient) -> None:
     script.false_answers = 2
     await client.submit_message("k", b"a")
     assert len(script.calls) == 3
@@ -125,7 +125,7 @@ async def test_a_false_status_is_repeated_until_the_attempts_are_used_up(script:
         await client.submit_message("k", b"a")
 
 
-async def test_role_methods_try_once(script: Script, client: OldClient) -> None:
+async def test_role_methods_are_not_retried(script: Script, client: OldClient) -> None:
     script.failures = [(grpc.StatusCode.UNAVAILABLE, NON_LEADER)]
     with pytest.raises(OldClientError, match=NON_LEADER):
         await client.create_role("{}")

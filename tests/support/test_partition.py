@@ -46,7 +46,7 @@ async def is_quiet(reader: asyncio.StreamReader) -> bool:
 
 
 @pytest.mark.parametrize("direction", [(1, 2), (2, 1)])
-async def test_a_stalled_direction_delivers_after_the_heal(network: PeerNetwork, direction: tuple[int, int]) -> None:
+async def test_stalled_link_delivers_after_healing(network: PeerNetwork, direction: tuple[int, int]) -> None:
     async with dialled(network.port(1, 2)) as (reader, writer):
         await assert_echoes(reader, writer, b"a")
         network.stall(*direction)
@@ -57,7 +57,7 @@ async def test_a_stalled_direction_delivers_after_the_heal(network: PeerNetwork,
             assert await reader.readexactly(1) == b"b"
 
 
-async def test_a_broken_link_closes_and_refuses_until_the_heal(network: PeerNetwork) -> None:
+async def test_broken_link_refuses_connections_until_healed(network: PeerNetwork) -> None:
     async with dialled(network.port(1, 2)) as (reader, writer):
         await assert_echoes(reader, writer, b"a")
         network.break_off(1)

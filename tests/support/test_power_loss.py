@@ -67,27 +67,27 @@ def outcomes(shim: DiskShim, program: str, *, kept: tuple[str, ...] = KEPT, time
     return found
 
 
-def test_what_was_synced_stays_whatever_chance_says(shim: DiskShim) -> None:
+def test_synced_data_always_survives(shim: DiskShim) -> None:
     program = DURABLE + "os.pwrite(file, b'new', 0); os.fdatasync(file)"
     assert outcomes(shim, program, times=10) == {b"new" + b"old" * 1999}
 
 
-def test_what_was_not_synced_can_be_lost(shim: DiskShim) -> None:
+def test_unsynced_data_can_be_lost(shim: DiskShim) -> None:
     assert outcomes(shim, DURABLE + "os.pwrite(file, b'new', 0)", kept=(NOTHING,), times=1) == {b"old" * 2000}
 
 
-def test_what_was_not_synced_can_stay(shim: DiskShim) -> None:
+def test_unsynced_data_can_survive(shim: DiskShim) -> None:
     program = DURABLE + "os.pwrite(file, b'new', 0)"
     assert outcomes(shim, program, kept=(ALL,), times=1) == {b"new" + b"old" * 1999}
 
 
-def test_the_first_of_two_writes_can_stay_alone(shim: DiskShim) -> None:
+def test_first_of_two_unsynced_writes_can_survive_alone(shim: DiskShim) -> None:
     program = DURABLE + "os.pwrite(file, b'A', 0); os.pwritev(file, [b'B', b'B'], 1)"
     found = {body[:3] for body in outcomes(shim, program, kept=(FIRST,))}
     assert found == {b"old", b"Ald", b"ABB"}
 
 
-def test_blocks_and_sectors_of_one_write_are_lost_each_by_itself(shim: DiskShim) -> None:
+def test_blocks_and_sectors_of_a_write_are_lost_independently(shim: DiskShim) -> None:
     program = DURABLE + "os.pwrite(file, b'n' * 6000, 0)"
     by_block = {(body[0], body[5999]) for body in outcomes(shim, program, kept=(BLOCKS,))}
     old = b"old" * 2000
@@ -96,7 +96,7 @@ def test_blocks_and_sectors_of_one_write_are_lost_each_by_itself(shim: DiskShim)
     assert any(len({body[at : at + 1] == b"n" for at in range(0, 4096, 512)}) == 2 for body in mixed)
 
 
-def test_a_length_that_was_not_synced_can_be_lost_and_a_cut_undone(shim: DiskShim) -> None:
+def test_unsynced_growth_and_truncation_can_be_undone(shim: DiskShim) -> None:
     longer = DURABLE + "os.posix_fallocate(file, 0, 9000); os.pwrite(file, b'x', 8999)"
     assert outcomes(shim, longer, kept=(NOTHING,), times=1) == {b"old" * 2000}
     cut = DURABLE + "os.ftruncate(file, 3)"
@@ -105,13 +105,13 @@ def test_a_length_that_was_not_synced_can_be_lost_and_a_cut_undone(shim: DiskShi
     assert outcomes(shim, emptied, kept=(NOTHING,), times=1) == {b"old" * 2000}
 
 
-def test_a_name_needs_a_sync_of_its_directory(shim: DiskShim) -> None:
+def test_new_file_is_durable_only_after_a_directory_fsync(shim: DiskShim) -> None:
     unnamed = "file = make('file'); os.write(file, b'a'); os.fdatasync(file)"
     assert outcomes(shim, unnamed) == {b"a", b"missing"}
     assert outcomes(shim, unnamed + "; sync_names()", times=5) == {b"a"}
 
 
-def test_a_replaced_or_removed_file_can_come_back_whole(shim: DiskShim) -> None:
+def test_replaced_or_removed_file_can_reappear(shim: DiskShim) -> None:
     replaced = (
         DURABLE + "other = make('other'); os.write(other, b'a'); os.fdatasync(other)\n"
         "os.rename(path('other'), path('file'))"
@@ -123,7 +123,7 @@ def test_a_replaced_or_removed_file_can_come_back_whole(shim: DiskShim) -> None:
     assert outcomes(shim, removed + "; sync_names()", times=5) == {b"missing"}
 
 
-def test_a_removed_directory_can_come_back(shim: DiskShim) -> None:
+def test_removed_directory_can_reappear(shim: DiskShim) -> None:
     made = "os.mkdir(path('directory')); sync_names()"
     run(shim, made)
     run(shim, "os.rmdir(path('directory'))")
@@ -132,7 +132,7 @@ def test_a_removed_directory_can_come_back(shim: DiskShim) -> None:
     assert (shim.root / "directory").is_dir()
 
 
-def test_what_a_process_before_did_not_sync_is_lost_with_the_next_one(shim: DiskShim) -> None:
+def test_unsynced_data_of_an_earlier_process_can_be_lost(shim: DiskShim) -> None:
     run(shim, DURABLE + "os.pwrite(file, b'new', 0)")
     run(shim, "open(path('file'), 'rb').read()")
     assert contents(shim)["file"].startswith(b"new"), "a kill alone loses nothing"
@@ -140,7 +140,7 @@ def test_what_a_process_before_did_not_sync_is_lost_with_the_next_one(shim: Disk
     assert contents(shim)["file"] == b"old" * 2000
 
 
-def test_faults_reach_the_files_they_are_meant_for(shim: DiskShim) -> None:
+def test_faults_affect_only_their_target_files(shim: DiskShim) -> None:
     shim.fail(only="wanted", sync_error=errno.EIO, open_error=errno.EMFILE)
     result = run(
         shim,
@@ -156,7 +156,7 @@ def test_faults_reach_the_files_they_are_meant_for(shim: DiskShim) -> None:
     assert outcomes(shim, DURABLE, times=1) == {b"old" * 2000}
 
 
-def test_syncs_can_be_lost_without_a_word(shim: DiskShim) -> None:
+def test_fsyncs_can_be_dropped_silently(shim: DiskShim) -> None:
     shim.fail(only="file", lose_syncs=1)
     assert outcomes(shim, DURABLE, kept=(NOTHING,), times=1) == {b""}
 

@@ -25,12 +25,12 @@ LIMITS = {
 }
 
 
-def test_each_intended_difference_has_its_row() -> None:
+def test_each_intended_difference_from_rabbitmq_is_documented() -> None:
     assert [each.row for each in REFUSALS + BEHAVIOURS if not any(row.startswith(each.row) for row in ROWS)] == []
 
 
 @pytest.mark.parametrize("beginning", LIMITS)
-def test_a_row_has_its_limits(beginning: str) -> None:
+def test_documented_limits_match_the_code(beginning: str) -> None:
     (row,) = (each for each in ROWS if each.startswith(beginning))
     numbers = {int(each.replace(",", "")) for each in re.findall(r"\d[\d,]*", row)}
     assert {getattr(limits, name) for name in LIMITS[beginning].split()} <= numbers

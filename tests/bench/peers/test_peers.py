@@ -76,7 +76,7 @@ class MemoryBroker:
     ("name", "leaves_some"),
     [("one", True), ("calls-8", True), ("send-100", True), ("latency", False), ("backlog", False)],
 )
-async def test_a_figure_has_a_value_for_each_row_and_consumes_exactly_what_there_is(
+async def test_each_measurement_returns_a_value_per_row_and_consumes_the_expected_messages(
     name: str, leaves_some: bool
 ) -> None:
     broker, figure = MemoryBroker(), next(figure for figure in FIGURES if figure.name == name)
@@ -109,13 +109,13 @@ def test_sybline_is_compared_with_the_best_peer_that_fsyncs() -> None:
     ]
 
 
-def test_a_figure_that_no_broker_has_gets_no_line_and_one_without_a_peer_no_ratio() -> None:
+def test_report_omits_unmeasured_rows_and_ratios_without_a_peer() -> None:
     assert written({(OURS, RATE): [5.0], (UNSAFE, RATE): [5.0]}, OURS, SAFE, UNSAFE) == [
         ["publish, /s", "5", "-", "5", "-"]
     ]
 
 
-def test_a_release_gets_a_ratio_of_its_own_and_is_no_peer() -> None:
+def test_earlier_release_has_its_own_ratio_and_does_not_count_as_a_peer() -> None:
     release = Column("Sybline 0.2.0", "release")
     values = {(OURS, RATE): [90.0], (release, RATE): [100.0], (SAFE, RATE): [30.0]}
     assert written(values, OURS, release, SAFE) == [["publish, /s", "90", "100", "30", "3.00", "0.90"]]
@@ -126,7 +126,7 @@ def test_each_protocol_has_its_own_ratio() -> None:
     assert written(values, OURS, OVER_AMQP, SAFE) == [["publish, /s", "10", "60", "40", "0.25", "1.50"]]
 
 
-def test_the_costs_of_a_flow_are_per_message_that_went_in_and_out() -> None:
+def test_resource_costs_are_computed_per_delivered_message() -> None:
     counted = {"seconds": 2.0, "confirmed": 1_100.0, "received": 900.0, "received_p50_ms": 7.0}
     first, last = Mark(0.0, [1.0, 1.0, 1.0], 5.0, 80.0, 100.0), Mark(2.0, [1.4, 1.1, 1.3], 5.1, 90.0, 350.0)
     assert flow_figures(counted, first, last) == pytest.approx(
@@ -149,13 +149,13 @@ def test_paired_ratios_compare_only_clusters_that_ran_at_the_same_time() -> None
     )
 
 
-def test_every_plan_names_only_what_exists() -> None:
+def test_plans_refer_only_to_existing_scenarios_and_brokers() -> None:
     for part in (part for plan in plans.PLANS.values() for part in plan):
         assert set(part.brokers) <= set(plans.BROKERS)
         assert set(part.scenarios) <= {scenario.name for scenario in plans.SCENARIOS}
 
 
-def test_names_narrow_a_plan_and_a_named_scenario_runs_on_every_named_broker() -> None:
+def test_plan_can_be_filtered_by_scenario_and_broker() -> None:
     def names(plan: plans.Plan, broker: str, series: int = 1) -> list[str]:
         return [scenario.name for scenario in plans.scenarios_of(plan, broker, series)]
 
@@ -167,7 +167,7 @@ def test_names_narrow_a_plan_and_a_named_scenario_runs_on_every_named_broker() -
     assert names(by_both, "sybline") == names(by_both, "rabbitmq", 2) == []
 
 
-def test_results_of_several_commands_add_up_and_new_values_replace_old_ones(tmp_path: Path) -> None:
+def test_results_of_several_runs_are_merged_and_newer_values_win(tmp_path: Path) -> None:
     page.merge(tmp_path / "results", {(OURS, RATE): [1.0], (OURS, TIME): [2.0]})
     assert page.merge(tmp_path / "results", {(OURS, TIME): [3.0]}) == {(OURS, RATE): [1.0], (OURS, TIME): [3.0]}
 
@@ -182,7 +182,7 @@ def pages(tmp_path: Path) -> list[Path]:
     return [Path(shutil.copy(installing.ROOT / name, tmp_path / name)) for name in names]
 
 
-def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Path, pages: list[Path]) -> None:
+def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Path, pages: list[Path]) -> None:
     def lines() -> list[str]:
         return [line for path in pages for line in path.read_text().splitlines()]
 
@@ -200,7 +200,7 @@ def test_the_docs_have_a_place_for_every_table_and_keep_their_text(tmp_path: Pat
 
 
 @pytest.mark.usefixtures("pages")
-def test_the_readme_gets_the_worst_row_and_sizing_the_cores_at_which_rabbitmq_draws_level(tmp_path: Path) -> None:
+def test_docs_get_the_worst_result_and_the_break_even_core_count(tmp_path: Path) -> None:
     rabbitmq, rows = Column("RabbitMQ 4", "peer"), flow_rows("20 queues")
     results = {(column, row): [6_000.0] for column in (OURS, OVER_AMQP, rabbitmq) for row in ROWS}
     page.update_docs(tmp_path, "a test.", ROWS, results | {(rabbitmq, rows["members_us"]): [4_500.0]})
@@ -208,11 +208,11 @@ def test_the_readme_gets_the_worst_row_and_sizing_the_cores_at_which_rabbitmq_dr
     assert "about **9.0 cores per node" in (tmp_path / "docs" / "sizing.md").read_text()
 
 
-def test_the_headline_has_only_tls() -> None:
+def test_all_headline_scenarios_use_tls() -> None:
     assert all(scenario.has_tls for scenario in plans.scenarios_of(plans.PLANS["headline"], "sybline", 1))
 
 
-def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_tool_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(installing, "INSTALLED", tmp_path / "peers")
     with pytest.raises(installing.Missing, match=r"^needs go$"):
@@ -223,7 +223,7 @@ def test_a_missing_tool_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("arguments", [["--seconds", "0"], ["--seconds", "-1"], ["--series", "0"]])
-def test_a_run_that_could_measure_nothing_does_not_begin(
+def test_run_with_nothing_to_measure_does_not_start(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def measure(*_: object) -> None:

@@ -128,7 +128,7 @@ async def test_the_example_in_the_manual_runs(
     assert (capsys.readouterr().out, counts(amqp, "orders")) == ("b'hello'\n", (0, 0))
 
 
-async def test_a_fetch_leaves_the_messages_whose_headers_do_not_fit_its_response(amqp: Amqp) -> None:
+async def test_fetch_leaves_messages_queued_if_their_headers_exceed_the_response_limit(amqp: Amqp) -> None:
     channel = await with_queue(amqp)
     for number in range(limits.FETCHED_MESSAGES_MAX):
         channel.publish("q", bytes([number]) * 20_000, headers={"trace": "x" * 120_000})

@@ -134,7 +134,7 @@ async def test_exchanges_of_one_name_in_two_virtual_hosts_have_their_own_rates(a
     assert (await cluster.rates(), await cluster.rates("eu")) == ((1, 0), (0, 0.5))
 
 
-async def test_a_leader_that_is_too_old_gives_no_rates_instead_of_zero(amqp: Amqp, cluster: Cluster) -> None:
+async def test_rates_are_omitted_if_the_leader_is_too_old_to_report_them(amqp: Amqp, cluster: Cluster) -> None:
     await publish(await amqp.channel(), "order")
     cluster.log.leaders_answer = lambda _: b""
     await cluster.report()
@@ -142,7 +142,7 @@ async def test_a_leader_that_is_too_old_gives_no_rates_instead_of_zero(amqp: Amq
     assert [(each.name, each.HasField("rates")) for each in found.exchanges] == [("events", False)]
 
 
-async def test_the_last_backup_outlasts_the_restart_of_each_member(cluster: Cluster) -> None:
+async def test_last_backup_record_survives_a_rolling_restart(cluster: Cluster) -> None:
     assert not (await cluster.call("MemberStatus", admin_pb2.MemberStatusRequest())).HasField("last_backup")
     for backup in ("b", "a"):
         await cluster.call("RecordBackup", admin_pb2.RecordBackupRequest(id=backup))
@@ -161,7 +161,7 @@ async def test_a_malformed_backup_id_is_rejected(cluster: Cluster, backup: str) 
         await cluster.call("RecordBackup", admin_pb2.RecordBackupRequest(id=backup))
 
 
-def test_the_leader_drops_old_reports_and_those_above_its_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leader_drops_stale_and_excess_activity_reports(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(activity_reports, "_REPORTED_BYTES_MAX", 3_000)
     clock, keys = ManualClock(), [b"a", b"b", b"c"]
     leader = ReportedActivity(clock)
@@ -173,5 +173,5 @@ def test_the_leader_drops_old_reports_and_those_above_its_bound(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("note", [b"R", b"Q\x01", b"B\x92\x01\xa1\xff", b"R\x91\x90"])
-def test_a_malformed_note_does_not_stop_the_leader(note: bytes) -> None:
+def test_malformed_activity_report_does_not_crash_the_leader(note: bytes) -> None:
     assert RecentPolls(ManualClock()).on_note(note) == b""

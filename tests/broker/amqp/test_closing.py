@@ -47,7 +47,9 @@ def begin_close(channel: Channel, level: str) -> Channel:
 
 
 @LEVELS
-async def test_a_close_stores_publishes_and_acks_and_requeues_the_rest_uncounted(member: Amqp, level: str) -> None:
+async def test_close_commits_publishes_and_acks_and_requeues_without_counting_an_attempt(
+    member: Amqp, level: str
+) -> None:
     channel = await holding(member, b"1", b"2", arguments=ONE_ATTEMPT)
     await fill(channel, "out")
     channel.send("queue.declare", queue="out", nowait=True)  # What follows waits in the backlog.
@@ -102,7 +104,7 @@ async def test_a_blocked_connection_that_breaks_requeues_its_messages_at_once(me
     await until(lambda: counts(member) == (2, 0))
 
 
-async def test_a_consumer_that_starts_on_a_closing_connection_leases_nothing(member: Amqp) -> None:
+async def test_consumer_that_starts_on_a_closing_connection_leases_nothing(member: Amqp) -> None:
     channel = await with_queue(member, b"1")
     channel.send("basic.consume", queue="q", nowait=True)
     channel.send("queue.declare", queue="other", nowait=True)
@@ -119,7 +121,7 @@ async def test_exclusive_queues_are_locked_and_gone_before_the_close_is_confirme
     assert counts(member) is None
 
 
-async def test_an_auto_delete_queue_goes_with_its_last_consumer(member: Amqp) -> None:
+async def test_auto_delete_queue_is_deleted_with_its_last_consumer(member: Amqp) -> None:
     first, second = await holding(member, auto_delete=True), await holding(member, auto_delete=True)
     await first.close()
     assert counts(member) == (0, 0)
@@ -145,7 +147,7 @@ async def test_a_close_reports_a_last_publish_that_has_failed(member: Amqp) -> N
 
 
 @pytest.mark.parametrize("how", ["drop", "protocol error"])
-async def test_a_connection_that_ends_amid_all_kinds_of_work_leaves_nothing(
+async def test_connection_that_closes_under_load_leaks_nothing(
     member: Amqp, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
     """The fixture checks for leftovers."""
@@ -206,7 +208,7 @@ async def test_a_stopping_member_confirms_what_is_in_flight_and_closes_with_320(
 
 
 @pytest.mark.parametrize("change", ["EndSessions", "SetPassword", "DeleteUser"])
-async def test_an_ended_session_closes_its_connection_and_frees_what_it_held(member: Amqp, change: str) -> None:
+async def test_ending_a_session_closes_its_connection_and_releases_its_resources(member: Amqp, change: str) -> None:
     api = member.api
     await with_queue(member, b"1")
     await api.add_user("ann", "ROOT")
@@ -220,7 +222,7 @@ async def test_an_ended_session_closes_its_connection_and_frees_what_it_held(mem
     assert "session was ended" in close["reply_text"]
 
 
-async def test_a_connection_is_a_session_that_lasts_while_its_member_renews_it(member: Amqp) -> None:
+async def test_connection_session_stays_alive_while_its_member_renews_it(member: Amqp) -> None:
     channel = await member.channel(properties={"connection_name": "billing"})
     await channel.call("queue.declare", queue="q", exclusive=True)
     await pass_time(member, 60)
@@ -241,7 +243,7 @@ async def test_a_close_that_was_not_applied_is_retried(member: Amqp) -> None:
     await until(lambda: counts(member) is None)
 
 
-async def test_a_member_without_a_leader_closes_its_connections_but_not_at_once(
+async def test_member_without_a_leader_closes_connections_after_a_grace_period(
     member: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     channel = await member.channel()

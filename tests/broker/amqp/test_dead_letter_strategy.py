@@ -42,7 +42,7 @@ async def test_a_redeclaration_must_repeat_the_strategy(amqp: Amqp) -> None:
     assert STRATEGY in reply["reply_text"]
 
 
-async def test_a_declaration_matches_an_administrators_queue_that_parks(amqp: Amqp) -> None:
+async def test_declaration_matches_an_existing_queue_that_parks_dead_letters(amqp: Amqp) -> None:
     features = QueueFeatures(dead_letter_exchange="missing")
     amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 100, -1, False, features=features))
     await (await amqp.channel()).call("queue.declare", queue="q", arguments=TARGET)

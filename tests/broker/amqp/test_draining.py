@@ -17,7 +17,7 @@ async def start_job(amqp: Amqp) -> Channel:
     return channel
 
 
-async def test_a_connection_gets_nothing_new_and_is_closed_after_its_last_ack(amqp: Amqp) -> None:
+async def test_draining_stops_deliveries_and_closes_the_connection_after_its_last_ack(amqp: Amqp) -> None:
     busy, idle = await start_job(amqp), await amqp.connect()
     draining = asyncio.create_task(amqp.server.wait_for_acks(HANG_S))
     assert (await idle.wait_for_end())["reply_code"] == 320
@@ -34,7 +34,7 @@ async def test_a_connection_gets_nothing_new_and_is_closed_after_its_last_ack(am
     assert total(amqp.api, "jobs") == 1
 
 
-async def test_the_wait_for_acks_ends_with_the_drain_time(amqp: Amqp) -> None:
+async def test_draining_stops_waiting_for_acks_at_the_drain_timeout(amqp: Amqp) -> None:
     await start_job(amqp)
     await amqp.server.wait_for_acks(0.01)
     assert total(amqp.api, "jobs") == 1

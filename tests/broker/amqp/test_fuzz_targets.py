@@ -6,13 +6,13 @@ from tests.amqp_fuzz import codec_target, connection_target
 from tests.amqp_fuzz.conversations import FLUSH, LEADER, LOGIN, SEPARATOR, WAIT, publish, send
 
 
-def test_the_codec_passes_its_seeds() -> None:
+def test_codec_fuzz_target_accepts_its_seed_corpus() -> None:
     for seed in codec_target.list_seeds():
         codec_target.check(seed)
 
 
 @pytest.mark.slow
-def test_the_seeds_of_connections_pass_and_reach_deliveries() -> None:
+def test_connection_fuzz_seeds_pass_and_cover_delivery() -> None:
     received = [b"".join(connection_target.check(seed)) for seed in connection_target.list_seeds()]
     assert not [each for each in received if b"\5\0\x0a\0\x29" not in each]  # connection.open-ok
     for text in (b"body", b"x-death", b"x-delivery-count", b"NO_ROUTE", b"amq.rabbitmq.reply-to.", b"disk is almost"):

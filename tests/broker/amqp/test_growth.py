@@ -19,6 +19,6 @@ async def calls_to_open(channel: Channel, consumers: int) -> int:
 
 
 @pytest.mark.slow
-async def test_opening_ten_times_the_consumers_takes_ten_times_the_calls(amqp: Amqp) -> None:
+async def test_cost_of_opening_consumers_grows_linearly(amqp: Amqp) -> None:
     few = await calls_to_open(await with_queue(amqp), 50)
     assert await calls_to_open(await amqp.channel(), 500) < 12 * few

@@ -39,14 +39,14 @@ async def bind_headers(channel, queue, **arguments):
         ({"x-match": "any"}, {"a": 1}, 0),
     ],
 )
-async def test_a_headers_exchange_matches_as_x_match_says(amqp, arguments, headers, copies):
+async def test_headers_exchange_honours_x_match(amqp, arguments, headers, copies):
     channel = await confirming(amqp, "q")
     await bind_headers(channel, "q", **arguments)
     await publish(channel, "ignored", exchange="amq.headers", headers=headers)
     assert len(await drain(channel, "q")) == copies
 
 
-async def test_messages_of_one_batch_go_where_their_own_headers_lead(amqp):
+async def test_messages_of_a_batch_are_routed_by_their_own_headers(amqp):
     channel = await confirming(amqp, "a", "b")
     for queue in "ab":
         await bind_headers(channel, queue, to=queue)
@@ -56,7 +56,7 @@ async def test_messages_of_one_batch_go_where_their_own_headers_lead(amqp):
     assert [each.body for each in channel.inbox if each.name == "basic.return"] == [b"3"]
 
 
-async def test_a_frame_of_a_stream_may_have_more_header_sets_than_routing_keys_are_allowed(amqp):
+async def test_routing_key_limit_of_a_frame_does_not_apply_to_header_sets(amqp):
     channel = await confirming(amqp, "even")
     await bind_headers(channel, "even", odd="0")
     async with sybline.connect(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{amqp.api.address}") as broker:
@@ -67,7 +67,7 @@ async def test_a_frame_of_a_stream_may_have_more_header_sets_than_routing_keys_a
         assert (await broker.queue_info("even")).ready == 600
 
 
-async def test_a_frame_whose_member_did_not_know_of_the_headers_exchange_is_rejected_for_a_retry(amqp):
+async def test_frame_prepared_before_the_headers_exchange_existed_gets_a_retryable_error(amqp):
     channel = await confirming(amqp, "q")
     await bind_headers(channel, "q", to="q")
     headers = join_headers((1, Headers(texts={"to": to}).SerializeToString()) for to in "q?")
@@ -115,7 +115,7 @@ def owners(weights):
     return [choose_by_hash(str(key), [(n, w, n) for n, w in weights.items()])[0][0] for key in range(3_000)]
 
 
-def test_keys_are_shared_by_weight_and_a_new_binding_moves_none_between_the_others():
+def test_consistent_hash_distributes_keys_by_weight_and_is_stable_when_a_binding_is_added():
     before, after = owners({"a": 1, "b": 3}), owners({"c": 2, "b": 3, "a": 1})
     assert {name: round(count / 500) for name, count in Counter(after).items()} == {"a": 1, "b": 3, "c": 2}
     assert {new for old, new in zip(before, after, strict=True) if new != old} == {"c"}
@@ -169,7 +169,7 @@ async def bound_by_name(amqp):
     return channel
 
 
-async def test_one_key_selects_an_exchange_and_all_keys_select_its_queues(amqp):
+async def test_exchange_matched_by_one_cc_key_routes_by_all_keys(amqp):
     channel = await bound_by_name(amqp)
     await channel.call("exchange.bind", destination="amq.direct", source="amq.topic", routing_key="b")
     await publish(channel, "a", exchange="amq.topic", headers=COPIES)
@@ -207,7 +207,7 @@ async def test_a_dead_letter_keeps_cc_and_bcc_until_its_key_is_replaced(amqp, re
     assert [name for name in "bc" if await drain(channel, name)] == others
 
 
-async def test_the_route_of_cc_is_not_searched_again_for_each_run(amqp, monkeypatch):
+async def test_cc_route_lookup_is_cached(amqp, monkeypatch):
     channel = await confirming(amqp, "q")
     searches, route = [], Vhost.route
     monkeypatch.setattr(Vhost, "route", lambda *arguments: searches.append(1) or route(*arguments))

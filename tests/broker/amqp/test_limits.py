@@ -80,9 +80,7 @@ def pass_ticks(served: AmqpConnection, seconds: float) -> None:
         served._tick()
 
 
-async def test_a_client_is_dropped_after_two_silent_heartbeat_timeouts(
-    amqp: Amqp, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_client_is_disconnected_after_two_missed_heartbeats(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection, "_TICK_S_MAX", 100.0)  # Only the test lets ticks pass.
     channel = await amqp.channel(heartbeat=400)
     await channel.call("queue.declare", queue="own", exclusive=True)
@@ -105,7 +103,7 @@ async def test_a_client_without_heartbeats_may_be_silent(amqp: Amqp) -> None:
     assert channel.client.heartbeats == 0
 
 
-async def test_no_heartbeat_is_missed_while_the_member_does_not_read(amqp: Amqp) -> None:
+async def test_heartbeat_timeout_is_suspended_while_reading_is_paused(amqp: Amqp) -> None:
     channel = await amqp.channel(heartbeat=60)
     await channel.call("confirm.select")
     served = member_side(amqp, channel)
@@ -120,7 +118,7 @@ async def test_no_heartbeat_is_missed_while_the_member_does_not_read(amqp: Amqp)
 
 # --- clients that do not read ---
 @pytest.mark.slow
-async def test_a_client_that_floods_requests_and_reads_nothing_is_no_longer_read(amqp: Amqp) -> None:
+async def test_reading_pauses_for_a_client_that_floods_requests_without_reading_replies(amqp: Amqp) -> None:
     channel, requests = await amqp.channel(), 12_000
     served = stop_reading(amqp, channel)
     channel.client.write(method_frame(1, "basic.cancel", consumer_tag="t" * 255) * requests)
@@ -146,7 +144,7 @@ async def test_requests_behind_a_slow_commit_are_read_only_up_to_a_bound(amqp: A
 
 
 @pytest.mark.parametrize("size", [10 * KIB, 500 * KIB])
-async def test_a_consumer_that_reads_nothing_holds_little_memory_and_nobody_up(amqp: Amqp, size: int) -> None:
+async def test_stalled_consumer_uses_little_memory_and_blocks_no_other(amqp: Amqp, size: int) -> None:
     count = 6 * MIB // size
     other, stuck = await fill(amqp, count, size), await amqp.channel()
     served = stop_reading(amqp, stuck)
@@ -161,7 +159,7 @@ async def test_a_consumer_that_reads_nothing_holds_little_memory_and_nobody_up(a
     await wait_for(lambda: ready(amqp) == count, what="its messages are requeued")
 
 
-async def test_a_client_that_ends_its_side_and_reads_nothing_is_disconnected(amqp: Amqp) -> None:
+async def test_half_closed_client_that_does_not_read_is_disconnected(amqp: Amqp) -> None:
     await fill(amqp, 30, 100 * KIB)
     stuck = await amqp.channel()
     served = stop_reading(amqp, stuck)
@@ -185,7 +183,7 @@ async def test_a_close_does_not_wait_for_a_client_that_reads_nothing(
 
 
 # --- large messages ---
-async def test_a_message_above_the_limit_is_refused_before_its_body(amqp: Amqp) -> None:
+async def test_a_message_above_the_limit_is_rejected_before_its_body(amqp: Amqp) -> None:
     channel = await amqp.channel()
     begin_message(channel, 2**64 - 1, sent=MIB)
     close = await channel.receive()
@@ -195,7 +193,7 @@ async def test_a_message_above_the_limit_is_refused_before_its_body(amqp: Amqp) 
     assert member_side(amqp, channel).intake.incomplete_bytes == 0
 
 
-async def test_an_incomplete_large_message_loses_its_share_at_the_deadline(amqp: Amqp) -> None:
+async def test_incomplete_large_message_loses_its_memory_reservation_at_the_deadline(amqp: Amqp) -> None:
     stalled = [await amqp.channel(), await amqp.channel()]
     for channel in stalled:
         begin_message(channel, 2 * MIB, sent=MIB)
@@ -214,7 +212,7 @@ async def test_an_incomplete_large_message_loses_its_share_at_the_deadline(amqp:
     assert len((await waiting.call("basic.get", queue="q", no_ack=True)).body) == 2 * MIB
 
 
-async def test_a_commit_does_not_free_the_share_of_a_message_that_is_half_read(amqp: Amqp) -> None:
+async def test_commit_keeps_the_memory_reservation_of_a_partly_read_message(amqp: Amqp) -> None:
     """Otherwise every waiting connection could hold such a message, beyond the member's budget."""
     channels = [await amqp.channel() for _ in range(5)]
     for channel in channels:
@@ -229,7 +227,7 @@ async def test_a_commit_does_not_free_the_share_of_a_message_that_is_half_read(a
     await wait_for(lambda: ready(amqp) == 10, what="all have had their turn")
 
 
-async def test_a_client_that_always_has_a_message_half_sent_still_takes_turns(amqp: Amqp) -> None:
+async def test_client_with_continuous_partial_uploads_does_not_starve_others(amqp: Amqp) -> None:
     holders = [await amqp.channel(), await amqp.channel()]
     for channel in holders:
         begin_message(channel, 2 * MIB, sent=MIB)
@@ -260,7 +258,7 @@ async def test_no_large_message_is_read_during_a_resource_alarm(amqp: Amqp) -> N
         assert [each.name for each in channel.client.control.inbox] == ["connection.unblocked"]
 
 
-async def test_a_long_backlog_that_advances_has_no_deadline(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_backlog_that_makes_progress_does_not_time_out(amqp: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
     channel = await amqp.channel()
     served, barrier = member_side(amqp, channel), amqp.api.log.barrier
 
@@ -296,7 +294,7 @@ async def test_incomplete_bodies_are_bounded_over_all_channels(amqp: Amqp) -> No
     assert f"exceed {2 * SHARE} bytes" in close["reply_text"]
 
 
-async def test_the_properties_of_incomplete_messages_count_toward_that_bound(amqp: Amqp) -> None:
+async def test_properties_of_incomplete_messages_count_toward_the_memory_bound(amqp: Amqp) -> None:
     client = await amqp.connect()
     properties = join_properties({"headers": encode_table({"large": "x" * 60 * KIB})})
     for channel in [await client.channel() for _ in range(2 * SHARE // len(properties) + 1)]:

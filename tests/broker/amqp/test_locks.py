@@ -72,20 +72,20 @@ async def held_until(member: Amqp, channel: Channel, event) -> Method:
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-async def test_the_lock_of_a_member_that_the_leader_hears_is_an_error(member: Amqp, lock: str) -> None:
+async def test_exclusive_lock_held_at_a_live_member_closes_the_channel(member: Amqp, lock: str) -> None:
     member.api.log.heard_ages_s[2] = 0.0
     assert ending(await (await meet_lock(member, lock)).receive()) == ("channel", LOCKS[lock][2])
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-async def test_a_method_succeeds_once_the_lock_of_a_dead_member_has_lapsed(member: Amqp, lock: str) -> None:
+async def test_a_method_succeeds_once_the_lock_of_a_dead_member_has_expired(member: Amqp, lock: str) -> None:
     member.api.log.heard_ages_s[2] = math.inf
     reply = await held_until(member, await meet_lock(member, lock), lambda: pass_time(member, 16))
     assert reply.name == f"{LOCKS[lock][0]}ok"
 
 
 @pytest.mark.parametrize("lock", LOCKS)
-async def test_a_held_method_fails_once_the_lock_is_renewed(member: Amqp, lock: str) -> None:
+async def test_method_waiting_for_a_lock_fails_once_the_lock_is_renewed(member: Amqp, lock: str) -> None:
     async def renew() -> None:
         await pass_time(member, 1)
         member.api.log.apply(RenewSubscriptions(PROCESS))
@@ -93,7 +93,7 @@ async def test_a_held_method_fails_once_the_lock_is_renewed(member: Amqp, lock: 
     assert ending(await held_until(member, await meet_lock(member, lock), renew)) == ("channel", LOCKS[lock][2])
 
 
-async def test_the_lock_of_an_earlier_process_of_this_member_is_waited_for(member: Amqp) -> None:
+async def test_method_waits_for_a_lock_from_before_the_member_restarted(member: Amqp) -> None:
     channel = await meet_lock(member, "queue", at=member.api.log.status().member)
     assert (await held_until(member, channel, lambda: pass_time(member, 16))).name == "queue.declareok"
 
@@ -106,7 +106,9 @@ def refuse_peer_connections(member: Amqp, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.parametrize("lock", ["queue", "sole", "two soles"])
-async def test_the_lock_of_an_exited_process_ends_once_the_leader_has_lost_it(member: Amqp, lock, monkeypatch) -> None:
+async def test_lock_of_a_dead_member_is_released_once_the_leader_detects_the_disconnect(
+    member: Amqp, lock, monkeypatch
+) -> None:
     async def disconnect() -> None:
         member.api.log.heard_ages_s[2] = math.inf
 
@@ -114,7 +116,7 @@ async def test_the_lock_of_an_exited_process_ends_once_the_leader_has_lost_it(me
     assert (await held_until(member, await meet_lock(member, lock), disconnect)).name == f"{LOCKS[lock][0]}ok"
 
 
-async def test_an_exited_process_loses_its_idle_exclusive_consumer_with_its_connection(
+async def test_idle_exclusive_consumer_of_a_dead_member_is_removed_with_its_connection(
     member: Amqp, monkeypatch
 ) -> None:
     member.api.log.heard_ages_s[2] = math.inf
@@ -146,7 +148,7 @@ async def redeclare_exchanges(member: Amqp) -> Channel:
     return channel
 
 
-async def test_a_redeclared_exchange_outlives_a_dead_connection_and_ends_with_its_next_queue(member: Amqp) -> None:
+async def test_redeclared_auto_delete_exchange_survives_a_dead_connection(member: Amqp) -> None:
     member.api.log.heard_ages_s[2] = math.inf
     channel, names = await redeclare_exchanges(member), member.api.log.machine.vhost(0).exchange_names
     await pass_time(member, 16)
@@ -163,7 +165,7 @@ async def test_a_redeclaration_writes_nothing_while_all_members_are_alive(member
 
 
 @pytest.mark.slow
-async def test_the_leader_counts_no_report_of_an_exclusive_consumer_or_of_a_stopping_member(member: Amqp) -> None:
+async def test_reported_consumer_count_excludes_exclusive_consumers_and_stopping_members(member: Amqp) -> None:
     def count(queue: str) -> int:
         return int.from_bytes(member.context.api_context.polls.on_note(count_note(queue, 2)))
 

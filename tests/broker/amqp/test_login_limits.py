@@ -63,7 +63,9 @@ REFUSED = {
 
 
 @pytest.mark.parametrize(("data", "code", "text"), REFUSED.values(), ids=REFUSED)
-async def test_a_bad_handshake_is_closed_and_leaves_nothing(amqp: Amqp, data: bytes, code: int, text: str) -> None:
+async def test_bad_handshake_closes_the_connection_without_a_leak(
+    amqp: Amqp, data: bytes, code: int, text: str
+) -> None:
     client = await greeted(amqp)
     client.write(data)
     close = await client.wait_for_end()
@@ -81,7 +83,7 @@ async def test_the_deepest_allowed_table_is_accepted(amqp: Amqp) -> None:
 
 
 @pytest.mark.parametrize("tuning", [{"frame_max": 4_095}, {"frame_max": 131_073}, {"channel_max": 2_048}])
-async def test_a_client_cannot_choose_limits_beyond_the_offer(amqp: Amqp, tuning: dict[str, int]) -> None:
+async def test_client_cannot_tune_limits_above_the_server_maximum(amqp: Amqp, tuning: dict[str, int]) -> None:
     close = await (await amqp.dial()).log_in(**tuning)
     assert close["reply_code"] == 530
     assert next(iter(tuning)) in close["reply_text"]
@@ -93,7 +95,7 @@ async def test_a_client_that_ignores_the_close_is_disconnected(amqp: Amqp) -> No
     assert b"ACCESS_REFUSED" in await asyncio.wait_for(client.reader.read(), HANG_S)
 
 
-async def test_silent_and_dripping_clients_end_at_the_login_deadline(amqp: Amqp) -> None:
+async def test_idle_and_slow_clients_are_disconnected_at_the_login_deadline(amqp: Amqp) -> None:
     silent, dripping, untuned, served = (
         await amqp.dial(),
         await greeted(amqp),
@@ -126,7 +128,7 @@ async def test_a_login_beyond_the_limit_waits_and_then_replaces_the_oldest(monke
         assert (await second.control.receive()).name == "connection.tune"
 
 
-async def test_the_connection_limit_is_reported_after_the_password_and_frees_up() -> None:
+async def test_connection_limit_is_checked_after_authentication_and_slots_are_reused() -> None:
     async with serving_amqp(capacity=2) as amqp:
         first, _ = await amqp.connect(), await amqp.connect()
         assert (await (await amqp.dial()).log_in(password="wrong"))["reply_code"] == 403

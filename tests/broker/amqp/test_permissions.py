@@ -120,7 +120,7 @@ async def test_publishing_needs_the_permission_on_the_exchange_and_key(member: A
     assert counts(member) == (2, 0)
 
 
-async def test_publishes_read_behind_a_denied_one_are_stored_and_never_confirmed(member: Amqp) -> None:
+async def test_publishes_pipelined_after_a_denied_one_are_stored_but_not_confirmed(member: Amqp) -> None:
     """docs/amqp-differences.md lists this."""
     await with_queue(member)
     channel = await (await connect_with(member, {PUBLISH: ["q"]})).channel()
@@ -130,7 +130,7 @@ async def test_publishes_read_behind_a_denied_one_are_stored_and_never_confirmed
     assert (ending(await channel.receive()), counts(member)) == (("channel", 403), (1, 0))
 
 
-async def test_publishing_to_a_queue_by_its_name_gets_around_no_deny_of_its_key(member: Amqp) -> None:
+async def test_publishing_by_queue_name_does_not_bypass_a_denied_routing_key(member: Amqp) -> None:
     """R-9."""
     member.api.log.apply(DeclareQueue(member.api.admin, "q", "key", 10, 0, dead_letter=False))
     assert await publish(await connect_with(member, {PUBLISH: ["*"]}, denied=(PUBLISH, "key")), "q") == 403
@@ -181,7 +181,7 @@ async def test_an_ack_without_the_permission_closes_the_channel_and_requeues(mem
 
 
 @pytest.mark.parametrize("role", ["PRODUCER", "CONSUMER"])
-async def test_producers_and_consumers_may_repeat_declarations_and_change_nothing(member: Amqp, role: str) -> None:
+async def test_producers_and_consumers_may_redeclare_but_not_change_the_topology(member: Amqp, role: str) -> None:
     await set_scene(member)
     await member.api.add_user("ann", role)
     channel = await member.channel("ann")
@@ -221,7 +221,7 @@ async def test_an_exclusive_queue_is_locked_for_other_connections_of_its_user(me
     assert (await publish(other, "q"), counts(member)) == ("basic.ack", (2, 0))
 
 
-async def test_a_user_id_must_be_that_of_the_login(member: Amqp) -> None:
+async def test_user_id_property_must_match_the_login(member: Amqp) -> None:
     channel = await with_queue(member)
     channel.publish("q", user_id=ADMIN)
     channel.publish("q", user_id="ann")

@@ -113,7 +113,7 @@ async def test_retries_end_at_the_deadline_and_close_the_connection(member: Amqp
 
 
 @SIZES
-async def test_an_alarm_blocks_a_publisher_until_it_clears_and_no_consumer(member: Amqp, size: int) -> None:
+async def test_resource_alarm_blocks_publishers_but_not_consumers(member: Amqp, size: int) -> None:
     worker, channel = await with_queue(member, b"earlier"), await confirming(member)
     member.api.log.short = DISK_ALARM
     channel.publish("q", bytes(size))
@@ -159,7 +159,7 @@ async def test_under_a_byte_limit_exactly_the_acked_messages_are_stored(member: 
     assert await drain(channel) == [body for body, outcome in zip(bodies, outcomes, strict=True) if outcome == "ack"]
 
 
-async def test_no_confirm_covers_a_message_that_has_closed_its_channel(member: Amqp) -> None:
+async def test_message_that_closes_its_channel_is_never_confirmed(member: Amqp) -> None:
     channel = await confirming(member)
     other = await channel.client.channel()
     await other.call("confirm.select")
@@ -209,7 +209,7 @@ async def test_an_unroutable_mandatory_message_is_returned_before_its_confirm(me
 
 
 @pytest.mark.parametrize("exchange", ["", "sybline", "amq.topic"])
-async def test_keys_that_no_queue_can_have_are_only_unroutable(member: Amqp, exchange: str) -> None:
+async def test_invalid_routing_keys_are_treated_as_unroutable(member: Amqp, exchange: str) -> None:
     channel, keys = await confirming(member), ["", "*", " a", "a,b", "a\0b", "a/b", "." * 255]
     for key in keys:
         channel.publish(key, b"x", exchange=exchange, priority=255)
@@ -217,7 +217,7 @@ async def test_keys_that_no_queue_can_have_are_only_unroutable(member: Amqp, exc
     assert (member.server.count().unroutable, member.api.log.machine.internal_errors) == (len(keys), 0)
 
 
-async def test_a_frame_ends_before_its_keys_exceed_the_routing_budget(
+async def test_batch_is_split_before_it_exceeds_the_routing_budget(
     member: Amqp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
@@ -229,7 +229,7 @@ async def test_a_frame_ends_before_its_keys_exceed_the_routing_budget(
     assert counts(member) == (len(keys), 0)
 
 
-async def test_a_method_sees_earlier_publishes_and_holds_up_only_its_own_channel(member: Amqp) -> None:
+async def test_a_method_sees_earlier_publishes_and_blocks_only_its_own_channel(member: Amqp) -> None:
     channel = await with_queue(member)
     member.api.log.released.clear()
     channel.publish("q", b"1")

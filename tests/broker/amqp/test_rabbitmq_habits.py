@@ -87,7 +87,7 @@ async def test_a_lock_and_a_reserved_name_are_reported_before_an_invalid_argumen
     assert ending(await channel.ask("exchange.declare", exchange="amq.mine", arguments=invalid)) == ("channel", 403)
 
 
-async def test_a_close_that_crosses_the_members_own_gets_its_reply(member: Amqp) -> None:
+async def test_simultaneous_close_gets_a_close_ok(member: Amqp) -> None:
     client = await member.connect()
     client.write(method_frame(9, "tx.select") + method_frame(0, "connection.close", **CLOSE_FIELDS))
     assert ending(await client.wait_for_end()) == ("connection", 504)
@@ -124,13 +124,13 @@ async def test_a_forwarded_message_is_not_delayed_again(member: Amqp) -> None:
     assert (await channel.call("basic.get", queue="q")).properties["headers"] == headers
 
 
-async def test_a_delay_that_is_no_number_is_an_ordinary_header(member: Amqp) -> None:
+async def test_a_delay_that_is_not_a_number_is_an_ordinary_header(member: Amqp) -> None:
     channel = await with_queue(member)
     channel.publish("q", b"1", headers={"x-delay": "PT5S"}, expiration="+60000")
     assert (await channel.call("basic.get", queue="q")).properties["headers"] == {"x-delay": "PT5S"}
 
 
-async def test_a_redeclaration_may_differ_in_what_changes_nothing(member: Amqp) -> None:
+async def test_redeclaration_may_differ_in_arguments_without_effect(member: Amqp) -> None:
     channel = await with_queue(member, arguments={"x-consumer-timeout": 60_000})
     for arguments in ({"x-consumer-timeout": 120_000}, {}, {"x-priority": 5}):
         await channel.call("queue.declare", queue="q", arguments=arguments)
@@ -193,7 +193,7 @@ async def test_an_empty_dead_letter_key_replaces_that_of_the_message(member: Amq
     assert proposed(member, DeclareQueue)[0].values_since() == 4
 
 
-async def test_a_prefetch_for_each_consumer_lifts_that_of_the_channel(member: Amqp) -> None:
+async def test_per_consumer_prefetch_clears_the_channel_prefetch(member: Amqp) -> None:
     channel = await with_queue(member, b"1", b"2")
     await channel.call("basic.qos", prefetch_count=1, global_=True)
     await channel.call("basic.consume", queue="q")

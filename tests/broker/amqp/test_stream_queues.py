@@ -36,7 +36,9 @@ async def test_a_delivery_has_its_offset_beside_its_own_properties(amqp: Amqp) -
 
 
 @pytest.mark.parametrize("arguments", [{}, {OFFSET: "next"}, {OFFSET: 1000}])
-async def test_a_reader_at_the_tail_gets_new_messages_and_the_deletion(amqp: Amqp, arguments: dict[str, Any]) -> None:
+async def test_reader_at_the_tail_gets_new_messages_and_is_cancelled_on_deletion(
+    amqp: Amqp, arguments: dict[str, Any]
+) -> None:
     channel = await open_stream(amqp, {})
     await channel.call("basic.consume", queue="s", arguments=arguments)
     other = await open_stream(amqp, {})
@@ -45,7 +47,7 @@ async def test_a_reader_at_the_tail_gets_new_messages_and_the_deletion(amqp: Amq
     assert (await channel.receive()).name == "basic.cancel"
 
 
-async def test_a_named_reader_resumes_and_its_predecessor_stands_by_until_it_ends(amqp: Amqp) -> None:
+async def test_named_reader_resumes_and_puts_its_predecessor_on_standby(amqp: Amqp) -> None:
     arguments, channels = {OFFSET: "first", "x-stream-reader": "r"}, []
     for offset in (0, 1, 1):
         channels.append(channel := await open_stream(amqp, *[{}] * (len(channels) < 2)))
@@ -81,6 +83,8 @@ async def test_a_named_reader_resumes_and_its_predecessor_stands_by_until_it_end
         ("queue.purge", {}, 540),
     ],
 )
-async def test_what_a_stream_cannot_do_is_rejected(amqp: Amqp, method: str, fields: dict[str, Any], code: int) -> None:
+async def test_unsupported_stream_operations_are_rejected(
+    amqp: Amqp, method: str, fields: dict[str, Any], code: int
+) -> None:
     channel = await open_stream(amqp)
     assert (await channel.ask(method, **{"queue": "s"} | fields))["reply_code"] == code

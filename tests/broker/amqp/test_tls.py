@@ -28,7 +28,9 @@ def serving_tls(directory: Path, client_auth: ClientAuth = "none") -> AbstractAs
 @pytest.mark.parametrize(
     ("client_auth", "has_certificate"), [("none", False), ("optional", False), ("optional", True), ("required", True)]
 )
-async def test_a_large_message_passes_tls(tmp_path: Path, client_auth: ClientAuth, has_certificate: bool) -> None:
+async def test_large_message_round_trips_over_tls(
+    tmp_path: Path, client_auth: ClientAuth, has_certificate: bool
+) -> None:
     async with serving_tls(tmp_path, client_auth) as amqp:
         client = await amqp.dial(client_context(tmp_path, CA, pair=CA.issue(identity="") if has_certificate else None))
         assert (await client.log_in()).name == "connection.openok"
@@ -73,7 +75,7 @@ async def test_the_login_deadline_covers_the_tls_handshake(tmp_path: Path, monke
             assert [(await each.wait_for_end()).name for each in (silent, halfway, secured)] == [END] * 3
 
 
-async def test_the_end_of_tls_ends_the_session(tmp_path: Path) -> None:
+async def test_tls_shutdown_ends_the_session(tmp_path: Path) -> None:
     async with serving_tls(tmp_path) as amqp:
         client = await amqp.dial(client_context(tmp_path, CA))
         await client.log_in()

@@ -16,7 +16,7 @@ _SIZES = {"t": 1, "b": 1, "B": 1, "s": 2, "u": 2, "I": 4, "i": 4, "l": 8, "L": 8
 
 @pytest.mark.slow
 @given(TABLES)
-def test_a_table_of_pamqp_decodes_to_its_values_and_splits_into_its_bytes(table: dict[str, Any]) -> None:
+def test_tables_encoded_by_pamqp_are_decoded_and_split_correctly(table: dict[str, Any]) -> None:
     data = encode.field_table(table)[4:]
     assert typed(decode_table(data)) == typed(as_decoded(table))
     entries = split_table(data)
@@ -52,7 +52,7 @@ def test_names_and_strings_that_are_not_utf8_keep_their_bytes() -> None:
 @pytest.mark.slow
 @settings(max_examples=20)
 @given(TABLES)
-def test_an_entry_that_is_cut_anywhere_is_malformed(table: dict[str, Any]) -> None:
+def test_truncated_table_entry_is_malformed(table: dict[str, Any]) -> None:
     data = encode.field_table({"a": table})[4:]
     for end in range(1, len(data)):
         with pytest.raises(MalformedData, match="extends beyond"):
@@ -64,7 +64,7 @@ def test_a_value_cannot_reach_beyond_its_own_table() -> None:
         decode_table(b"\1aF" + with_length(b"\1bS\0\0\0\3", 4) + b"\1cV")
 
 
-def test_an_unknown_type_is_named() -> None:
+def test_an_unknown_type_is_reported() -> None:
     with pytest.raises(MalformedData, match="unknown field type 0x5a"):
         decode_table(b"\1aZ")
 

@@ -69,11 +69,11 @@ def test_grpc_headers_become_properties_but_never_the_user_id() -> None:
 
 @pytest.mark.slow
 @given(st.dictionaries(NAMES, TEXTS | st.binary(max_size=4), max_size=4))
-def test_grpc_headers_survive_a_way_through_amqp(values: dict[str, str | bytes]) -> None:
+def test_grpc_headers_round_trip_through_amqp(values: dict[str, str | bytes]) -> None:
     assert from_amqp(to_amqp(values)) == values
 
 
-def test_a_timestamp_that_a_number_cannot_restore_stays_a_header() -> None:
+def test_timestamp_that_does_not_round_trip_as_a_number_stays_a_header() -> None:
     for text in ("007", "²", "", "-1", "9" * 20, "9" * 5_000):
         assert decode_table(split_properties(to_amqp({"timestamp": text}))["headers"]) == {"timestamp": text}
 
@@ -93,15 +93,15 @@ def test_amqp_properties_keep_their_bytes_and_every_header_is_translated(propert
             json.loads(translated[name], parse_constant=pytest.fail)
 
 
-def test_numbers_that_json_lacks_become_strings() -> None:
+def test_numbers_that_json_cannot_represent_become_strings() -> None:
     values = b"".join(b"d" + struct.pack(">d", float(each)) for each in ("nan", "inf", "-inf"))
     assert from_table(b"\1aA" + len(values).to_bytes(4) + values) == {"a": '["NaN", "Infinity", "-Infinity"]'}
 
 
-def test_what_is_not_utf8_is_translated_too() -> None:
+def test_invalid_utf8_is_translated() -> None:
     assert from_amqp(join_properties({"app-id": b"\xff"})) == {"app-id": b"\xff"}
     assert from_table(encode_table({"\udcff": [b"\xff"]})) == {"\\udcff": '["\\\\xff"]'}
 
 
-def test_names_that_coincide_after_escaping_have_one_value() -> None:
+def test_header_names_that_collide_after_escaping_keep_one_value() -> None:
     assert from_table(encode_table({"\udcff": b"first", "\\udcff": "last"})) == {"\\udcff": "last"}

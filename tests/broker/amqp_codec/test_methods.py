@@ -73,7 +73,7 @@ def test_a_method_has_the_same_values_for_both_codecs(name: str, data: st.DataOb
 
 
 @pytest.mark.parametrize("name", UNKNOWN)
-def test_an_unknown_method_is_named_by_its_ids(name: str) -> None:
+def test_unknown_method_error_has_class_and_method_ids(name: str) -> None:
     index = THEIRS[name].index
     with pytest.raises(UnknownMethod, match=f"unknown method {index & 0xFFFF} of class 10"):
         decode_method(index.to_bytes(4))
@@ -86,7 +86,7 @@ def test_access_request_of_amqp_0_8_is_understood() -> None:
 
 @pytest.mark.slow
 @given(PROPERTIES)
-def test_properties_split_into_the_values_of_pamqp_and_join_to_its_bytes(properties: dict[str, Any]) -> None:
+def test_properties_round_trip_against_pamqp(properties: dict[str, Any]) -> None:
     data, expected = frames.encode_properties(properties), {}
     for name, value in properties.items():
         kind = commands.Basic.Properties.amqp_type(name)

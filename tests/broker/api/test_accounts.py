@@ -48,7 +48,9 @@ DOCUMENT = json.dumps({"role": "reader", "actions": {"GetMessages": "deny:q1,all
         ("UnassignRole", mq.UnassignRoleRequest(role="no-such-role", username="nobody")),
     ],
 )
-async def test_who_has_no_role_gets_the_same_denial_whatever_exists(api: Api, method: str, request_: Any) -> None:
+async def test_user_without_a_role_is_denied_whether_or_not_the_object_exists(
+    api: Api, method: str, request_: Any
+) -> None:
     await api.add_user("ann")
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED") as info:
@@ -68,7 +70,7 @@ async def test_a_denial_names_the_queue_whether_or_not_it_exists(api: Api, clien
                 await call(ann, "", "Bind", exchange="amq.topic", routing_key="k", queue=name)
 
 
-async def test_only_root_gives_root(api: Api) -> None:
+async def test_only_root_can_grant_the_root_role(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED", "perform action AssignRole on 'ROOT'"):
@@ -76,16 +78,14 @@ async def test_only_root_gives_root(api: Api) -> None:
 
 
 # --- users ---
-async def test_a_new_user_can_log_in_and_do_nothing(api: Api, client: Client) -> None:
+async def test_new_user_can_log_in_but_has_no_permissions(api: Api, client: Client) -> None:
     await client.call("CreateUser", mq.UserCreds(username="ann", password="ann"))
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED"):
             await ann.create_queue("q")
 
 
-async def test_a_creation_repeated_by_the_same_session_is_ok_with_the_same_password_only(
-    client: Client, other: Client
-) -> None:
+async def test_retried_user_creation_succeeds_only_with_the_same_password(client: Client, other: Client) -> None:
     request = mq.UserCreds(username="ann", password="p")
     for _ in range(2):
         await client.call("CreateUser", request)
@@ -95,7 +95,7 @@ async def test_a_creation_repeated_by_the_same_session_is_ok_with_the_same_passw
         await other.call("CreateUser", request)
 
 
-async def test_creating_a_user_that_exists_does_not_tell_its_password(api: Api) -> None:
+async def test_creating_an_existing_user_does_not_reveal_its_password(api: Api) -> None:
     """A log entry would: an administrator sees how long the log is."""
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
@@ -106,7 +106,7 @@ async def test_creating_a_user_that_exists_does_not_tell_its_password(api: Api) 
         assert len(api.log.proposed) == before
 
 
-async def test_guessing_what_a_new_user_changed_its_password_to_is_slowed_down(api: Api, client: Client) -> None:
+async def test_password_guessing_through_create_user_is_throttled(api: Api, client: Client) -> None:
     await client.call("CreateUser", mq.UserCreds(username="ann", password="first"))
     async with Client(api.address) as ann:
         await ann.login("ann", "first")
@@ -120,7 +120,7 @@ async def test_guessing_what_a_new_user_changed_its_password_to_is_slowed_down(a
 
 
 @pytest.mark.parametrize("by_itself", [True, False])
-async def test_a_name_taken_while_the_password_is_hashed_is_looked_at_again(
+async def test_user_name_conflict_is_rechecked_after_hashing(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch, by_itself: bool
 ) -> None:
     """By the caller's own lost call, or by somebody else with the same password."""
@@ -143,7 +143,7 @@ async def test_a_name_taken_while_the_password_is_hashed_is_looked_at_again(
             await creation
 
 
-async def test_two_creations_at_once_have_one_winner(client: Client, other: Client) -> None:
+async def test_only_one_of_two_concurrent_user_creations_succeeds(client: Client, other: Client) -> None:
     outcomes = await asyncio.gather(
         client.call("CreateUser", mq.UserCreds(username="ann", password="one")),
         other.call("CreateUser", mq.UserCreds(username="ann", password="two")),
@@ -153,7 +153,9 @@ async def test_two_creations_at_once_have_one_winner(client: Client, other: Clie
     assert loser.details() == "username already taken"
 
 
-async def test_deletions_of_users(api: Api, client: Client, other: Client) -> None:
+async def test_delete_user_ends_sessions_and_protects_the_last_root_user(
+    api: Api, client: Client, other: Client
+) -> None:
     await api.add_user("ann", "CONSUMER")
     async with api.client("ann") as ann:
         await client.create_queue("q")
@@ -176,7 +178,7 @@ def change(old: str, new: str, username: str = ADMIN) -> mq.ChangeCredentials:
     return mq.ChangeCredentials(username=username, oldPassword=old, newPassword=new)
 
 
-async def test_a_changed_password_counts_and_ends_the_other_sessions(api: Api, client: Client, other: Client) -> None:
+async def test_password_change_takes_effect_and_ends_other_sessions(api: Api, client: Client, other: Client) -> None:
     await client.call("ChangePassword", change(ADMIN_PASSWORD, "new"))
     await client.create_queue("q")
     with refused("UNAUTHENTICATED", "no valid auth token provided"):
@@ -194,7 +196,7 @@ async def test_a_wrong_old_password_changes_nothing(api: Api, client: Client) ->
     assert api.metrics.failed_logins == 1
 
 
-async def test_of_two_changes_at_once_one_wins(
+async def test_only_one_of_two_concurrent_password_changes_succeeds(
     api: Api, client: Client, other: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other change is committed after this one has compared the old password."""
@@ -217,7 +219,7 @@ async def test_of_two_changes_at_once_one_wins(
     await other.login(ADMIN, "first")
 
 
-async def test_a_change_overtaken_by_the_callers_own_lost_call_is_ok(
+async def test_password_change_succeeds_if_its_own_earlier_attempt_commits_first(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await client.create_queue("q")
@@ -235,18 +237,18 @@ async def test_a_change_overtaken_by_the_callers_own_lost_call_is_ok(
     await client.call("ChangePassword", change(ADMIN_PASSWORD, "new"))
 
 
-async def test_a_change_repeated_by_the_same_session_is_ok(client: Client) -> None:
+async def test_retried_password_change_succeeds_in_the_same_session(client: Client) -> None:
     for _ in range(2):
         await client.call("ChangePassword", change(ADMIN_PASSWORD, "new"))
 
 
-async def test_knowing_the_password_in_force_is_no_change(api: Api, client: Client) -> None:
+async def test_wrong_old_password_fails_even_if_the_new_one_is_the_current_one(api: Api, client: Client) -> None:
     with refused("UNAUTHENTICATED", WRONG):
         await client.call("ChangePassword", change("wrong", ADMIN_PASSWORD))
     assert api.metrics.failed_logins == 1, "or it would be a way to guess"
 
 
-async def test_guessing_an_old_password_is_slowed_down_too(client: Client) -> None:
+async def test_guessing_the_old_password_is_throttled(client: Client) -> None:
     for number in range(limits.FAILED_LOGINS_PER_MINUTE):
         with refused("UNAUTHENTICATED", WRONG):
             await client.call("ChangePassword", change(f"wrong {number}", "new"))
@@ -254,7 +256,7 @@ async def test_guessing_an_old_password_is_slowed_down_too(client: Client) -> No
         await client.call("ChangePassword", change(ADMIN_PASSWORD, "new"))
 
 
-async def test_guessing_it_as_the_new_password_is_slowed_down_too(client: Client) -> None:
+async def test_guessing_through_the_new_password_field_is_throttled(client: Client) -> None:
     for number in range(limits.FAILED_LOGINS_PER_MINUTE):
         with refused("UNAUTHENTICATED", WRONG):
             await client.call("ChangePassword", change("wrong", f"guess {number}"))
@@ -262,7 +264,7 @@ async def test_guessing_it_as_the_new_password_is_slowed_down_too(client: Client
         await client.call("ChangePassword", change("wrong", ADMIN_PASSWORD))
 
 
-async def test_old_passwords_guessed_together_are_slowed_down_too(client: Client) -> None:
+async def test_concurrent_guesses_of_the_old_password_are_throttled(client: Client) -> None:
     calls = (
         client.call("ChangePassword", change(f"wrong {number}", "new"))
         for number in range(limits.FAILED_LOGINS_PER_MINUTE * 2)
@@ -272,7 +274,7 @@ async def test_old_passwords_guessed_together_are_slowed_down_too(client: Client
     assert codes.count("UNAUTHENTICATED") == limits.FAILED_LOGINS_PER_MINUTE
 
 
-async def test_nobody_changes_the_password_of_another(api: Api, client: Client) -> None:
+async def test_user_cannot_change_another_users_password(api: Api, client: Client) -> None:
     await api.add_user("ann")
     with refused("PERMISSION_DENIED", "password of another user cannot be changed"):
         await client.call("ChangePassword", change(ADMIN_PASSWORD, "stolen", "ann"))
@@ -301,7 +303,7 @@ async def test_an_administrator_gives_another_user_a_new_password(api: Api, clie
         await set_password(ADMIN, "stolen")
 
 
-async def test_a_user_deleted_meanwhile_has_no_password_to_change(api: Api) -> None:
+async def test_password_change_fails_if_the_user_is_deleted_concurrently(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
         api.log.commit_elsewhere(DeleteUser(api.admin, "ann"))
@@ -310,7 +312,7 @@ async def test_a_user_deleted_meanwhile_has_no_password_to_change(api: Api) -> N
 
 
 # --- roles ---
-async def test_a_role_of_a_document_denies_and_allows(api: Api, client: Client) -> None:
+async def test_role_document_allows_and_denies_actions(api: Api, client: Client) -> None:
     for name in ("q1", "q2"):
         await client.create_queue(name)
     for _ in range(2):
@@ -329,7 +331,7 @@ async def test_a_role_of_a_document_denies_and_allows(api: Api, client: Client) 
             await ann.fetch("q2")
 
 
-async def test_a_pattern_of_a_role_needs_members_that_know_patterns_and_then_denies(api: Api, client: Client) -> None:
+async def test_role_patterns_need_upgraded_members_and_are_then_enforced(api: Api, client: Client) -> None:
     for name in ("secret.plans", "news"):
         await client.create_queue(name)
     document = '{"role": "press", "actions": {"SubmitMessage": "allow:*,deny:secret.*"}}'
@@ -342,9 +344,7 @@ async def test_a_pattern_of_a_role_needs_members_that_know_patterns_and_then_den
             await ann.publish("secret.plans", b"a")
 
 
-async def test_a_role_that_names_an_action_twice_is_made_and_the_log_says_what_is_in_force(
-    api: Api, client: Client
-) -> None:
+async def test_duplicate_action_in_a_role_is_merged_and_logged(api: Api, client: Client) -> None:
     document = '{"role": "twice", "actions": {"GetMessages": "allow:*", "Ack": "allow:*", "GetMessages": "deny:q1"}}'
     for name in ("q1", "q2"):
         await client.create_queue(name)
@@ -376,25 +376,23 @@ async def test_a_role_that_names_an_action_twice_is_made_and_the_log_says_what_i
         ('{"role": "\\ud800\\ud800", "actions": {"Ack": "allow:*"}}', "must come in pairs"),
     ],
 )
-async def test_a_malformed_role_document_is_refused_in_the_known_words(
-    client: Client, document: str, text: str
-) -> None:
+async def test_malformed_role_document_gets_the_legacy_error_text(client: Client, document: str, text: str) -> None:
     with refused("INVALID_ARGUMENT", text):
         await client.call("CreateRole", mq.CreateRoleRequest(role=document))
 
 
-async def test_a_huge_role_document_is_refused_by_a_named_limit(client: Client) -> None:
+async def test_oversized_role_document_error_states_the_limit(client: Client) -> None:
     with refused("INVALID_ARGUMENT", "role document of 70000 bytes exceeds the limit of 65536"):
         await client.call("CreateRole", mq.CreateRoleRequest(role="x" * 70_000))
 
 
-async def test_a_role_name_that_is_taken_is_refused(client: Client) -> None:
+async def test_a_role_name_that_is_taken_is_rejected(client: Client) -> None:
     await client.call("CreateRole", mq.CreateRoleRequest(role=DOCUMENT))
     with refused("ALREADY_EXISTS", "role 'reader' already exists"):
         await client.call("CreateRole", mq.CreateRoleRequest(role=DOCUMENT + " "))
 
 
-async def test_unknown_users_and_roles_have_their_known_texts(api: Api, client: Client) -> None:
+async def test_unknown_users_and_roles_get_the_legacy_error_texts(api: Api, client: Client) -> None:
     await api.add_user("ann")
     for method, request in (("AssignRole", mq.AssignRoleRequest), ("UnassignRole", mq.UnassignRoleRequest)):
         with refused("NOT_FOUND", "user with name 'nobody' does not exist"):
@@ -408,7 +406,7 @@ async def test_unknown_users_and_roles_have_their_known_texts(api: Api, client: 
         await client.call("UnassignRole", mq.UnassignRoleRequest(role="ROOT", username=ADMIN))
 
 
-async def test_a_role_given_elsewhere_a_moment_ago_counts_here(api: Api) -> None:
+async def test_role_assigned_at_another_member_applies_immediately(api: Api) -> None:
     await api.add_user("ann")
     async with api.client("ann") as ann:
         api.log.commit_elsewhere(AssignRole(api.admin, "ann", "ADMIN"))

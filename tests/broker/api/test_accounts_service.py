@@ -31,7 +31,7 @@ async def call_as(client: Client, method: str, **fields: Any) -> Any:
     return await getattr(AccountsStub(client.channel), method)(request, metadata=client.metadata, timeout=60)
 
 
-async def test_a_caller_learns_who_it_is_and_what_it_may_do(api: Api) -> None:
+async def test_caller_can_read_its_identity_and_permissions(api: Api) -> None:
     await api.add_user("ann", "PRODUCER")
     async with api.client("ann") as ann:
         me = await call_as(ann, "WhoAmI")
@@ -56,7 +56,7 @@ async def test_a_monitor_lists_consumers_but_no_other_logins(api: Api, client: C
             await call_as(ann, "EndSessions", id=session.id)
 
 
-async def test_a_session_in_use_needs_no_second_login(api: Api, client: Client) -> None:
+async def test_active_session_is_renewed_without_a_new_login(api: Api, client: Client) -> None:
     api.clock.now_s += TOKEN_S - 10
     renewed = await call_as(client, "RenewSession")
     assert renewed.token_ends_in_ms == TOKEN_S * 1000
@@ -64,7 +64,7 @@ async def test_a_session_in_use_needs_no_second_login(api: Api, client: Client) 
     assert (await call_as(client, "WhoAmI")).username == ADMIN
 
 
-async def test_a_user_comes_with_its_roles_and_a_repeat_adds_what_is_missing(call: Call) -> None:
+async def test_user_is_created_with_roles_and_a_retry_adds_missing_ones(call: Call) -> None:
     for roles in (["PRODUCER"], ["PRODUCER", "CONSUMER"]):
         await call("CreateUser", username="ann", password="secret", roles=roles)
     await call("UnassignRole", username="ann", role="PRODUCER")
@@ -80,7 +80,7 @@ async def test_a_user_comes_with_its_roles_and_a_repeat_adds_what_is_missing(cal
     assert "ann" not in [user.name for user in (await call("ListUsers")).users]
 
 
-async def test_password_hashes_open_the_same_accounts_elsewhere_and_only_root_reads_them(api: Api, call: Call) -> None:
+async def test_password_hashes_are_portable_and_readable_only_by_root(api: Api, call: Call) -> None:
     await api.add_user("ann", "ADMIN")
     with capture_logs() as lines:
         [ann] = (await call("ListUsers", prefix="ann", password_hashes=True)).users
@@ -101,7 +101,7 @@ async def test_password_hashes_open_the_same_accounts_elsewhere_and_only_root_re
     elsewhere.close()
 
 
-async def test_a_role_is_made_replaced_and_deleted(api: Api, call: Call) -> None:
+async def test_role_is_created_replaced_and_deleted(api: Api, call: Call) -> None:
     await call("PutRole", name="clerk", rights=[READING])
     await api.add_user("ann", "clerk")
     await call("PutRole", name="clerk", rights=[READING, pb.Right(action="CreateQueue", allow=["*"])])
@@ -125,12 +125,12 @@ async def test_a_role_is_made_replaced_and_deleted(api: Api, call: Call) -> None
         (pb.Right(action="GetMessages", allow=["a#b", "orders.#"]), "is not understood"),
     ],
 )
-async def test_rights_follow_the_rules_of_role_documents(call: Call, right: pb.Right, text: str) -> None:
+async def test_permissions_are_validated_like_role_documents(call: Call, right: pb.Right, text: str) -> None:
     with refused("INVALID_ARGUMENT", text):
         await call("PutRole", name="clerk", rights=[right])
 
 
-async def test_may_ann_read_orders_is_answered_with_the_reason(api: Api, client: Client, call: Call) -> None:
+async def test_access_check_returns_its_reason(api: Api, client: Client, call: Call) -> None:
     await api.add_user("ann")
     await client.create_queue("orders")
 
@@ -161,7 +161,7 @@ async def test_may_ann_read_orders_is_answered_with_the_reason(api: Api, client:
         ("EndSessions", {"username": "ann", "id": "00" * 10_000}, "id must be one that ListSessions showed"),
     ],
 )
-async def test_a_name_that_nothing_can_have_does_not_get_into_the_log(
+async def test_invalid_name_never_reaches_the_log(
     api: Api, call: Call, method: str, fields: dict[str, str], text: str
 ) -> None:
     entries = len(api.log.proposed)
@@ -170,7 +170,7 @@ async def test_a_name_that_nothing_can_have_does_not_get_into_the_log(
     assert len(api.log.proposed) == entries
 
 
-async def test_sessions_are_listed_with_what_they_hold_and_ended(api: Api, client: Client, call: Call) -> None:
+async def test_sessions_can_be_listed_with_their_leases_and_ended(api: Api, client: Client, call: Call) -> None:
     await api.add_user("ann", "CONSUMER")
     await client.create_queue("orders")
     await client.publish("orders", b"body")
@@ -211,7 +211,7 @@ async def sessions(call: Call, username: str) -> Any:
         ("DeleteRole", {"name": "clerk"}, "DeleteRole"),
     ],
 )
-async def test_every_method_names_the_right_that_is_missing(
+async def test_every_denial_names_the_missing_permission(
     api: Api, method: str, fields: dict[str, Any], action: str
 ) -> None:
     await api.add_user("ann", "CONSUMER")
@@ -220,7 +220,7 @@ async def test_every_method_names_the_right_that_is_missing(
             await call_as(ann, method, **fields)
 
 
-async def test_the_audit_log_says_who_changed_what_from_where_and_no_secret(api: Api, call: Call) -> None:
+async def test_audit_log_has_user_change_and_address_but_no_secret(api: Api, call: Call) -> None:
     await api.add_user("ann", "CONSUMER")
     with capture_logs() as lines:
         await call("CreateUser", username="bob", password="very secret", roles=["PRODUCER"])
@@ -239,7 +239,7 @@ async def test_the_audit_log_says_who_changed_what_from_where_and_no_secret(api:
     assert "secret" not in str(lines)
 
 
-async def test_a_caller_gets_its_own_verdicts_in_one_call(api: Api, call: Call) -> None:
+async def test_caller_checks_several_own_permissions_in_one_call(api: Api, call: Call) -> None:
     await api.add_user("ann")
     await call("SetPermissions", username="ann", permissions={"read": "^orders$"})
     checks = [{"action": "PurgeQueue", "entity": each} for each in ("orders", "mail")]

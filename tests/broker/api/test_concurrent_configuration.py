@@ -48,7 +48,9 @@ async def test_concurrent_changes_cannot_combine_to_conflicting_options(
         await call_as(client, "ConfigureQueue", name="q", options={"retry_delay_max_ms": 5_000})
 
 
-async def test_a_change_that_keeps_losing_is_aborted(api: Api, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_change_is_aborted_after_repeated_conflicts(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     overtake(api, monkeypatch, (ConfigureQueue(api.admin, "q", size, -1, 0) for size in count(1)))
     with refused("ABORTED", "other calls keep changing the options of queue 'q'; try again"):
         await call_as(client, "ConfigureQueue", name="q", options={"max_bytes": 900})

@@ -143,7 +143,7 @@ async def test_a_queue_shows_when_it_last_rejected_a_publish(api: Api, client: C
     assert (await get_queue(client, "small")).counts.last_rejected_ms_ago == 20_000
 
 
-async def test_many_consumers_travel_in_notes_that_fit_and_expire_without_a_report() -> None:
+async def test_consumer_reports_are_split_by_size_and_expire_unless_refreshed() -> None:
     clock = ManualClock()
     leader, name = ReportedConsumers(clock), "q" * 255
     reported = [ConsumerInfo(name, n.to_bytes(16), "u" * 128, "[::1]:1", 2, True, n) for n in range(100)]

@@ -38,7 +38,7 @@ entry_positions = st.builds(
 
 # --- ids ---
 @given(positions)
-def test_an_id_is_sixteen_bytes_and_names_its_position(position: int) -> None:
+def test_message_id_is_sixteen_bytes_and_encodes_its_position(position: int) -> None:
     message_id = IDS.encode(position)
     assert len(message_id) == 16
     assert RequestedIds([message_id], IDS).ranges == (PositionRange(position, 1),)
@@ -50,14 +50,12 @@ def test_an_id_of_another_cluster_or_of_no_entry_has_no_position() -> None:
         assert RequestedIds([message_id], IDS).ranges == (PositionRange(0, 1),)
 
 
-def test_the_text_of_an_id_is_that_of_a_uuid() -> None:
+def test_message_id_is_formatted_as_a_uuid() -> None:
     assert uuid.UUID(id_text(IDS.encode(PER_ENTRY))).bytes == IDS.encode(PER_ENTRY)
 
 
 @given(st.lists(entry_positions, max_size=30), st.lists(st.binary(min_size=16, max_size=16)))
-def test_named_ids_are_ranges_that_apply_accepts_and_that_lead_back_to_the_ids(
-    known: Sequence[int], foreign: Sequence[bytes]
-) -> None:
+def test_requested_ids_round_trip_through_valid_position_ranges(known: Sequence[int], foreign: Sequence[bytes]) -> None:
     given_ids = [IDS.encode(position) for position in known] + list(foreign)
     named = RequestedIds(given_ids, IDS)
     assert named.count == len(set(given_ids))
@@ -71,13 +69,13 @@ def test_named_ids_are_ranges_that_apply_accepts_and_that_lead_back_to_the_ids(
     assert sorted(found) == sorted(set(given_ids))
 
 
-def test_ids_that_no_message_can_have_are_asked_about_in_entry_zero() -> None:
+def test_invalid_ids_map_to_positions_in_entry_zero() -> None:
     named = RequestedIds([IDS.encode(PER_ENTRY + 1), b"\xff" * 16, b"\x00" * 16], IDS)
     assert named.ranges == (PositionRange(0, 2), PositionRange(PER_ENTRY + 1, 1))
     assert named.id_at(0) == b"\xff" * 16
 
 
-def test_consecutive_positions_join_but_never_across_entries() -> None:
+def test_consecutive_positions_merge_only_within_an_entry() -> None:
     last = 2 * PER_ENTRY - 1
     assert list(merge_positions([])) == []
     assert list(merge_positions([7, 8, 10, last, last + 1])) == [
@@ -116,19 +114,19 @@ def test_a_batch_keeps_every_message_in_request_order(messages: list[tuple[str, 
 @given(
     st.lists(st.tuples(st.sampled_from(["k", "l"]), st.binary(min_size=1, max_size=2)), min_size=1), st.integers(1, 4)
 )
-def test_a_batch_read_in_parts_is_the_same_content(messages: list[tuple[str, bytes]], part: int) -> None:
+def test_batch_parsed_in_parts_has_the_same_content(messages: list[tuple[str, bytes]], part: int) -> None:
     reader = BatchReader(limits.BODY_BYTES_DEFAULT)
     for start in range(0, len(messages), part):
         reader.read(batch(*messages[start : start + part]))
     assert reader.content() == read_batch(batch(*messages))
 
 
-def test_a_request_full_of_messages_of_100_bytes_may_have_a_run_for_each() -> None:
+def test_run_limit_allows_a_full_request_of_100_byte_messages() -> None:
     two = mq_pb2.BatchMessages(messages=batch(("q", bytes(100)), ("q", bytes(101))))
     assert 2 * (limits.MESSAGE_BYTES_MAX // two.ByteSize()) <= limits.PUBLISHED_RUNS_MAX
 
 
-def test_equal_messages_are_one_run() -> None:
+def test_messages_of_equal_key_and_size_share_a_run() -> None:
     assert read_batch(batch(*[("k", b"abc")] * 256)) == (("k",), (EnqueueRun(0, 256, 3),), b"abc" * 256)
 
 
@@ -161,7 +159,7 @@ def test_a_malformed_message_fails_its_batch_and_is_named_by_number(
 
 
 @pytest.mark.slow
-def test_the_entry_of_the_most_wasteful_request_fits_into_the_log() -> None:
+def test_worst_case_request_fits_in_a_log_entry() -> None:
     """As many keys as a batch may name, and no two neighbours alike: the dearest a message can be."""
     keys = [f"{number:x}" for number in range(limits.BATCH_KEYS_MAX)]
     once = [(key, b"a") for key in keys]
@@ -191,7 +189,7 @@ def test_digests_are_equal_for_equal_content_only(one: list[tuple[str, bytes]], 
 
 # --- answers ---
 @given(positions, st.integers(0, 300) | st.sampled_from([16_383, 16_384, limits.BODY_BYTES_DEFAULT]))
-def test_a_message_is_encoded_as_protobuf_does_and_as_long_as_the_checkout_counted(position: int, size: int) -> None:
+def test_message_encoding_matches_protobuf_and_the_predicted_size(position: int, size: int) -> None:
     body = bytes(size)
     head, middle = encode_message_heads(IDS.tag, size)
     encoded = head + position.to_bytes(8, "big") + middle + body

@@ -91,7 +91,7 @@ async def test_long_keys_count_toward_the_size_of_a_response(api: Api, client: C
     assert 0 < len((await first_response(client, "q", messages)).ids) < messages
 
 
-async def test_times_follow_the_calendar_of_the_cluster(api: Api, client: Client) -> None:
+async def test_timestamps_use_the_cluster_wall_clock(api: Api, client: Client) -> None:
     declare(api, "short", dead_letters=True, message_ttl_ms=1_000)
     api.log.apply(SetClock(70_000))
     published_ms = api.log.now_ms() + 70_000
@@ -144,14 +144,16 @@ async def test_a_peek_shows_options_and_why_a_message_waits(api: Api, client: Cl
     }
 
 
-async def test_a_fetch_from_an_empty_queue_that_serves_only_streams_is_rejected(api: Api, client: Client) -> None:
+async def test_fetch_from_an_empty_queue_that_requires_streaming_consumers_is_rejected(
+    api: Api, client: Client
+) -> None:
     declare(api, "single", single_active_consumer=True)
     with pytest.raises(grpc.aio.AioRpcError, match="single_active_consumer") as error:
         await client.fetch("single")
     assert error.value.code() is grpc.StatusCode.FAILED_PRECONDITION
 
 
-async def test_empty_fetches_keep_an_expiring_queue(api: Api, client: Client) -> None:
+async def test_empty_fetches_keep_a_queue_from_expiring(api: Api, client: Client) -> None:
     declare(api, "idle", expires_ms=10_000)
     for _ in range(4):
         api.log.advance(6)
@@ -161,9 +163,7 @@ async def test_empty_fetches_keep_an_expiring_queue(api: Api, client: Client) ->
 
 
 @pytest.mark.slow
-async def test_a_long_poll_keeps_a_queue_that_expires_sooner(
-    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_long_poll_keeps_a_queue_from_expiring(api: Api, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetching, "_POLL_REPORT_S", HANG_S)
     declare(api, "idle", expires_ms=1_000)
     request = mq_pb2.RequestMessageData(queueName="idle", amount=1)

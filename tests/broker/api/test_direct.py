@@ -83,7 +83,7 @@ async def consuming(api: Api, client: Client) -> AsyncIterator[DirectCall]:
 
 
 @pytest.mark.parametrize(("is_backed_up", "expected"), [(False, "callback"), (True, "task")])
-async def test_a_single_message_is_confirmed_and_delivered_without_a_task_unless_the_client_is_behind(
+async def test_single_message_takes_the_fast_path_unless_the_client_lags(
     api: Api, client: Client, is_backed_up: bool, expected: str
 ) -> None:
     async with consuming(api, client) as consume, opened(api, client, PublishStream) as publish:
@@ -104,7 +104,7 @@ async def test_a_confirm_reports_an_invalid_message_and_covers_pipelined_frames(
         assert (await publish.receive(pb.PublishResponse))[1].confirmed == 4
 
 
-async def test_a_body_on_disk_is_delivered_by_the_task(api: Api, client: Client) -> None:
+async def test_body_on_disk_is_delivered_on_the_slow_path(api: Api, client: Client) -> None:
     api.log.disk_answers.clear()
     async with consuming(api, client) as consume:
         await client.publish("q", b"cold")
@@ -114,7 +114,7 @@ async def test_a_body_on_disk_is_delivered_by_the_task(api: Api, client: Client)
         assert (writer, bodies_of(delivered)) == ("task", [b"cold"])
 
 
-async def test_a_bug_in_a_delivery_ends_only_its_stream(
+async def test_an_exception_in_a_delivery_ends_only_its_stream(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consume_stream, "fill_response", lambda *_: 1 // 0)
@@ -126,7 +126,7 @@ async def test_a_bug_in_a_delivery_ends_only_its_stream(
     assert [body for _, body in await client.fetch("q")] == [b"one"]
 
 
-async def test_a_busy_member_confirms_the_last_ack_after_earlier_ones_went_with_deliveries(
+async def test_busy_member_confirms_the_last_ack_after_piggybacking_earlier_ones(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Multiplexer, "is_busy", True)

@@ -57,7 +57,7 @@ def raw(client: Client, method: str) -> RawCall:
 
 
 # --- sessions ---
-def test_these_are_all_methods() -> None:
+def test_test_requests_cover_every_method() -> None:
     [service] = mq_pb2.DESCRIPTOR.services_by_name.values()
     assert sorted(METHODS) == sorted(method.name for method in service.methods)
 
@@ -85,7 +85,7 @@ async def test_an_unknown_token_is_looked_up_at_the_leader_before_it_is_rejected
     assert api.log.barriers == 1
 
 
-async def test_the_pair_is_looked_up_together_and_its_first_values_count(api: Api, client: Client) -> None:
+async def test_username_and_token_must_match_and_their_first_values_are_used(api: Api, client: Client) -> None:
     token = dict(client.metadata)["syb-token"]
     await api.add_user("ann")
     async with Client(api.address) as elsewhere:
@@ -100,7 +100,7 @@ async def test_the_pair_is_looked_up_together_and_its_first_values_count(api: Ap
 
 
 @pytest.mark.parametrize("scheme", ["Bearer ", "bearer ", "BEARER   "])
-async def test_a_bearer_token_stands_for_the_pair(api: Api, client: Client, scheme: str) -> None:
+async def test_bearer_token_replaces_username_and_token_headers(api: Api, client: Client, scheme: str) -> None:
     token = dict(client.metadata)["syb-token"]
     async with Client(api.address) as bearer:
         bearer.metadata = (("authorization", scheme + token),)
@@ -110,7 +110,7 @@ async def test_a_bearer_token_stands_for_the_pair(api: Api, client: Client, sche
             await bearer.create_queue("q")
 
 
-async def test_a_token_ends_with_its_time(api: Api, client: Client) -> None:
+async def test_token_expires_after_its_lifetime(api: Api, client: Client) -> None:
     api.log.advance(TOKEN_S - 1)
     await client.create_queue("q")
     api.log.advance(1)
@@ -118,7 +118,7 @@ async def test_a_token_ends_with_its_time(api: Api, client: Client) -> None:
         await client.create_queue("q")
 
 
-async def test_a_session_that_ended_elsewhere_is_rejected_by_the_command_itself(api: Api, client: Client) -> None:
+async def test_state_machine_rejects_a_session_that_ended_at_another_member(api: Api, client: Client) -> None:
     await client.create_queue("q")
     command = api.log.proposed[-1]
     api.log.commit_elsewhere(CloseSession(command.caller))
@@ -130,7 +130,7 @@ async def test_a_session_that_ended_elsewhere_is_rejected_by_the_command_itself(
 # --- shape ---
 @pytest.mark.slow
 @pytest.mark.parametrize("method", [method for method in METHODS if method != "IsLeaderNode"])
-async def test_what_is_no_request_is_an_invalid_argument(client: Client, method: str) -> None:
+async def test_unparsable_request_is_an_invalid_argument(client: Client, method: str) -> None:
     with refused("INVALID_ARGUMENT", "request is malformed") as info:
         await raw(client, method)(b"\x0a\xff")
     assert is_from_server(info.value)
@@ -169,7 +169,7 @@ async def test_too_much_metadata_is_a_permanent_error(client: Client) -> None:
 
 
 @pytest.mark.parametrize("size", [limits.MESSAGE_BYTES_MAX, 20 * limits.MIB])
-async def test_z4_a_body_above_the_grpc_limit_is_a_permanent_error_and_the_connection_stays_open(
+async def test_a_body_above_the_grpc_limit_is_a_permanent_error_and_the_connection_stays_open(
     client: Client, size: int
 ) -> None:
     with refused("INVALID_ARGUMENT", f"exceeds the limit of {limits.MESSAGE_BYTES_MAX} bytes"):
@@ -180,7 +180,7 @@ async def test_z4_a_body_above_the_grpc_limit_is_a_permanent_error_and_the_conne
 # --- answers ---
 @pytest.mark.slow
 @pytest.mark.parametrize("method", [method for method in METHODS if method != "IsLeaderNode"])
-async def test_a_failure_is_never_ok_with_status_false(api: Api, client: Client, method: str) -> None:
+async def test_failure_is_an_error_status_and_never_ok_with_false(api: Api, client: Client, method: str) -> None:
     api.log.error = OutcomeUnknown("who knows")
     with pytest.raises(grpc.aio.AioRpcError) as info:
         await client.call(method, METHODS[method])
@@ -188,7 +188,7 @@ async def test_a_failure_is_never_ok_with_status_false(api: Api, client: Client,
 
 
 @pytest.mark.parametrize("method", WITH_SESSION)
-async def test_without_a_leader_every_call_says_so_in_the_known_words(api: Api, client: Client, method: str) -> None:
+async def test_every_call_returns_the_legacy_no_leader_error(api: Api, client: Client, method: str) -> None:
     api.log.error = NoLeader("transport: Error while dialing dial tcp")
     with refused("UNAVAILABLE", NO_LEADER) as info:
         await client.call(method, METHODS[method])
@@ -204,7 +204,7 @@ async def test_without_a_leader_every_call_says_so_in_the_known_words(api: Api, 
         (Overloaded("pending proposals of this member"), "UNAVAILABLE", "pending proposals"),
     ],
 )
-async def test_the_outcome_of_a_command_shows_in_the_code(
+async def test_status_code_reflects_the_command_outcome(
     api: Api, client: Client, raised: Any, code: str, text: str
 ) -> None:
     await client.create_queue("q")
@@ -220,7 +220,7 @@ async def test_a_lost_reply_is_an_unknown_outcome_and_a_retry_succeeds(api: Api,
     await client.create_queue("q")
 
 
-async def test_a_bug_is_an_error_with_a_constant_text_and_is_counted(api: Api, client: Client) -> None:
+async def test_internal_error_has_a_constant_text_and_is_counted(api: Api, client: Client) -> None:
     api.log.error = ZeroDivisionError("secrets of the broker")
     with refused("INTERNAL", "internal error of this member") as info:
         await client.create_queue("q")
@@ -233,7 +233,7 @@ async def test_a_bug_is_an_error_with_a_constant_text_and_is_counted(api: Api, c
 
 @pytest.mark.parametrize("text", RESERVED)
 @pytest.mark.parametrize("code", ["a", "\n"])
-async def test_a_name_in_a_failed_call_never_speaks_for_the_broker(client: Client, text: str, code: str) -> None:
+async def test_names_cannot_inject_reserved_texts_into_errors(client: Client, text: str, code: str) -> None:
     calls = [
         ("SubmitMessage", mq_pb2.MessageInfo(routingKey=text + code, data=b"a")),
         ("GetMessages", mq_pb2.RequestMessageData(queueName=text + code, amount=1)),
@@ -252,7 +252,7 @@ async def test_a_name_in_a_failed_call_never_speaks_for_the_broker(client: Clien
 
 
 # --- time ---
-async def test_a_call_has_its_clients_deadline_and_sixty_seconds_at_most(
+async def test_call_uses_the_client_deadline_capped_at_sixty_seconds(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given_s = []
@@ -270,7 +270,7 @@ async def test_a_call_has_its_clients_deadline_and_sixty_seconds_at_most(
     assert given_s[1:] == [limits.CALL_DEADLINE_S_MAX, limits.CALL_DEADLINE_S_DEFAULT]
 
 
-async def test_a_call_whose_time_is_over_is_dropped_before_its_command_is_proposed(
+async def test_expired_call_is_dropped_before_it_is_proposed(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify = api.hasher.verify
@@ -286,7 +286,7 @@ async def test_a_call_whose_time_is_over_is_dropped_before_its_command_is_propos
     assert len(api.log.proposed) == before
 
 
-async def test_a_call_whose_client_leaves_is_counted_and_its_command_stays(api: Api, client: Client) -> None:
+async def test_cancelled_call_is_counted_and_its_command_is_still_applied(api: Api, client: Client) -> None:
     await client.create_queue("q")
     api.log.released.clear()
     leaving = asyncio.ensure_future(client.publish("q", b"a"))
@@ -327,9 +327,7 @@ async def test_rejected_calls_are_counted_with_their_code(api: Api, client: Clie
         ("/sybline.v1.Streams/Publish", frame(1, b"x" * 1_000_000).SerializeToString()),
     ],
 )
-async def test_a_member_keeps_nothing_of_a_request_that_it_has_rejected(
-    api: Api, client: Client, path: str, request_: bytes
-) -> None:
+async def test_rejected_request_is_freed(api: Api, client: Client, path: str, request_: bytes) -> None:
     async def send(times: int) -> None:
         for _ in range(times):
             with pytest.raises(grpc.aio.AioRpcError):

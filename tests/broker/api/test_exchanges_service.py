@@ -62,7 +62,7 @@ async def test_an_exchange_is_created_changed_and_deleted_and_each_change_is_aud
 
 
 @pytest.mark.usefixtures("topology")
-async def test_invalid_requests_name_what_is_wrong(client: Client) -> None:
+async def test_invalid_request_errors_state_the_cause(client: Client) -> None:
     cases: list[tuple[str, dict[str, Any], str]] = [
         ("CreateExchange", {"kind": TOPIC}, "exchange name cannot be empty"),
         ("CreateExchange", {"name": "a/b", "kind": TOPIC}, "must not contain '/'"),
@@ -96,7 +96,7 @@ async def test_bindings_come_in_pages_and_can_be_filtered(client: Client) -> Non
 
 
 @pytest.mark.usefixtures("topology")
-async def test_a_team_sees_and_changes_only_what_its_role_names(api: Api, client: Client) -> None:
+async def test_team_sees_and_changes_only_the_objects_in_its_role(api: Api, client: Client) -> None:
     rights = [
         {"action": "CreateQueue", "allow": ["shop.*"]},
         {"action": "AddRoutingKey", "allow": ["shop.*", "events/shop.*"]},
@@ -138,7 +138,7 @@ async def test_every_change_needs_its_permission(api: Api) -> None:
 
 
 @pytest.mark.parametrize(("entity", "versions"), [("*", [1, 2]), ("shop", [3, 3])])
-async def test_only_a_role_with_names_needs_state_version_3(
+async def test_only_name_scoped_roles_need_state_version_3(
     api: Api, client: Client, entity: str, versions: list[int]
 ) -> None:
     document = f'{{"role": "first", "actions": {{"DeleteQueue": "allow:{entity}"}}}}'

@@ -44,7 +44,7 @@ def checkouts(api: Api) -> list[LeaseMessages]:
     return [command for command in api.log.proposed if isinstance(command, LeaseMessages)]
 
 
-async def test_messages_come_in_order_with_ids_that_name_their_positions(client: Client, queue: str) -> None:
+async def test_messages_are_fetched_in_order_with_position_based_ids(client: Client, queue: str) -> None:
     await client.publish(queue, b"a")
     await client.publish_batch([(queue, b"bb"), (queue, b"c")])
     got = await client.fetch(queue)
@@ -96,7 +96,7 @@ async def test_messages_are_requeued_if_the_caller_leaves_before_the_response(
     assert stats.counters.dead_lettered == {}
 
 
-async def test_a_large_amount_means_ten_thousand(api: Api, client: Client, queue: str) -> None:
+async def test_fetch_amount_is_capped_at_ten_thousand(api: Api, client: Client, queue: str) -> None:
     await client.publish(queue, b"a")
     await client.fetch(queue, (1 << 32) - 1)
     assert checkouts(api)[0].amount == limits.FETCH_AMOUNT_MAX
@@ -126,14 +126,14 @@ async def test_a_fetch_from_an_empty_queue_writes_no_log_entry(api: Api, client:
     assert api.log.barriers == barriers + 3, "but each time the leader said so"
 
 
-async def test_a_message_that_was_published_elsewhere_a_moment_ago_is_found(
-    api: Api, client: Client, queue: str
-) -> None:
+async def test_fetch_sees_a_message_just_published_at_another_member(api: Api, client: Client, queue: str) -> None:
     api.log.commit_elsewhere(batch(api.admin, (queue, b"a")))
     assert [body for _, body in await client.fetch(queue)] == [b"a"]
 
 
-async def test_a_queue_created_or_deleted_elsewhere_a_moment_ago_is_known(api: Api, client: Client, queue: str) -> None:
+async def test_fetch_sees_a_queue_just_created_or_deleted_at_another_member(
+    api: Api, client: Client, queue: str
+) -> None:
     with refused("NOT_FOUND", "queue does not exist: 'new'"):
         await client.fetch("new")
     api.log.commit_elsewhere(DeclareQueue(api.admin, "new", "new", 10, 1, False))
@@ -152,7 +152,7 @@ async def test_a_fetch_from_an_empty_queue_is_unavailable_without_a_leader(
 
 
 # --- rights ---
-async def test_a_right_taken_away_elsewhere_a_moment_ago_is_gone(api: Api, client: Client, queue: str) -> None:
+async def test_permission_revoked_at_another_member_applies_immediately(api: Api, client: Client, queue: str) -> None:
     await api.add_user("ann", "CONSUMER")
     async with api.client("ann") as ann:
         assert await ann.fetch(queue) == []
@@ -163,7 +163,7 @@ async def test_a_right_taken_away_elsewhere_a_moment_ago_is_gone(api: Api, clien
         assert await ann.fetch(queue) == []
 
 
-async def test_who_may_not_fetch_learns_nothing_about_names(api: Api, queue: str) -> None:
+async def test_denied_fetch_does_not_reveal_whether_the_queue_exists(api: Api, queue: str) -> None:
     await api.add_user("ann")
     async with api.client("ann") as ann:
         texts = []
@@ -175,9 +175,7 @@ async def test_who_may_not_fetch_learns_nothing_about_names(api: Api, queue: str
 
 
 @pytest.mark.parametrize("bodies", [[], [b"a"]])
-async def test_an_access_list_holds_for_an_empty_queue_too(
-    api: Api, client: Client, queue: str, bodies: list[bytes]
-) -> None:
+async def test_access_list_applies_to_an_empty_queue(api: Api, client: Client, queue: str, bodies: list[bytes]) -> None:
     await api.add_user("ann", "CONSUMER")
     for body in bodies:
         await client.publish(queue, body)
@@ -215,7 +213,9 @@ async def test_a_poll_of_an_unknown_queue_is_not_remembered(api: Api, client: Cl
     assert len(api.polls) == 0
 
 
-async def test_a_nack_goes_to_another_poller_and_back_to_a_lone_one(client: Client, other: Client, queue: str) -> None:
+async def test_nacked_message_prefers_another_poller_but_returns_to_a_sole_one(
+    client: Client, other: Client, queue: str
+) -> None:
     await client.publish(queue, b"a")
     [(message_id, _)] = await client.fetch(queue)
     await client.nack(queue, message_id)
@@ -226,7 +226,7 @@ async def test_a_nack_goes_to_another_poller_and_back_to_a_lone_one(client: Clie
     assert await other.fetch(queue) == [(message_id, b"a")]
 
 
-async def test_who_nacked_all_there_is_polls_without_log_entries_until_it_is_served_again(
+async def test_polling_after_nacking_all_messages_writes_no_log_entries(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     await client.publish(queue, b"a")
@@ -243,7 +243,7 @@ async def test_who_nacked_all_there_is_polls_without_log_entries_until_it_is_ser
     assert await client.fetch(queue) == [(message_id, b"a")]
 
 
-async def test_a_follower_asks_the_leader_who_polls(api: Api, client: Client, queue: str) -> None:
+async def test_follower_queries_the_leader_for_other_pollers(api: Api, client: Client, queue: str) -> None:
     await client.publish(queue, b"a")
     [(message_id, _)] = await client.fetch(queue)
     consumer = api.log.proposed[-1].caller.consumer
@@ -267,7 +267,7 @@ async def test_responses_are_not_compressed_for_a_client_that_echoes_the_servers
     assert mq_pb2.MessageCollection.FromString(answer.message).messages[0].data == bytes(20_000)
 
 
-async def test_a_response_of_exactly_the_limit_passes_and_one_more_byte_waits(client: Client, queue: str) -> None:
+async def test_response_is_filled_exactly_up_to_the_size_limit(client: Client, queue: str) -> None:
     """Two messages that fill 4,194,304 encoded bytes; a third of one byte finds no room."""
     answer = mq_pb2.MessageCollection()
     size = 2_000_000
@@ -288,7 +288,7 @@ async def test_a_response_of_exactly_the_limit_passes_and_one_more_byte_waits(cl
     assert [body for _, body in await client.fetch(queue)] == [b"x"]
 
 
-async def test_large_messages_come_in_responses_that_fit(client: Client, queue: str) -> None:
+async def test_large_messages_are_split_over_responses_within_the_limit(client: Client, queue: str) -> None:
     for number in range(6):
         await client.publish(queue, bytes([number]) * 1_000_000)
     seen: list[int] = []
@@ -301,7 +301,7 @@ async def test_large_messages_come_in_responses_that_fit(client: Client, queue: 
 
 
 @pytest.mark.slow
-async def test_a_missing_body_is_not_taken_for_an_acked_one(api: Api, client: Client, queue: str) -> None:
+async def test_missing_body_is_not_treated_as_acked(api: Api, client: Client, queue: str) -> None:
     for body in (b"a", b"b"):
         await client.publish(queue, body)
     api.log.drop(api.log.status().applied_index)
@@ -309,7 +309,7 @@ async def test_a_missing_body_is_not_taken_for_an_acked_one(api: Api, client: Cl
         await client.fetch(queue)
 
 
-async def test_a_disk_that_hangs_ends_a_fetch_with_its_deadline(
+async def test_fetch_times_out_when_the_disk_hangs(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await client.publish(queue, b"a")
@@ -329,9 +329,7 @@ async def test_a_disk_that_hangs_ends_a_fetch_with_its_deadline(
     assert [body for _, body in await client.fetch(queue)] == [b"a"], "it was given back"
 
 
-async def test_a_session_that_reads_no_responses_buffers_a_few_and_waits(
-    api: Api, client: Client, other: Client, queue: str
-) -> None:
+async def test_unread_responses_of_a_session_are_bounded(api: Api, client: Client, other: Client, queue: str) -> None:
     large = bytes(limits.LARGE_ANSWER_BYTES)
     places = limits.LARGE_ANSWERS_PER_SESSION_MAX
     await client.publish_batch([(queue, large)] * (2 * places + 3))
@@ -368,7 +366,7 @@ async def waiting(api: Api, calls: int) -> None:
 
 
 @pytest.mark.usefixtures("long_waits")
-async def test_a_fetch_that_waits_gets_a_message_as_soon_as_it_is_published(
+async def test_long_poll_returns_as_soon_as_a_message_is_published(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     fetches = [fetch_later(each, queue) for each in (client, client, other)]
@@ -389,7 +387,7 @@ async def test_a_fetch_that_waits_gets_a_message_as_soon_as_it_is_published(
     assert api.log.barriers == barriers
 
 
-async def test_without_a_message_a_waiting_fetch_returns_empty_in_time(
+async def test_long_poll_returns_empty_at_its_timeout(
     client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert await client.fetch(queue, wait_ms=50) == []
@@ -403,7 +401,7 @@ async def test_without_a_message_a_waiting_fetch_returns_empty_in_time(
 
 
 @pytest.mark.usefixtures("long_waits")
-async def test_a_message_goes_to_another_consumer_if_the_one_that_waited_for_longest_left(
+async def test_message_goes_to_the_next_waiter_if_the_first_has_left(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     first = fetch_later(client, queue)
@@ -417,7 +415,7 @@ async def test_a_message_goes_to_another_consumer_if_the_one_that_waited_for_lon
 
 
 @pytest.mark.usefixtures("long_waits")
-async def test_a_nacked_message_passes_the_waiting_consumer_that_returned_it(
+async def test_nacked_message_skips_the_waiting_consumer_that_nacked_it(
     api: Api, client: Client, other: Client, queue: str
 ) -> None:
     await client.publish(queue, b"a")
@@ -433,9 +431,7 @@ async def test_a_nacked_message_passes_the_waiting_consumer_that_returned_it(
 
 
 @pytest.mark.usefixtures("long_waits")
-async def test_a_waiting_fetch_ends_with_its_queue_and_without_an_error_when_its_member_stops(
-    api: Api, client: Client, queue: str
-) -> None:
+async def test_long_poll_ends_on_queue_deletion_and_cleanly_on_shutdown(api: Api, client: Client, queue: str) -> None:
     await client.create_queue("other")
     deleted, stopped = fetch_later(client, "other"), fetch_later(client, queue)
     await waiting(api, 2)
@@ -447,7 +443,7 @@ async def test_a_waiting_fetch_ends_with_its_queue_and_without_an_error_when_its
 
 
 @pytest.mark.usefixtures("long_waits")
-async def test_too_many_waiting_fetches_are_rejected_and_others_go_on(
+async def test_long_polls_above_the_limit_are_rejected_without_affecting_others(
     api: Api, client: Client, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LONG_CALLS_MAX", 1)

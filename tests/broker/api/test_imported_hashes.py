@@ -70,7 +70,7 @@ async def test_users_that_log_in_together_all_get_a_new_hash(api: Api, monkeypat
     await wait_for(lambda: {stored(api, user).scheme for user in "abc"} == {"scrypt"}, what="the new hashes")
 
 
-async def test_an_imported_hash_has_no_pepper_and_its_replacement_has_the_clusters() -> None:
+async def test_rehashing_an_imported_hash_adds_the_cluster_pepper() -> None:
     with contextlib.closing(PasswordHasher(pepper=b"pepper", cost_n=CHEAP_COST_N)) as hasher:
         assert hasher.knows_pepper_of(GUEST)
         assert await hasher.verify("guest", GUEST, deadline_s=HANG_S)
@@ -78,7 +78,7 @@ async def test_an_imported_hash_has_no_pepper_and_its_replacement_has_the_cluste
         assert renewed.pepper_check == hasher.pepper_check != b""
 
 
-async def test_a_guess_costs_as_much_as_for_any_other_user(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_wrong_password_takes_as_long_as_for_a_native_hash(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     costs: list[int] = []
     monkeypatch.setattr(passwords, "_scrypt", lambda _, like: costs.append(like.cost_n * like.cost_p) or b"-")
     for each in (None, GUEST):
@@ -86,7 +86,7 @@ async def test_a_guess_costs_as_much_as_for_any_other_user(api: Api, monkeypatch
     assert costs == [CHEAP_COST_N * passwords.COST_P] * 2
 
 
-async def test_members_of_an_earlier_release_never_get_such_a_hash(api: Api) -> None:
+async def test_imported_hashes_are_never_sent_to_older_members(api: Api) -> None:
     assert versions.needed_by(CreateUser(api.admin, "ann", GUEST)) == 4
     assert versions.needed_by(CreateUser(api.admin, "ann", stored(api, api.admin.user))) == 1
 
@@ -111,7 +111,7 @@ async def test_hundreds_of_users_log_in_together_without_waiting_for_scrypt(api:
 
 
 @pytest.mark.slow
-async def test_the_replicas_of_a_program_wait_for_one_hash(api: Api, stalled_hashes: threading.Event) -> None:
+async def test_concurrent_logins_of_one_user_share_one_hash(api: Api, stalled_hashes: threading.Event) -> None:
     stalled_hashes.set()
     api.log.apply(CreateUser(api.admin, "ann", await api.hasher.hash("secret", deadline_s=HANG_S)))
     stalled_hashes.clear()

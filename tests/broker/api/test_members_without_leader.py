@@ -31,7 +31,7 @@ async def status_as(api: Api, metadata: tuple[tuple[str, str], ...]) -> pb.Membe
     return found
 
 
-async def test_without_a_leader_a_member_tells_its_status_to_who_knows_its_settings(api: Api) -> None:
+async def test_configured_admin_password_gets_the_status_without_a_leader(api: Api) -> None:
     api.log.error = NoLeader("nobody leads")
     found = await status_as(api, basic(ADMIN, ADMIN_PASSWORD))
     assert [each.id for each in found.configured] == [1, 2, 3]
@@ -39,19 +39,19 @@ async def test_without_a_leader_a_member_tells_its_status_to_who_knows_its_setti
 
 
 @pytest.mark.parametrize("shown", [(ADMIN, "wrong"), ("ann", ADMIN_PASSWORD), ("", ""), (ADMIN + ":x", ADMIN_PASSWORD)])
-async def test_a_wrong_password_tells_nothing(api: Api, shown: tuple[str, str]) -> None:
+async def test_wrong_password_reveals_no_status(api: Api, shown: tuple[str, str]) -> None:
     with refused("UNAUTHENTICATED", "invalid login details"):
         await status_as(api, basic(*shown))
     assert api.metrics.failed_logins == 1
 
 
 @pytest.mark.parametrize("value", ["Basic", "Basic %%%", "Basic YWJj", "Basic /w==", "Digest YTpi"])
-async def test_what_is_no_password_is_no_way_in(api: Api, value: str) -> None:
+async def test_malformed_basic_auth_is_rejected(api: Api, value: str) -> None:
     with refused("UNAUTHENTICATED", NO_AUTH):
         await status_as(api, (("authorization", value),))
 
 
-async def test_guessing_at_it_is_slowed_down_like_guessing_at_a_login(api: Api) -> None:
+async def test_basic_auth_guesses_are_throttled_like_logins(api: Api) -> None:
     for number in range(limits.FAILED_LOGINS_PER_MINUTE):
         with refused("UNAUTHENTICATED"):
             await status_as(api, basic(ADMIN, f"wrong {number}"))
@@ -59,7 +59,7 @@ async def test_guessing_at_it_is_slowed_down_like_guessing_at_a_login(api: Api) 
         await status_as(api, basic(ADMIN, ADMIN_PASSWORD))
 
 
-async def test_of_guesses_that_come_together_no_more_are_answered_than_of_those_in_turn(api: Api) -> None:
+async def test_concurrent_guesses_are_throttled_like_sequential_ones(api: Api) -> None:
     api.may_read.clear()
     async with Client(api.address) as nobody:
         stub = admin_pb2_grpc.AdminStub(nobody.channel)
@@ -73,7 +73,7 @@ async def test_of_guesses_that_come_together_no_more_are_answered_than_of_those_
     assert codes.count(grpc.StatusCode.UNAUTHENTICATED) == limits.FAILED_LOGINS_PER_MINUTE
 
 
-async def test_the_password_of_the_settings_forgives_no_guesses_at_the_one_in_force(api: Api) -> None:
+async def test_configured_password_does_not_reset_the_login_throttle(api: Api) -> None:
     """The administrator may have changed it since, and somebody else know the old one."""
     async with Client(api.address) as somebody:
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
@@ -84,12 +84,12 @@ async def test_the_password_of_the_settings_forgives_no_guesses_at_the_one_in_fo
             await somebody.login(ADMIN, "one more")
 
 
-async def test_a_session_counts_whatever_a_proxy_adds_to_it(api: Api, client: Client) -> None:
+async def test_session_is_accepted_despite_an_authorization_header_from_a_proxy(api: Api, client: Client) -> None:
     client.metadata = (*client.metadata, *basic("proxy", "of its own"))
     assert (await call_as(client, "ListMembers", REQUESTS["ListMembers"])).membership.members
 
 
-async def test_without_a_leader_who_knows_its_settings_sees_a_members_own_view_and_may_stop_nobody(api: Api) -> None:
+async def test_without_a_leader_basic_auth_gets_the_local_view_and_no_stop_is_allowed(api: Api) -> None:
     api.log.error, api.log.leading = NoLeader("nobody leads"), None
     async with Client(api.address) as nobody:
         nobody.metadata = basic(ADMIN, ADMIN_PASSWORD)
@@ -104,7 +104,7 @@ async def test_without_a_leader_who_knows_its_settings_sees_a_members_own_view_a
     assert (verdict.allowed, verdict.reason) == (False, pb.STOP_REASON_VIEW_UNCONFIRMED)
 
 
-async def test_no_other_call_takes_a_password(api: Api) -> None:
+async def test_other_calls_reject_basic_auth(api: Api) -> None:
     """Nor does the view of the leader: with one there are sessions."""
     async with Client(api.address) as nobody:
         stub = admin_pb2_grpc.AdminStub(nobody.channel)

@@ -15,7 +15,7 @@ async def peek(client: Client, name: str, **fields: Any) -> list[pb.StoredMessag
     return list(response.messages)
 
 
-async def test_one_message_is_read_from_an_offset_also_as_a_dead_letter(client: Client) -> None:
+async def test_message_or_dead_letter_body_is_peeked_from_an_offset(client: Client) -> None:
     await client.create_queue("q", retry_limit=1, dead_letter=True)
     await client.publish_batch([("q", b"first"), ("q", b"second"), ("q", b"third")])
     first, second, _ = await peek(client, "q")

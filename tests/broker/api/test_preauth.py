@@ -44,7 +44,7 @@ async def api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("method", METHODS)
-async def test_calls_that_never_send_their_request_keep_nobody_out(api: Api, client: Client, method: str) -> None:
+async def test_calls_that_never_send_a_request_block_no_other_client(api: Api, client: Client, method: str) -> None:
     async with unfinished_calls(api.address, method, 2 * CALLS_MAX):
         await client.create_queue("q")
         async with api.client() as newcomer:
@@ -64,7 +64,7 @@ async def test_calls_that_never_read_their_response_block_no_other_client(
     assert [body for _, body in await client.fetch("q")] == [b"a"]
 
 
-async def test_a_request_that_is_given_up_as_another_comes_harms_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_evicting_a_request_that_just_timed_out_is_safe(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     strangers = UnauthenticatedCalls(PendingRequests(limits.MESSAGE_BYTES_MAX))
     late = asyncio.create_task(strangers.read_request(_Context(), deadline_s=0.0))
@@ -76,7 +76,7 @@ async def test_a_request_that_is_given_up_as_another_comes_harms_nobody(monkeypa
         await late
 
 
-async def test_the_oldest_awaited_request_makes_room_whatever_its_method(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_oldest_pending_request_is_evicted_regardless_of_method(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each may hold the memory of the largest request: their number counts, not that of each kind."""
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 2)
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)
@@ -92,7 +92,7 @@ async def test_the_oldest_awaited_request_makes_room_whatever_its_method(monkeyp
     await asyncio.wait(calls)
 
 
-async def test_a_request_that_has_come_is_read_however_many_come_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_received_request_is_never_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine thousands may call before the first request is handed to the member's loop."""
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
@@ -107,7 +107,7 @@ async def test_a_request_that_has_come_is_read_however_many_come_after_it(monkey
     assert await asyncio.gather(*calls) == [b"request"] * len(calls)
 
 
-async def test_requests_of_a_stream_are_awaited_like_all_others(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stream_requests_count_toward_the_pending_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)
     awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
@@ -123,7 +123,7 @@ async def test_requests_of_a_stream_are_awaited_like_all_others(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("method", ["/MQ.MQEndpoints/Login", "/grpc.health.v1.Health/Watch"])
-async def test_a_request_that_needs_no_session_is_small(client: Client, method: str) -> None:
+async def test_unauthenticated_requests_have_a_small_size_limit(client: Client, method: str) -> None:
     """A stranger decides how long it is kept."""
     too_many = limits.UNAUTHENTICATED_REQUEST_BYTES_MAX
     request = health_pb2.HealthCheckRequest(service="x" * too_many).SerializeToString()
@@ -132,7 +132,7 @@ async def test_a_request_that_needs_no_session_is_small(client: Client, method: 
             pass
 
 
-async def test_a_request_that_needs_no_session_is_not_waited_for_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unauthenticated_requests_have_a_short_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MAX", 0.0)
     async with asyncio.timeout(60):
         with pytest.raises(CallError, match="the request did not arrive"):
@@ -153,7 +153,7 @@ class _Context:
         return await self.request
 
 
-async def test_who_watches_the_health_takes_no_calls_from_others(api: Api, client: Client) -> None:
+async def test_health_watchers_do_not_use_up_the_call_limit(api: Api, client: Client) -> None:
     request = health_pb2.HealthCheckRequest()
     async with Client(api.address) as stranger:
         stub = health_pb2_grpc.HealthStub(stranger.channel)
@@ -197,7 +197,7 @@ async def test_a_call_that_ends_without_a_request_is_an_invalid_argument(client:
 
 
 @pytest.mark.parametrize("method", ["DeleteQueue", "Login"])
-async def test_a_request_is_waited_for_as_long_as_the_call_may_take(
+async def test_request_may_arrive_until_the_call_deadline(
     client: Client, monkeypatch: pytest.MonkeyPatch, method: str
 ) -> None:
     monkeypatch.setattr(limits, "CALL_DEADLINE_S_DEFAULT", 0.1)

@@ -41,7 +41,7 @@ def with_unknown_field(message: Any) -> Any:
     return message
 
 
-async def test_runs_end_where_options_change_and_empty_bodies_get_their_own(api: Api, client: Client) -> None:
+async def test_runs_are_split_at_option_changes_and_empty_bodies(api: Api, client: Client) -> None:
     bodies = (b"a", b"bb", b"", b"", b"ccc", b"ddd", b"eee")
     request = routed_frame(1, *bodies, ttls_ms=[0, 0, 0, 0, 0, 9_000, 9_000], groups=[""] * 6 + ["g"])
     assert not (await publish_frame(client, request)).refusals
@@ -163,7 +163,7 @@ async def test_a_first_consume_request_is_validated(client: Client) -> None:
             assert (code, details[: len(text)]) == (grpc.StatusCode.INVALID_ARGUMENT, text)
 
 
-async def test_a_full_queue_that_skips_is_named_in_the_confirm(api: Api, client: Client) -> None:
+async def test_confirm_names_the_full_queue_that_was_skipped(api: Api, client: Client) -> None:
     api.log.apply(DeclareQueue(api.admin, "small", "q", 1, -1, False, features=QueueFeatures(overflow="skip")))
     response = await publish_frame(client, frame(1, b"1", b"2", b"3"))
     assert response == pb.PublishResponse(confirmed=3, skips=[pb.PublishSkip(sequence=2, count=2, queue="small")])
@@ -182,7 +182,7 @@ def test_skips_cover_only_messages_that_were_stored() -> None:
     assert skipped == [(11, 1, "small"), (14, 2, "small")]
 
 
-def test_leases_are_prepared_by_exchange_and_not_for_delayed_messages() -> None:
+def test_early_leases_follow_the_exchange_and_exclude_delayed_messages() -> None:
     runs = (EnqueueRun(0, 2, 0), EnqueueRun(1, 3, 0), EnqueueRun(1, 4, 0), EnqueueRun(0, 5, 0))
     marks = (
         NO_DELIVERY_OPTIONS,

@@ -18,7 +18,7 @@ async def test_a_queue_gets_every_field_of_its_request(api: Api, client: Client)
     assert (command.size, command.retry_limit, command.dead_letter) == (7, 3, True)
 
 
-async def test_a_request_of_the_first_release_has_no_limit_and_no_dead_letters(api: Api, client: Client) -> None:
+async def test_a_request_of_release_0_1_has_no_limit_and_no_dead_letters(api: Api, client: Client) -> None:
     await client.call("CreateQueue", mq.QueueInfo(routingKey="k", name="q", size=7))
     command = api.log.proposed[-1]
     assert isinstance(command, DeclareQueue)
@@ -36,7 +36,7 @@ async def test_creation_is_idempotent_and_a_conflict_names_the_difference(client
         await client.create_queue("q", key="k", size=7)
 
 
-async def test_bindings_come_and_go_as_the_contract_says(client: Client) -> None:
+async def test_bind_and_unbind_follow_the_wire_contract(client: Client) -> None:
     await client.create_queue("q", key="k")
     for _ in range(2):
         await client.call("AddRoutingKey", mq.AddRoute(queueName="q", routeName="l"))
@@ -58,7 +58,7 @@ async def test_deletion_is_idempotent(client: Client) -> None:
         await client.call("DeleteQueue", mq.DeleteQueueInfo(queueName="q"))
 
 
-async def test_dead_letters_can_be_removed_as_the_error_of_deleting_their_queue_advises(client: Client) -> None:
+async def test_advice_in_the_delete_error_removes_the_dead_letters(client: Client) -> None:
     await client.create_queue("q", retry_limit=1, dead_letter=True)
     for body in (b"a", b"b"):
         await client.publish("q", body)

@@ -52,9 +52,7 @@ async def test_a_queue_is_shown_with_limits_keys_counts_and_totals(client: Clien
     assert not letters.limits.HasField("deliveries")
 
 
-async def test_a_queue_without_limits_has_those_of_the_settings_and_keeps_them_when_they_change(
-    api: Api, call: Call
-) -> None:
+async def test_queue_keeps_the_default_limits_from_its_creation_time(api: Api, call: Call) -> None:
     def choose(**values: int) -> None:
         api.log.apply(ChooseSettings(api.admin, tuple((f"queues.{name}", str(n)) for name, n in values.items()), ()))
 
@@ -68,7 +66,7 @@ async def test_a_queue_without_limits_has_those_of_the_settings_and_keeps_them_w
     assert (await call("CreateQueue", name="own", limits=own)).queue.limits.messages == 70
 
 
-async def test_queues_come_in_pages_by_name(call: Call) -> None:
+async def test_queues_are_paginated_by_name(call: Call) -> None:
     for name in ("b", "aa", "c", "ab", "a"):
         await call("CreateQueue", name=name)
     first = await call("ListQueues", page_size=2)
@@ -101,7 +99,7 @@ async def test_a_consumer_sees_only_the_queues_that_it_may_use(api: Api, call: C
                 await call_as(ann, "GetQueue", name=hidden)
 
 
-async def test_limits_of_a_queue_in_use_change_and_its_program_goes_on(client: Client, call: Call) -> None:
+async def test_changing_limits_does_not_disturb_a_running_client(client: Client, call: Call) -> None:
     await client.create_queue("q", size=1, retry_limit=3)
     await client.publish("q", b"one")
     updated = await call("UpdateQueue", name="q", limits=pb.QueueLimits(messages=2))
@@ -112,12 +110,12 @@ async def test_limits_of_a_queue_in_use_change_and_its_program_goes_on(client: C
         await call("UpdateQueue", name="other", limits=pb.QueueLimits(messages=2))
 
 
-async def test_zero_deliveries_are_refused_because_they_would_delete_everything(call: Call) -> None:
+async def test_max_attempts_of_zero_is_rejected(call: Call) -> None:
     with refused("INVALID_ARGUMENT", "deliveries must be more than zero"):
         await call("CreateQueue", name="q", limits=pb.QueueLimits(deliveries=0))
 
 
-async def test_bindings_come_and_go(client: Client, call: Call) -> None:
+async def test_bindings_are_added_and_removed(client: Client, call: Call) -> None:
     await call("CreateQueue", name="q")
     await call("BindQueue", name="q", routing_key="k")
     await client.publish("k", b"one")
@@ -128,7 +126,7 @@ async def test_bindings_come_and_go(client: Client, call: Call) -> None:
     assert (await call("ListQueues")).total == 0
 
 
-async def test_an_access_list_restricts_a_queue_and_refuses_names_that_nobody_has(api: Api, call: Call) -> None:
+async def test_access_list_restricts_a_queue_and_rejects_unknown_names(api: Api, call: Call) -> None:
     await api.add_user("ann", "PRODUCER")
     await api.add_user("bob", "PRODUCER")
     await call("CreateQueue", name="q")
@@ -149,7 +147,7 @@ async def test_an_access_list_restricts_a_queue_and_refuses_names_that_nobody_ha
 
 
 # --- messages ---
-async def test_a_look_at_messages_takes_none_and_tells_their_state(client: Client, call: Call) -> None:
+async def test_peek_shows_message_states_without_leasing(client: Client, call: Call) -> None:
     await call("CreateQueue", name="q")
     for number in range(5):
         await client.publish("q", b"body %d" % number)
@@ -171,7 +169,7 @@ async def test_a_look_at_messages_takes_none_and_tells_their_state(client: Clien
     assert (await call("GetQueue", name="q")).queue.counts.ready == 4
 
 
-async def test_an_answer_with_large_bodies_has_fewer_messages_and_goes_on(client: Client, call: Call) -> None:
+async def test_peek_of_large_bodies_returns_smaller_pages(client: Client, call: Call) -> None:
     await call("CreateQueue", name="q")
     for letter in b"abc":
         await client.publish("q", bytes([letter]) * 900_000)
@@ -186,7 +184,9 @@ async def test_an_answer_with_large_bodies_has_fewer_messages_and_goes_on(client
     assert seen == [b"a", b"b", b"c"]
 
 
-async def test_dead_letters_tell_why_and_go_back_one_by_one_by_reason_or_all(client: Client, call: Call) -> None:
+async def test_dead_letters_show_their_reason_and_are_redriven_by_id_by_reason_or_all(
+    client: Client, call: Call
+) -> None:
     await call("CreateQueue", name="q", limits=pb.QueueLimits(deliveries=1), dead_letters=True)
     for number in range(6):
         await client.publish("q", b"%d" % number)
@@ -204,7 +204,7 @@ async def test_dead_letters_tell_why_and_go_back_one_by_one_by_reason_or_all(cli
         await call("RedriveMessages", name="q")
 
 
-async def test_a_purge_leaves_what_consumers_work_on_unless_told(client: Client, call: Call) -> None:
+async def test_purge_keeps_unacked_messages_by_default(client: Client, call: Call) -> None:
     await call("CreateQueue", name="q")
     for _ in range(3):
         await client.publish("q", b"body")
@@ -233,7 +233,7 @@ async def test_a_purge_leaves_what_consumers_work_on_unless_told(client: Client,
         ("RedriveMessages", {}, "RedriveQueue"),
     ],
 )
-async def test_every_method_names_the_right_that_is_missing(
+async def test_every_denial_names_the_missing_permission(
     api: Api, method: str, fields: dict[str, str], action: str
 ) -> None:
     await api.add_user("ann", "CONSUMER")

@@ -33,7 +33,7 @@ async def ids_of(client: Client, queue: str) -> list[bytes]:
     return [message_id for message_id, _ in await client.fetch(queue)]
 
 
-async def test_an_ack_removes_and_a_nack_returns(client: Client, other: Client, queue: str) -> None:
+async def test_ack_removes_and_nack_requeues(client: Client, other: Client, queue: str) -> None:
     one, two, three = await ids_of(client, queue)
     await client.ack(queue, one)
     await client.nack(queue, two)
@@ -41,7 +41,7 @@ async def test_an_ack_removes_and_a_nack_returns(client: Client, other: Client, 
     await client.ack(queue, three)
 
 
-async def test_a_batch_is_one_command_of_ranges(api: Api, client: Client, queue: str) -> None:
+async def test_batch_ack_is_one_command_with_id_ranges(api: Api, client: Client, queue: str) -> None:
     ids = await ids_of(client, queue)
     await client.batch_nack(queue, ids)
     await client.fetch(queue)
@@ -57,7 +57,7 @@ async def test_a_batch_is_one_command_of_ranges(api: Api, client: Client, queue:
 @pytest.mark.slow
 @pytest.mark.parametrize("message_id", [FOREIGN, NEVER, bytes(16)])
 @pytest.mark.parametrize("method", ["ack", "nack"])
-async def test_an_unknown_id_is_not_found_by_its_text(
+async def test_unknown_id_gets_not_found_with_the_id_in_the_text(
     client: Client, queue: str, method: str, message_id: bytes
 ) -> None:
     with refused("NOT_FOUND") as info:
@@ -66,7 +66,7 @@ async def test_an_unknown_id_is_not_found_by_its_text(
 
 
 @pytest.mark.parametrize("method", ["ack", "nack"])
-async def test_a_message_of_another_session_is_a_lost_lease(
+async def test_ack_of_another_sessions_message_reports_a_lost_lease(
     client: Client, other: Client, queue: str, method: str
 ) -> None:
     one = (await ids_of(client, queue))[0]
@@ -85,9 +85,7 @@ async def test_an_unknown_queue_is_not_found_whatever_the_id(client: Client, met
 
 
 @pytest.mark.parametrize("method", CALLS)
-async def test_permission_comes_before_everything_that_exists(
-    api: Api, client: Client, queue: str, method: str
-) -> None:
+async def test_permission_is_checked_before_existence(api: Api, client: Client, queue: str, method: str) -> None:
     await api.add_user("ann", "PRODUCER")
     ids = [FOREIGN] if method.startswith("batch") else FOREIGN
     action = "BatchAck" if method.startswith("batch") else "Ack"
@@ -106,7 +104,7 @@ async def test_a_repeated_ack_or_nack_is_ok(client: Client, queue: str) -> None:
     await client.batch_ack(queue, [one])
 
 
-async def test_the_former_holder_may_answer_after_its_lease(api: Api, client: Client, queue: str) -> None:
+async def test_former_holder_may_ack_or_nack_after_lease_expiry(api: Api, client: Client, queue: str) -> None:
     one, two, three = await ids_of(client, queue)
     api.log.advance(LEASE_S)
     await client.ack(queue, one)
@@ -115,7 +113,7 @@ async def test_the_former_holder_may_answer_after_its_lease(api: Api, client: Cl
 
 
 # --- batches with failures ---
-async def test_what_can_be_settled_is_and_the_rest_is_named(client: Client, other: Client, queue: str) -> None:
+async def test_batch_applies_valid_ids_and_reports_the_rest(client: Client, other: Client, queue: str) -> None:
     ids = await ids_of(client, queue)
     await client.publish(queue, b"d")
     [held_by_other] = await ids_of(other, queue)
@@ -131,7 +129,7 @@ async def test_what_can_be_settled_is_and_the_rest_is_named(client: Client, othe
     await other.ack(queue, held_by_other)
 
 
-async def test_a_session_that_holds_nothing_returns_nothing(client: Client, other: Client, queue: str) -> None:
+async def test_session_cannot_nack_messages_that_it_does_not_hold(client: Client, other: Client, queue: str) -> None:
     ids = await ids_of(client, queue)
     with refused("FAILED_PRECONDITION", "3 of 3 ids could not be settled"):
         await other.batch_nack(queue, ids)
@@ -143,14 +141,14 @@ async def test_duplicates_count_once(client: Client, queue: str) -> None:
         await client.batch_ack(queue, [FOREIGN, NEVER, FOREIGN, NEVER])
 
 
-async def test_many_bad_ids_give_a_short_text_and_the_true_status(client: Client, queue: str) -> None:
+async def test_many_bad_ids_give_a_short_error_with_the_correct_status(client: Client, queue: str) -> None:
     ids = [number.to_bytes(16, "big") for number in range(limits.BATCH_IDS_MAX)]
     with refused("FAILED_PRECONDITION", "10000 of 10000 ids could not be settled: ") as info:
         await client.batch_ack(queue, ids)
     assert (info.value.details() or "").count("00000000-0000-0000-0000-") == 10
 
 
-async def test_a_malformed_id_refuses_the_whole_batch(client: Client, queue: str) -> None:
+async def test_a_malformed_id_rejects_the_whole_batch(client: Client, queue: str) -> None:
     ids = await ids_of(client, queue)
     with refused("INVALID_ARGUMENT", "invalid UUID (got 3 bytes) at 3") as info:
         await client.batch_ack(queue, [*ids, b"abc"])
@@ -168,7 +166,7 @@ async def test_an_id_of_one_queue_is_unknown_in_another(client: Client, queue: s
         await client.ack("r", one)
 
 
-async def test_old_clients_send_these_fields(client: Client, queue: str) -> None:
+async def test_batch_ack_and_nack_accept_the_legacy_field_names(client: Client, queue: str) -> None:
     """BatchAck names its ids `id`, BatchNack `ids` (wire contract §2)."""
     ids = await ids_of(client, queue)
     await client.call("BatchNack", mq_pb2.BatchNackUpdate(queueName=queue, ids=ids[:1]))

@@ -35,7 +35,7 @@ def outcome_of(request: pb.PublishRequest) -> object:
     return content.command, content.rows, [(each.first, each.why.text) for each in content.rejected]
 
 
-def test_a_single_message_is_read_as_the_column_checks_read_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_single_message_fast_path_matches_the_general_parser(monkeypatch: pytest.MonkeyPatch) -> None:
     requests = [pb.PublishRequest(**VALID | one | other) for one in CHANGES for other in CHANGES]
     outcomes = list(map(outcome_of, requests))
     monkeypatch.setattr(publish_frame, "_read_single_message", lambda *_: None)
@@ -44,6 +44,6 @@ def test_a_single_message_is_read_as_the_column_checks_read_it(monkeypatch: pyte
 
 
 @pytest.mark.parametrize("change", [{}, {"headers": [{}, TRACE], "header_numbers": [1], "counts": [1]}])
-def test_headers_need_no_column_checks(monkeypatch: pytest.MonkeyPatch, change: dict[str, object]) -> None:
+def test_message_with_headers_takes_the_fast_path(monkeypatch: pytest.MonkeyPatch, change: dict[str, object]) -> None:
     monkeypatch.delattr(publish_frame, "_read_rows")
     assert isinstance(outcome_of(pb.PublishRequest(**VALID | change)), tuple)

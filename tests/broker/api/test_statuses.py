@@ -32,13 +32,13 @@ def sent(error: CallError) -> dict[str, Any]:
     return details
 
 
-def test_every_error_says_its_reason_and_domain() -> None:
+def test_every_error_has_a_reason_and_a_domain() -> None:
     [(kind, info)] = sent(call_error("NOT_FOUND", "gone", reason="R", metadata={"n": 1})).items()
     assert kind == "ErrorInfo"
     assert (info.reason, info.domain, dict(info.metadata)) == ("R", "sybline", {"n": "1"})
 
 
-def test_a_malformed_field_is_named() -> None:
+def test_a_malformed_field_is_reported() -> None:
     bad = sent(invalid("queueName", "queue name cannot be empty"))["BadRequest"]
     [violation] = bad.field_violations
     assert (violation.field, violation.description) == ("queueName", "queue name cannot be empty")
@@ -78,7 +78,7 @@ def test_details_are_never_above_four_kibibytes(name: str, metadata: dict[str, s
         (DeadlinePassed("too late"), 0.0, "DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN"),
     ],
 )
-def test_what_replication_raises_says_whether_it_was_applied(
+def test_replication_errors_state_whether_the_command_was_applied(
     raised: SyblineError, left_s: float, code: str, reason: str
 ) -> None:
     error = describe(raised, left_s)
@@ -86,7 +86,7 @@ def test_what_replication_raises_says_whether_it_was_applied(
     assert (error.retry_after_s is not None) == (code in ("UNAVAILABLE", "RESOURCE_EXHAUSTED"))
 
 
-def test_the_leader_text_stands_for_no_leader_and_nothing_else() -> None:
+def test_no_leader_text_is_used_only_when_there_is_no_leader() -> None:
     text = "cannot communicate with non-leader nodes"
     assert describe(NoLeader("none"), 1.0).text == text
     others = (Behind, Overloaded, NotProposed, OutcomeUnknown, DeadlinePassed)

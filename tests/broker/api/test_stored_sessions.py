@@ -55,9 +55,7 @@ async def client(api: Api) -> AsyncIterator[Client]:
         yield logged_in
 
 
-async def test_a_login_and_a_publish_write_no_session_to_the_log_and_the_first_fetch_does(
-    api: Api, client: Client
-) -> None:
+async def test_session_enters_the_log_only_with_its_first_fetch(api: Api, client: Client) -> None:
     before = api.log.machine.session_count()
     await client.create_queue("q")
     await client.publish("q", b"a")
@@ -69,7 +67,7 @@ async def test_a_login_and_a_publish_write_no_session_to_the_log_and_the_first_f
     api.log.machine.check_invariants()
 
 
-async def test_redis_has_one_key_by_the_hash_of_the_token_which_ends_after_the_resume_window(
+async def test_redis_key_is_the_token_hash_and_expires_after_the_resume_window(
     redis: RedisServer, options: StoreOptions, client: Client
 ) -> None:
     token = dict(client.metadata)["syb-token"]
@@ -82,9 +80,7 @@ async def test_redis_has_one_key_by_the_hash_of_the_token_which_ends_after_the_r
     assert 0 <= TOKEN_S + limits.RESUME_WINDOW_MS / 1000 - left_s < 60
 
 
-async def test_a_token_ends_at_its_time_and_a_login_that_shows_it_goes_on_with_its_leases(
-    api: Api, client: Client
-) -> None:
+async def test_login_with_an_expired_token_resumes_its_leases(api: Api, client: Client) -> None:
     await client.create_queue("q", retry_limit=9)
     await client.publish("q", b"a")
     api.log.advance(TOKEN_S - 10)
@@ -102,7 +98,7 @@ async def test_a_token_ends_at_its_time_and_a_login_that_shows_it_goes_on_with_i
     await client.login()
 
 
-async def test_logout_ends_all_tokens_of_the_session_in_the_log_and_returns_its_leases(
+async def test_logout_revokes_all_session_tokens_and_requeues_leased_messages(
     api: Api, redis: RedisServer, options: StoreOptions, client: Client
 ) -> None:
     await client.create_queue("q")
@@ -140,7 +136,7 @@ async def test_a_changed_password_ends_the_other_sessions_at_once(api: Api, clie
         await other.publish("q", b"a")
 
 
-async def test_a_deleted_user_and_a_new_one_of_its_name_get_nothing_of_the_old_sessions(api: Api) -> None:
+async def test_recreated_user_inherits_no_sessions(api: Api) -> None:
     await api.add_user("ann", "ROOT")
     async with api.client("ann") as ann, api.client() as admin:
         await admin.call("DeleteUser", mq_pb2.UserInformation(username="ann"))
@@ -167,7 +163,7 @@ async def test_a_session_renews_its_token_and_ends_the_others_of_its_user(api: A
         await client.create_queue("q")
 
 
-async def test_a_stream_ends_with_the_token_that_opened_it(api: Api, client: Client) -> None:
+async def test_stream_ends_when_its_token_expires(api: Api, client: Client) -> None:
     await client.create_queue("q")
     api.log.advance(TOKEN_S - 0.1)
     stream = client.channel.stream_stream("/sybline.v1.Streams/Publish")(metadata=client.metadata)
@@ -191,9 +187,7 @@ async def test_clusters_of_a_realm_accept_each_others_logins_and_logouts(options
 
 
 # --- Redis away ---
-async def test_without_redis_known_sessions_go_on_for_a_while_and_logins_wait_for_it(
-    tmp_path: Path,
-) -> None:
+async def test_cached_sessions_survive_a_short_redis_outage_and_logins_wait(tmp_path: Path) -> None:
     redis = RedisServer(tmp_path).start()
     try:
         async with serving_api(store=StoreOptions("single", (redis.address,), "r")) as api, api.client() as client:

@@ -62,7 +62,9 @@ async def test_a_trace_follows_dead_letters_once_around_a_retry_loop(broker: syb
         ("dead-end", "no exchange on the route leads to a queue"),
     ],
 )
-async def test_a_trace_says_why_a_message_is_unroutable(api: Api, client: Client, exchange: str, problem: str) -> None:
+async def test_a_trace_reports_why_a_message_is_unroutable(
+    api: Api, client: Client, exchange: str, problem: str
+) -> None:
     api.log.apply(DeclareExchange(api.admin, "internal", "fanout", is_internal=True))
     api.log.apply(DeclareExchange(api.admin, "dead-end", "direct", "unknown"))
     route = await trace(client, exchange, "typo")

@@ -10,7 +10,7 @@ import pytest
 from sybline.auth.first_admin import load_or_create_password_file
 
 
-def test_the_file_is_created_once_for_its_owner_only(tmp_path: Path) -> None:
+def test_password_file_is_created_once_with_owner_only_permissions(tmp_path: Path) -> None:
     path = tmp_path / "new" / "admin-password"
     previous = os.umask(0)
     try:
@@ -37,14 +37,14 @@ def test_members_that_start_at_once_agree_on_one_password(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("written", ["given", "given\n", "given\r\n", "given \n\n", "\ufeffgiven\r\n"])
-def test_a_given_file_is_read_without_the_white_space_around_the_password(tmp_path: Path, written: str) -> None:
+def test_a_given_file_is_read_without_the_whitespace_around_the_password(tmp_path: Path, written: str) -> None:
     path = tmp_path / "admin-password"
     path.write_bytes(written.encode())
     assert load_or_create_password_file(path) == "given"
 
 
 @pytest.mark.parametrize("content", [b"", b"\n", b"x" * 1025, b"x" * 5000, b"x" * 1025 + b" " * 5000, b"\xff\xfe"])
-def test_a_file_without_a_usable_password_is_refused_by_name(tmp_path: Path, content: bytes) -> None:
+def test_a_file_without_a_usable_password_is_named_in_the_error(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "admin-password"
     path.write_bytes(content)
     with pytest.raises(OSError, match=r"does not hold .* 1024 bytes .*admin-password"):
@@ -52,7 +52,7 @@ def test_a_file_without_a_usable_password_is_refused_by_name(tmp_path: Path, con
     assert path.read_bytes() == content
 
 
-def test_a_place_that_cannot_be_written_is_named(tmp_path: Path) -> None:
+def test_unwritable_path_is_reported(tmp_path: Path) -> None:
     occupied = tmp_path / "file"
     occupied.write_text("x")
     with pytest.raises(OSError, match="file"):

@@ -106,7 +106,7 @@ async def until_stored(store: SessionStore, token: bytes) -> None:
 
 
 @pytest.mark.usefixtures("redis_has_time")
-async def test_tls_with_a_private_ca_a_client_certificate_and_a_user_with_few_rights(tmp_path: Path, tls: Tls) -> None:
+async def test_redis_works_with_mutual_tls_a_private_ca_and_a_restricted_user(tmp_path: Path, tls: Tls) -> None:
     rights = f"user sybline on >secret ~r:session:* {RIGHTS}"
     server = RedisServer(tmp_path / "redis", ("user default off", rights), tls=tls.servers)
     right = StoreOptions("single", named(server), "r", 2, username="sybline", password="secret", **tls.options)
@@ -139,7 +139,7 @@ async def _is_refused(options: StoreOptions) -> bool:
 
 
 @pytest.mark.usefixtures("redis_has_time")
-async def test_nobody_gets_the_session_of_another_token(tmp_path: Path) -> None:
+async def test_lookup_never_returns_the_session_of_another_token(tmp_path: Path) -> None:
     """As a client library may answer after a cancelled call, or a copied key."""
     server = RedisServer(tmp_path)
     with running(server):
@@ -152,7 +152,7 @@ async def test_nobody_gets_the_session_of_another_token(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("redis_has_time")
-async def test_calls_that_are_cancelled_leave_no_answer_to_others(tmp_path: Path) -> None:
+async def test_reply_to_a_cancelled_call_never_reaches_another_call(tmp_path: Path) -> None:
     server = RedisServer(tmp_path)
     tokens = [bytes([number]) * 32 for number in range(200)]
     with running(server):
@@ -170,7 +170,7 @@ async def test_calls_that_are_cancelled_leave_no_answer_to_others(tmp_path: Path
                 await asyncio.gather(*asked[::2], return_exceptions=True)
 
 
-async def test_a_server_that_accepts_and_never_answers_costs_a_bounded_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unresponsive_server_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session_store, "ANSWER_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with opened(StoreOptions("single", (silent.getsockname(),), "r")) as store:
@@ -203,9 +203,7 @@ async def logins(store: SessionStore) -> AsyncIterator[None]:
         await asyncio.gather(*load)
 
 
-async def test_after_the_death_of_the_master_sentinel_names_another_one(
-    tmp_path: Path, tls: Tls, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_store_follows_a_sentinel_failover(tmp_path: Path, tls: Tls, monkeypatch: pytest.MonkeyPatch) -> None:
     member = f"user sybline on >member ~r:session:* {RIGHTS}"
     lines = ("requirepass secret", "masterauth secret", f"replica-announce-ip {HOST}", member)
     first = RedisServer(tmp_path / "first", lines, tls=tls.servers)
@@ -278,9 +276,7 @@ async def until_topology_converges(tls: Tls, nodes: list[RedisServer]) -> None:
 
 
 @pytest.mark.usefixtures("redis_has_time")
-async def test_a_redis_cluster_of_six_serves_on_while_slots_move_and_after_the_death_of_a_master(
-    tmp_path: Path, tls: Tls
-) -> None:
+async def test_store_survives_slot_migration_and_failover_in_a_redis_cluster(tmp_path: Path, tls: Tls) -> None:
     nodes = [
         RedisServer(
             tmp_path / str(number),

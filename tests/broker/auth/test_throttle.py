@@ -28,12 +28,12 @@ def fail(throttle: LoginThrottle, times: int, *, pair: tuple[str, str] = USER) -
         throttle.failed(*pair, f"guess {next(_numbers)}")
 
 
-def test_nine_failures_cost_nothing(throttle: LoginThrottle) -> None:
+def test_nine_failures_cause_no_backoff(throttle: LoginThrottle) -> None:
     fail(throttle, 9)
     assert throttle.retry_after_s(*USER) == 0.0
 
 
-def test_the_tenth_failure_within_a_minute_starts_a_back_off(throttle: LoginThrottle, clock: ManualClock) -> None:
+def test_the_tenth_failure_within_a_minute_starts_a_backoff(throttle: LoginThrottle, clock: ManualClock) -> None:
     fail(throttle, 10)
     assert throttle.retry_after_s(*USER) == 1.0
     clock.now_s += 0.75
@@ -42,14 +42,16 @@ def test_the_tenth_failure_within_a_minute_starts_a_back_off(throttle: LoginThro
     assert throttle.retry_after_s(*USER) == 0.0
 
 
-def test_ten_failures_in_more_than_a_minute_cost_nothing(throttle: LoginThrottle, clock: ManualClock) -> None:
+def test_ten_failures_spread_over_more_than_a_minute_cause_no_backoff(
+    throttle: LoginThrottle, clock: ManualClock
+) -> None:
     for _ in range(50):
         fail(throttle, 1)
         clock.now_s += 60 / 9
         assert throttle.retry_after_s(*USER) == 0.0
 
 
-def test_each_failure_after_a_back_off_doubles_it_up_to_a_minute(throttle: LoginThrottle, clock: ManualClock) -> None:
+def test_each_failure_after_a_backoff_doubles_it_up_to_a_minute(throttle: LoginThrottle, clock: ManualClock) -> None:
     fail(throttle, 10)
     waits = []
     for _ in range(8):
@@ -59,14 +61,14 @@ def test_each_failure_after_a_back_off_doubles_it_up_to_a_minute(throttle: Login
     assert waits == [1, 2, 4, 8, 16, 32, 60, 60]
 
 
-def test_a_minute_of_peace_after_a_back_off_ends_it(throttle: LoginThrottle, clock: ManualClock) -> None:
+def test_backoff_resets_after_a_minute_without_failures(throttle: LoginThrottle, clock: ManualClock) -> None:
     fail(throttle, 14)
     clock.now_s += throttle.retry_after_s(*USER) + 60
     fail(throttle, 1)
     assert throttle.retry_after_s(*USER) == 0.0
 
 
-def test_a_success_clears(throttle: LoginThrottle) -> None:
+def test_successful_login_resets_the_failure_count(throttle: LoginThrottle) -> None:
     fail(throttle, 12)
     throttle.succeeded(*USER)
     assert throttle.retry_after_s(*USER) == 0.0
@@ -74,7 +76,9 @@ def test_a_success_clears(throttle: LoginThrottle) -> None:
     assert throttle.retry_after_s(*USER) == 0.0
 
 
-def test_programs_with_old_passwords_never_lock_out_the_right_one(throttle: LoginThrottle, clock: ManualClock) -> None:
+def test_retries_with_stale_passwords_never_lock_out_the_correct_one(
+    throttle: LoginThrottle, clock: ManualClock
+) -> None:
     """Each tries as the earlier client does, over and over (wire contract §5, row 2)."""
     for _ in range(100):
         for sleep_s in (5, 10, 15, 20):
@@ -84,21 +88,21 @@ def test_programs_with_old_passwords_never_lock_out_the_right_one(throttle: Logi
             clock.now_s += sleep_s
 
 
-def test_a_call_that_tries_a_known_and_a_new_password_is_a_guess(throttle: LoginThrottle) -> None:
+def test_attempt_counts_as_a_guess_if_any_of_its_passwords_is_new(throttle: LoginThrottle) -> None:
     for number in range(limits.FAILED_LOGINS_PER_MINUTE):
         assert throttle.retry_after_s(*USER) == 0.0
         throttle.failed(*USER, "known", f"new {number}")
     assert throttle.retry_after_s(*USER) > 0
 
 
-def test_few_wrong_passwords_are_known_and_none_as_it_was_typed(throttle: LoginThrottle) -> None:
+def test_remembered_wrong_passwords_are_bounded_and_hashed(throttle: LoginThrottle) -> None:
     fail(throttle, 100)
     [failures] = throttle._table.values()
     assert len(failures.known) == limits.WRONG_PASSWORDS_KNOWN_MAX
     assert not any(b"guess" in each for each in failures.known)
 
 
-def test_other_users_and_other_addresses_are_not_held_back(throttle: LoginThrottle) -> None:
+def test_other_users_and_addresses_are_not_throttled(throttle: LoginThrottle) -> None:
     fail(throttle, 10)
     assert throttle.retry_after_s("ann", "10.0.0.2") == 0.0
     assert throttle.retry_after_s("bob", "10.0.0.1") == 0.0

@@ -4,7 +4,7 @@ from sybline.backup.chunked_files import ROOT, ChunkedFiles
 from sybline.backup.manifest import BackedUpFile
 
 
-def test_a_scan_that_steps_back_over_the_end_of_a_chunk_fetches_each_chunk_once() -> None:
+def test_seeking_back_across_a_chunk_boundary_fetches_each_chunk_once() -> None:
     data, fetched = bytes(range(250)) * 20, []
 
     def fetch(_: BackedUpFile, number: int) -> bytes:

@@ -44,7 +44,7 @@ def test_the_latest_backup_follows_restores_despite_wrong_clocks() -> None:
         backup(B, 99, 1, term=2),  # a drill under release 0.3.0
     ],
 )
-def test_two_histories_are_listed_and_none_is_chosen(other: Listed) -> None:
+def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: Listed) -> None:
     production = backup(A, 20, 5)
     with pytest.raises(BackupError, match="2 histories") as raised:
         latest(production, other)

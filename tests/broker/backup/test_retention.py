@@ -58,7 +58,7 @@ def test_pruning_keeps_shared_chunks_other_clusters_and_the_newest_backup_despit
     assert len(repository.store.list_objects(f"marks/{UID}")) == 1
 
 
-def test_a_backup_stays_if_its_number_its_age_or_a_pin_keeps_it(repository: Repository, tmp_path: Path) -> None:
+def test_backup_is_retained_by_count_age_or_pin(repository: Repository, tmp_path: Path) -> None:
     first, *_ = [
         add(repository, 10 - days, time_s=SystemClock().wall_ms() // 1000 - days * DAY_S - 60)
         for days in range(9, 0, -1)
@@ -77,7 +77,7 @@ def test_a_backup_stays_if_its_number_its_age_or_a_pin_keeps_it(repository: Repo
     assert not any(path.is_file() for path in tmp_path.rglob("*"))
 
 
-def test_the_last_backup_that_is_known_to_restore_is_never_deleted(repository: Repository) -> None:
+def test_last_verified_backup_is_never_deleted(repository: Repository) -> None:
     add(repository, 1, b"one", is_verified=False)
     add(repository, 2, b"two", is_verified=False)
     assert "none is known to restore" in prune(repository, 1).problems[-1]
@@ -92,7 +92,7 @@ def test_the_last_backup_that_is_known_to_restore_is_never_deleted(repository: R
     assert indexes(repository) == [6]
 
 
-def test_a_verified_backup_whose_chunk_was_cut_off_does_not_let_older_ones_go(repository: Repository) -> None:
+def test_verified_backup_with_a_truncated_chunk_does_not_allow_pruning_older_ones(repository: Repository) -> None:
     add(repository, 1, b"one")
     [(name, _)] = add(repository, 2, b"two").chunks()
     repository.store.put(repository.chunk_key(UID, name), b"tw")
@@ -137,7 +137,7 @@ def test_a_damaged_manifest_is_not_counted_and_keeps_its_chunks(repository: Repo
     assert len(prune(repository, 1).deleted) == 2
 
 
-def test_a_key_is_the_same_however_it_was_saved(tmp_path: Path) -> None:
+def test_encryption_key_ignores_file_encoding_and_line_breaks(tmp_path: Path) -> None:
     text, ids = "0123456789abcdef" * 3, set()
     for saved in (text, f"{text}\r\n", f"{text[:20]}\n{text[20:]}\n"):
         for encoding in ("utf-8", "utf-8-sig", "utf-16"):
@@ -170,7 +170,7 @@ def test_without_the_key_nobody_can_forge_a_manifest_or_swap_chunks() -> None:
         ("restore", "required: --from"),
     ],
 )
-def test_wrong_arguments_are_named(line: str, text: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_reported(line: str, text: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
         main(line.split())
     assert text in capsys.readouterr().err

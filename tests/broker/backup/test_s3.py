@@ -40,7 +40,7 @@ def connect(server: FaultyS3, *without: str, period_s: float = 60, **variables: 
     return RetryingStore(lambda: S3Store("s3://backups/orders", server.endpoint), period_s, print)
 
 
-def test_a_download_that_is_cut_again_and_again_goes_on_where_it_ended(server: FaultyS3) -> None:
+def test_interrupted_download_resumes_at_its_offset(server: FaultyS3) -> None:
     store, calls = connect(server), itertools.count()
     store.put("chunk", DATA)
     server.fault = lambda _: CUT if next(calls) < 3 else None
@@ -50,7 +50,7 @@ def test_a_download_that_is_cut_again_and_again_goes_on_where_it_ended(server: F
     assert len(starts) == 4
 
 
-def test_a_cut_listing_and_a_garbled_upload_are_retried(server: FaultyS3) -> None:
+def test_truncated_listing_and_corrupted_upload_are_retried(server: FaultyS3) -> None:
     store, faults = connect(server), iter([FLIP, None, CUT, None])
     server.fault = lambda _: next(faults)
     store.put("chunks/one", DATA)
@@ -58,7 +58,7 @@ def test_a_cut_listing_and_a_garbled_upload_are_retried(server: FaultyS3) -> Non
     assert server.objects == {"orders/chunks/one": DATA}
 
 
-def test_a_manifest_whose_download_is_always_cut_hides_no_other(server: FaultyS3) -> None:
+def test_manifest_that_cannot_be_downloaded_does_not_hide_others(server: FaultyS3) -> None:
     repository = Repository(connect(server, period_s=0.01))
     for index in (1, 2):
         repository.save(Manifest(0, "orders", "a" * 16, 1, index, 1, 3, (), ()))
@@ -67,7 +67,7 @@ def test_a_manifest_whose_download_is_always_cut_hides_no_other(server: FaultyS3
 
 
 @pytest.mark.parametrize("fault", [RESET, 404, 408, 429, 500, 502, 503, 504, "SlowDown", "RequestTimeout"])
-def test_each_request_outlasts_a_temporary_error(server: FaultyS3, fault: str | int) -> None:
+def test_each_request_is_retried_after_a_transient_error(server: FaultyS3, fault: str | int) -> None:
     store, faults = connect(server, AWS_MAX_ATTEMPTS="1"), itertools.cycle([fault] * 6 + [None])
     server.fault = lambda _: next(faults)
     store.put("chunks/one", b"1")
@@ -77,7 +77,7 @@ def test_each_request_outlasts_a_temporary_error(server: FaultyS3, fault: str | 
 
 
 @pytest.mark.parametrize("fault", [501, 507, "AccessDenied", "NoSuchBucket"])
-def test_a_lasting_error_is_not_retried(server: FaultyS3, fault: str | int) -> None:
+def test_permanent_error_is_not_retried(server: FaultyS3, fault: str | int) -> None:
     server.fault = lambda _: fault
     with pytest.raises(BackupError, match=str(fault)):
         connect(server).list_objects("chunks")
@@ -95,7 +95,7 @@ def test_a_credential_process_may_be_quoted(server: FaultyS3, tmp_path: Path, co
     assert "Credential=the-id/" in server.requests[0].headers["authorization"]
 
 
-def test_a_locked_bucket_takes_the_same_object_twice_but_no_other(server: FaultyS3) -> None:
+def test_object_locked_bucket_accepts_only_an_identical_reupload(server: FaultyS3) -> None:
     store, server.is_locked = connect(server), True
     for _ in range(2):
         store.put("one", b"first")
@@ -104,7 +104,7 @@ def test_a_locked_bucket_takes_the_same_object_twice_but_no_other(server: Faulty
 
 
 @pytest.mark.parametrize("saved", ["{}\n", "{}\r\n", "\ufeff{}", ' "{}" ', "'{}'", "{}\xa0"])
-def test_variables_are_read_as_people_save_them(server: FaultyS3, saved: str) -> None:
+def test_environment_variables_tolerate_stray_formatting(server: FaultyS3, saved: str) -> None:
     values = {"AWS_ACCESS_KEY_ID": "the-id", "AWS_SESSION_TOKEN": "the-token", "AWS_REGION": "eu-west-1"}
     variables = {name: saved.format(value) for name, value in values.items()}
     connect(server, "AWS_DEFAULT_REGION", AWS_PROFILE="", **variables).put("one", b"")
@@ -157,7 +157,7 @@ def test_the_token_of_a_service_account_is_exchanged_for_keys(server: FaultyS3, 
     assert (ROLE_KEY_ID in write.headers["authorization"], write.headers["x-amz-security-token"]) == (True, ROLE_TOKEN)
 
 
-def test_the_bucket_goes_into_the_host_name_and_requests_through_the_proxy(server: FaultyS3) -> None:
+def test_virtual_hosted_addressing_and_proxy_settings_are_used(server: FaultyS3) -> None:
     os.environ["HTTP_PROXY"] = f"{server.endpoint}\n"
     S3Store("s3://backups/orders", f"http://localhost:{server.server_port}", "virtual").put("one", b"")
     assert server.requests[0].headers["host"] == f"backups.localhost:{server.server_port}"
@@ -165,7 +165,7 @@ def test_the_bucket_goes_into_the_host_name_and_requests_through_the_proxy(serve
 
 
 @pytest.mark.usefixtures("server")
-def test_a_private_ca_is_trusted_only_if_it_is_named(tmp_path: Path) -> None:
+def test_private_ca_is_trusted_only_if_configured(tmp_path: Path) -> None:
     authority = Authority()
     files = write_material(tmp_path, authority.issue(hosts=["127.0.0.1"]), authority)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -24,7 +24,7 @@ def test_a_message_that_was_cancelled_or_lost_in_the_inbox_is_not_dispatched(is_
     deliver.assert_not_called()
 
 
-def test_an_event_loop_gets_a_turn_between_two_messages() -> None:
+def test_event_loop_runs_between_two_messages() -> None:
     """A solo worker sends its late acks in that turn."""
     inbox, loop, deliver = Inbox(), Mock(), Mock()
     inbox.watch(loop)
@@ -38,7 +38,7 @@ def test_an_event_loop_gets_a_turn_between_two_messages() -> None:
     inbox.close()
 
 
-def test_a_message_that_comes_after_the_connection_closed_is_no_error() -> None:
+def test_a_message_that_comes_after_the_connection_closed_is_not_an_error() -> None:
     inbox = Inbox()
     inbox.watch(Mock())
     inbox.close()

@@ -92,7 +92,7 @@ async def test_arguments_that_cannot_apply_are_reported(api: Api, caplog: pytest
     assert "x-max-priority is 300, but counts as its maximum, 255" in capped
 
 
-async def test_a_deleted_queue_is_created_again_with_its_arguments(api: Api) -> None:
+async def test_a_deleted_queue_is_recreated_with_its_arguments(api: Api) -> None:
     def program(connection: Connection) -> Any:
         Queue("tasks", max_priority=5)(connection.default_channel).declare()
         connection.connection.broker.delete_queue("tasks")

@@ -98,7 +98,7 @@ async def test_a_full_temporary_queue_is_reported_and_blocks_no_other(
     assert await use(api, program) == [1, 2]
 
 
-async def test_a_full_queue_of_results_is_reported_and_kept(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_result_queue_is_reported_and_kept(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(declarations, "TEMPORARY_QUEUE_SIZE", 1)
 
     def program(connection: Connection) -> list[Any]:
@@ -112,7 +112,7 @@ async def test_a_full_queue_of_results_is_reported_and_kept(api: Api, monkeypatc
     assert await use(api, program, transport_options={"queue_size": 3}) == [0, 1, 2]
 
 
-async def test_results_outlast_their_consumer_for_a_while(api: Api) -> None:
+async def test_results_are_kept_for_a_while_after_their_consumer_ends(api: Api) -> None:
     """Its process may be killed, or only cut off."""
 
     def program(connection: Connection) -> None:

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 QUIET_S = 0.1
 
 
-async def test_a_body_that_is_no_envelope_reaches_the_consumer_as_bytes(api: Api) -> None:
+async def test_body_without_an_envelope_is_delivered_as_bytes(api: Api) -> None:
     bodies = [
         b"[1, 2]",
         b"\xff",
@@ -55,7 +55,7 @@ async def test_a_body_that_is_no_envelope_reaches_the_consumer_as_bytes(api: Api
     assert await use(api, program) == [*bodies, {"a": 1}]
 
 
-async def test_processes_find_the_bindings_of_others(api: Api) -> None:
+async def test_bindings_are_shared_between_processes(api: Api) -> None:
     events = Exchange("events", "topic", durable=False)
     orders = Exchange("orders", "direct")
 
@@ -79,7 +79,7 @@ async def test_processes_find_the_bindings_of_others(api: Api) -> None:
     assert await use(api, publish) == [[1, 2], [1], [3]]
 
 
-async def test_a_task_goes_into_its_queue_again_after_that_was_deleted(api: Api) -> None:
+async def test_sending_a_task_recreates_its_deleted_queue(api: Api) -> None:
     def program(connection: Connection) -> list[Any]:
         queue = Queue("tasks")
         producer = Producer(connection)
@@ -92,7 +92,7 @@ async def test_a_task_goes_into_its_queue_again_after_that_was_deleted(api: Api)
     assert await use(api, program) == [2]
 
 
-async def test_a_queue_that_release_0_2_0_left_behind_blocks_no_command_for_others(api: Api) -> None:
+async def test_stale_queue_of_release_0_2_0_does_not_block_control_commands(api: Api) -> None:
     commands = Exchange("commands", "fanout", durable=False)
 
     def abandon(connection: Connection) -> None:
@@ -112,7 +112,7 @@ async def test_a_queue_that_release_0_2_0_left_behind_blocks_no_command_for_othe
     assert api.log.machine.vhost(0).queues_of("commands/") is None  # both queues are deleted
 
 
-async def test_prefetch_bounds_what_a_consumer_has_and_may_grow(api: Api) -> None:
+async def test_prefetch_limits_unacked_messages_and_can_be_raised(api: Api) -> None:
     def program(connection: Connection) -> list[int]:
         queue, held, counts = Queue("many"), [], []
         with Consumer(
@@ -167,7 +167,7 @@ async def test_connections_of_a_process_share_one_login(api: Api) -> None:
         assert api.metrics.started["/MQ.MQEndpoints/Login"] == times
 
 
-async def test_a_member_that_is_not_there_is_named_at_once() -> None:
+async def test_unreachable_member_is_reported_immediately() -> None:
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))  # and does not listen
         address = f"127.0.0.1:{unused.getsockname()[1]}"
@@ -175,7 +175,7 @@ async def test_a_member_that_is_not_there_is_named_at_once() -> None:
             await asyncio.to_thread(Connection(f"sybline://shop@{address}").transport.establish_connection)
 
 
-async def test_a_cancelled_consumer_keeps_only_what_is_in_work(api: Api) -> None:
+async def test_cancelled_consumer_keeps_only_messages_in_progress(api: Api) -> None:
     def program(connection: Connection) -> list[Any]:
         queue, held = Queue("shared"), []
         consumer = Consumer(connection, [queue], callbacks=[lambda _, message: held.append(message)], prefetch_count=4)
@@ -195,7 +195,7 @@ async def test_a_cancelled_consumer_keeps_only_what_is_in_work(api: Api) -> None
     assert stats.ready + stats.leased == 0
 
 
-async def test_a_closed_connection_keeps_no_task_although_its_temporary_queue_cannot_be_deleted(
+async def test_close_requeues_tasks_even_if_a_temporary_queue_cannot_be_deleted(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another connection has the same client, so the consumers would live on with their tasks."""
@@ -218,7 +218,7 @@ async def test_a_closed_connection_keeps_no_task_although_its_temporary_queue_ca
     assert await use(api, program) == [1]
 
 
-async def test_a_worker_shows_its_certificate_to_members_that_ask_for_one(tmp_path: Path) -> None:
+async def test_worker_presents_its_client_certificate(tmp_path: Path) -> None:
     ca = Authority()
     member, worker = ca.issue(), ca.issue(identity="")
     for name, content in material(worker, ca).items():
@@ -246,7 +246,7 @@ async def test_a_worker_trusts_the_cas_in_its_environment(monkeypatch: pytest.Mo
         assert api.log.machine.ready_messages("a") == 1
 
 
-async def test_the_role_of_the_documents_is_enough_for_a_worker(api: Api) -> None:
+async def test_documented_role_is_sufficient_for_a_worker(api: Api) -> None:
     page = (Path(__file__).parents[3] / "docs/celery.md").read_text(encoding="utf-8")
     allowed = re.findall(r"--allow '?(\w+)(:\*)?", page)
     role = {"role": "celery", "actions": {action: f"allow{names}" for action, names in allowed}}
@@ -282,7 +282,7 @@ async def test_a_role_may_allow_only_the_keys_that_release_0_2_0_published_to(ap
     assert api.log.machine.ready_messages("paid") == 1
 
 
-async def test_a_topic_exchange_routes_by_prefix_also_if_the_publisher_has_not_declared_it(api: Api) -> None:
+async def test_a_topic_exchange_routes_by_prefix_even_if_the_publisher_has_not_declared_it(api: Api) -> None:
     events = Exchange("events", "topic")
 
     def bind(connection: Connection) -> None:
@@ -432,7 +432,7 @@ async def test_a_task_may_be_as_large_as_the_cluster_allows() -> None:
 @pytest.mark.parametrize(
     "options", [{"timeout": 0}, {"patience_s": "3"}, {"queue_size": 1.5}, {"timeout": True}, {"expiry_grace": -1}]
 )
-async def test_an_invalid_transport_option_is_named(api: Api, options: dict[str, Any]) -> None:
+async def test_an_invalid_transport_option_is_reported(api: Api, options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=f"{next(iter(options))} must be a positive"):
         await use(api, Connection.connect, transport_options=options)
 

@@ -24,7 +24,9 @@ LOGIN = "sybline://shop:hunter2%2F@"
         ("[::1]:1,[::2],b", "[::1]:1,[::2]:2221,b:2221", None, ("[::1]:1", "[::2]:2221", "b:2221")),
     ],
 )
-def test_the_password_is_only_in_its_field(hosts: str, hostname: str, port: int, addresses: tuple[str, ...]) -> None:
+def test_password_appears_only_in_the_password_field(
+    hosts: str, hostname: str, port: int, addresses: tuple[str, ...]
+) -> None:
     first = Connection(LOGIN + hosts)
     assert (first.hostname, first.port) == (hostname, port)
     failed_over = Connection(f"{LOGIN}other:9;{LOGIN}{hosts}")
@@ -50,7 +52,7 @@ def test_a_password_that_is_not_escaped_is_rejected_without_showing_it(password:
 @pytest.mark.parametrize(
     ("path", "vhost"), [("", ""), ("/", ""), ("//", ""), ("/shop", "shop"), ("/%2F", "/"), ("/50%25%2F1", "50%/1")]
 )
-def test_the_path_names_the_virtual_host_also_after_a_failover(path: str, vhost: str) -> None:
+def test_the_path_names_the_virtual_host_even_after_a_failover(path: str, vhost: str) -> None:
     first = Connection(f"{LOGIN}a{path}")
     failed_over = Connection(f"{LOGIN}other/elsewhere;{LOGIN}a{path}")
     failed_over.maybe_switch_next()
@@ -65,7 +67,7 @@ def test_urls_of_other_brokers_are_parsed_as_before() -> None:
 
 
 @pytest.mark.slow
-def test_kombu_knows_the_scheme_by_itself_and_other_programs_import_nothing_for_it() -> None:
+def test_kombu_scheme_is_registered_automatically_and_lazily() -> None:
     program = """
 import sys
 assert not {"kombu", "sybline"} & set(sys.modules)

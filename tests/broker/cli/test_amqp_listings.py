@@ -69,13 +69,13 @@ async def test_a_connection_is_listed_with_its_consumers_and_channels_below_it(c
     assert of_channel.split() == [address, "1", "1", "per", "consumer", "-", "1", "1"]
 
 
-async def test_without_connections_the_list_of_sessions_is_that_of_earlier_releases(typed: Typed) -> None:
+async def test_session_list_keeps_its_released_format_without_amqp_connections(typed: Typed) -> None:
     assert (await typed("sessions list"))[1].splitlines()[0].endswith("UNACKED")
     listed = (await as_json(typed, "sessions list"))["sessions"]
     assert {tuple(each) for each in listed} == {("id", "username", "ends_in_ms", "used_ms_ago", "held")}
 
 
-async def test_ending_the_session_of_a_connection_closes_it_and_frees_what_it_held(api: Api, channel: Channel) -> None:
+async def test_ending_a_session_closes_its_connection_and_releases_its_resources(api: Api, channel: Channel) -> None:
     await channel.call("queue.declare", queue="own", exclusive=True)
     machine = api.log.machine
     [login] = {each.connection.session for each in machine.sessions("ann") if each.connection is not None}
@@ -108,7 +108,9 @@ async def test_the_python_client_shows_the_flags_of_an_exchange(api: Api, channe
     assert [(each.auto_delete, each.internal) for each in found] == [(True, False), (False, True)]
 
 
-async def test_an_exported_internal_exchange_is_internal_again(channel: Channel, typed: Typed, tmp_path: Path) -> None:
+async def test_internal_flag_of_an_exchange_survives_export_and_apply(
+    channel: Channel, typed: Typed, tmp_path: Path
+) -> None:
     await channel.call("exchange.declare", exchange="inner", internal=True)
     (file := tmp_path / "cluster.yaml").write_text((await typed("definitions export"))[1])
     await channel.call("exchange.delete", exchange="inner")

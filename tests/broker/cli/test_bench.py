@@ -9,7 +9,7 @@ from sybline.cli.main import main
 from tests.support.ports import free_port
 
 
-def test_percentiles_are_right_within_a_hundredth() -> None:
+def test_percentiles_are_accurate_to_one_percent() -> None:
     seed = random.randrange(10**6)
     print("seed", seed)
     rng = random.Random(seed)
@@ -34,7 +34,7 @@ def test_percentiles_are_right_within_a_hundredth() -> None:
         (["consume", "--producers", "2"], "unrecognized arguments: --producers 2"),
     ],
 )
-def test_wrong_arguments_are_named(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_reported(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["bench", *arguments])
     assert ended.value.code == 2
@@ -50,7 +50,7 @@ def test_a_fleet_needs_a_consumer_for_each_queue(
 
 
 @pytest.mark.parametrize(("cores", "is_advised"), [(0.3, False), (0.95, True)])
-def test_a_fleet_says_when_the_benchmark_itself_is_the_bottleneck(cores: float, is_advised: bool) -> None:
+def test_a_fleet_reports_when_the_benchmark_itself_is_the_bottleneck(cores: float, is_advised: bool) -> None:
     shown = Figures("fleet", 200, 50, messages=10, seconds=1.0, client_cores=cores).show("text")
     assert f"this process used {cores:.2f} cores" in shown
     assert ("run several at once" in shown) == is_advised

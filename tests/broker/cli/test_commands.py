@@ -55,7 +55,7 @@ def test_python_m_sybline_is_the_same_command() -> None:
     assert done.stdout.startswith(f"sybline {VERSION}")
 
 
-def test_version_loads_nothing_that_takes_long() -> None:
+def test_version_imports_no_slow_modules() -> None:
     code = (
         "import sys; from sybline.cli.main import main; main(['version']); "
         f"print([m for m in {MODULES_THAT_TAKE_LONG} if m in sys.modules])"
@@ -84,7 +84,7 @@ def test_version_loads_nothing_that_takes_long() -> None:
         ["version"],
     ],
 )
-def test_every_command_explains_itself(command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_command_has_help(command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main([*command, "--help"])
     assert ended.value.code == 0
@@ -106,7 +106,7 @@ def test_every_command_explains_itself(command: list[str], capsys: pytest.Captur
         (["consume", "q", "--timeout", "-1"], "'-1' is not allowed; allowed: seconds, more than 0"),
     ],
 )
-def test_wrong_arguments_end_with_status_2_and_a_line(
+def test_invalid_arguments_exit_with_status_2_and_one_error_line(
     arguments: list[str], said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
@@ -115,7 +115,7 @@ def test_wrong_arguments_end_with_status_2_and_a_line(
     assert said in capsys.readouterr().err
 
 
-def test_config_check_prints_what_applies_and_from_where_without_secrets(
+def test_config_check_prints_effective_values_and_sources_without_secrets(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = write(tmp_path, "member: {id: 7, bootstrap: true}\nadmin: {password: hunter2}\n")
@@ -132,9 +132,7 @@ def test_config_check_prints_what_applies_and_from_where_without_secrets(
     assert "sybline: warning: TLS is off" in shown.err
 
 
-def test_config_check_reads_the_certificates_as_a_start_would(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_config_check_validates_certificates_like_startup(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     settings = "member: {id: 1, bootstrap: true}\nadmin: {password: hunter2}\n"
     path = write(tmp_path, f"{settings}tls: {{enabled: true, directory: {tmp_path}/tls}}\n")
     assert main(["config", "check", "--config", path]) == 2
@@ -148,7 +146,7 @@ def test_config_check_reads_the_certificates_as_a_start_would(
     assert main(["config", "check", "--config", path]) == 0
 
 
-def test_config_check_tells_of_all_files_together_with_other_problems(
+def test_config_check_reports_file_errors_together_with_other_errors(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for name in ("cert.pem", "key.pem", "ca-cert.pem"):
@@ -163,7 +161,7 @@ def test_config_check_tells_of_all_files_together_with_other_problems(
 
 
 @pytest.mark.parametrize("command", [["config", "check"], ["serve"]])
-def test_wrong_settings_end_with_status_2_and_a_line_for_each(
+def test_invalid_settings_exit_with_status_2_and_one_line_each(
     command: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = write(tmp_path, "member: {id: 7, bootstrap: true}\nlisten: {grpc_port: 70000}\nlg: {}\n")
@@ -206,7 +204,7 @@ def test_bash_completes_commands_options_and_paths(
 
 
 @pytest.mark.slow
-def test_a_reader_that_has_seen_enough_ends_any_command_without_a_word(tmp_path: Path) -> None:
+def test_broken_pipe_ends_any_command_silently(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     for command in ("config check --set development=true", "version"):
         reading, writing = os.pipe()

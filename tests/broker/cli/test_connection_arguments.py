@@ -26,7 +26,7 @@ OWN, OTHER = CA.issue(), CA.issue()
     ],
     ids=["empty", "DER", "a key as CA", "the key of another one", "a key as certificate"],
 )
-def test_a_file_that_is_not_what_it_should_be_is_named(
+def test_invalid_file_argument_is_reported(
     ca: bytes,
     pair: tuple[bytes, bytes] | None,
     words: str,
@@ -59,7 +59,7 @@ LATIN_1 = b"M\xfcller".decode(errors="surrogateescape")  # as Python hands on by
         (["settings", "set", f"queues.lease_s={LATIN_1}"], "argument NAME=VALUE"),
     ],
 )
-def test_an_argument_that_is_not_utf_8_is_named(
+def test_an_argument_that_is_not_utf_8_is_reported(
     arguments: list[str], named: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
@@ -84,7 +84,7 @@ def test_an_argument_that_is_not_utf_8_is_named(
         "serve|--config|member.yaml",
     ],
 )
-def test_white_space_around_an_argument_is_no_part_of_it(command: str) -> None:
+def test_whitespace_around_an_argument_is_stripped(command: str) -> None:
     names, *arguments = command.split("|")
     around = [each if each.startswith("--") else f" {each}\r\n" for each in arguments]
     parse = build_parser().parse_args
@@ -100,7 +100,7 @@ def test_white_space_around_an_argument_is_no_part_of_it(command: str) -> None:
         ("SYB_TOKEN", "two\nlines", "SYB_TOKEN: not a token"),
     ],
 )
-def test_a_variable_that_is_of_no_use_is_named(
+def test_invalid_environment_variable_is_reported(
     variable: str, value: str, words: str, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(variable, value)
@@ -109,7 +109,7 @@ def test_a_variable_that_is_of_no_use_is_named(
 
 
 @pytest.mark.slow
-async def test_white_space_around_a_secret_is_no_part_of_it_unless_the_user_has_it(
+async def test_whitespace_around_a_secret_is_stripped_unless_the_password_has_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with serving_api() as api:

@@ -28,7 +28,9 @@ async def secured(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
         yield api
 
 
-async def test_programs_and_commands_need_no_arguments(secured: Api, capfd: pytest.CaptureFixture[str]) -> None:
+async def test_clients_and_commands_connect_from_the_environment_alone(
+    secured: Api, capfd: pytest.CaptureFixture[str]
+) -> None:
     async with sybline.connect() as broker:
         await broker.create_queue("orders")
 
@@ -43,7 +45,7 @@ async def test_programs_and_commands_need_no_arguments(secured: Api, capfd: pyte
     assert ("one" in printed, "ann" in printed) == (True, True)
 
 
-async def test_the_login_may_stand_beside_the_url(secured: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_credentials_may_be_set_separately_from_the_url(secured: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("SYBLINE_URL", f"sybline://{secured.address}"), ("SYB_USER", "ann"), ("SYB_PASSWORD", "ann")):
         monkeypatch.setenv(name, value)
     async with sybline.connect() as broker:
@@ -52,7 +54,7 @@ async def test_the_login_may_stand_beside_the_url(secured: Api, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("variable", ["SYBLINE_URL", "SYB_CA"])
-def test_an_unusable_variable_is_named(
+def test_an_unusable_variable_is_reported(
     variable: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", "secret")
@@ -63,7 +65,7 @@ def test_an_unusable_variable_is_named(
     assert variable in capsys.readouterr().err
 
 
-def test_only_settings_make_an_environment_that_of_a_member() -> None:
+def test_member_environment_is_detected_only_by_member_settings() -> None:
     unrelated = ("SYBLINE_AMQP", "SYBLINE_VERSION", "SYBLINE_SERVICE_HOST", "SERVER_PORTAL")
     assert find_own_member(dict.fromkeys(unrelated, "1")) == (None, "")
     for name in {key.name.partition(".")[0]: variable_of(key.name) for key in KEYS.values()}.values():

@@ -134,7 +134,7 @@ async def test_a_file_that_cannot_be_applied_changes_nothing(
         ("a/b: {kind: topic}", "must not contain '/'"),
     ],
 )
-def test_an_invalid_exchange_in_a_file_is_named(exchange: str, error: str) -> None:
+def test_an_invalid_exchange_in_a_file_is_reported(exchange: str, error: str) -> None:
     with pytest.raises(InvalidDefinitions, match=error):
         check_rules("file", parse_text("file", f"exchanges:\n  {exchange}\n".encode(), str.encode))
 
@@ -149,7 +149,7 @@ async def test_a_trace_prints_the_route_as_the_manual_shows_it(api: Api, typed: 
     assert f"$ sybline exchanges trace jobs typo\n{text}\n```" in (ROOT / "docs" / "routing.md").read_text()
 
 
-async def test_create_says_whether_it_has_created_the_exchange(typed: Typed) -> None:
+async def test_create_reports_whether_it_has_created_the_exchange(typed: Typed) -> None:
     assert await typed("exchanges create e --kind topic") == (0, "exchange e is created")
     assert await typed("exchanges create e --kind topic") == (0, "exchange e exists already; nothing was changed")
     assert await typed("exchanges create amq.topic --kind topic") == (0, "exchange amq.topic is declared")

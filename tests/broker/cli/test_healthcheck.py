@@ -71,7 +71,7 @@ async def test_a_member_that_is_not_alive_is_reported_with_its_reason(capsys: py
     assert capsys.readouterr().err == f'sybline: /livez of port {port}: {{"message":"stuck"}}\n'
 
 
-async def test_over_tls_neither_name_nor_ca_of_the_certificate_matters(
+async def test_tls_healthcheck_verifies_neither_host_name_nor_ca(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     files = write_material(tmp_path, Authority().issue(hosts=["broker-9.example"]), Authority())
@@ -84,13 +84,15 @@ async def test_over_tls_neither_name_nor_ca_of_the_certificate_matters(
 
 
 @pytest.mark.parametrize(("listens_on", "asked"), [("0.0.0.0", HOST), ("::", "::1"), (HOST, HOST), ("127.0.0.2",) * 2])
-def test_it_asks_where_the_member_listens(listens_on: str, asked: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_healthcheck_uses_the_configured_listen_address(
+    listens_on: str, asked: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     port = free_port()
     assert healthcheck(port, f"listen.host={listens_on}") == 1
     assert f"no response from {asked} port {port}" in capsys.readouterr().err
 
 
-def test_a_member_that_accepts_and_says_nothing_is_given_up_in_time(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unresponsive_member_times_out(capsys: pytest.CaptureFixture[str]) -> None:
     with socket.create_server((HOST, 0)) as silent:
         port = silent.getsockname()[1]
         settings = ("--set=member.id=1", "--set=development=true", f"--set=listen.http_port={port}")
@@ -98,14 +100,12 @@ def test_a_member_that_accepts_and_says_nothing_is_given_up_in_time(capsys: pyte
     assert "timed out" in capsys.readouterr().err
 
 
-def test_settings_that_are_no_good_are_named_and_never_end_with_the_status_that_docker_keeps(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_invalid_settings_are_reported_with_exit_status_1(capsys: pytest.CaptureFixture[str]) -> None:
     assert healthcheck(70_000) == 1
     assert "70000" in capsys.readouterr().err
 
 
-def test_the_image_checks_its_health_by_this_command() -> None:
+def test_container_image_uses_the_healthcheck_command() -> None:
     lines = (ROOT / "broker" / "Dockerfile").read_text().splitlines()
     [at] = [number for number, line in enumerate(lines) if line.startswith("HEALTHCHECK")]
     program, *arguments = json.loads(lines[at + 1].strip().removeprefix("CMD "))

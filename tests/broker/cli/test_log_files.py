@@ -38,9 +38,7 @@ def contents(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def test_inspect_shows_vote_checkpoint_and_which_entries_are_where(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_inspect_shows_vote_checkpoint_and_entry_ranges(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     directory = store(tmp_path / "data")
     before = contents(directory)
     assert main(["log", "inspect", str(directory)]) == 0
@@ -62,7 +60,7 @@ def test_inspect_shows_vote_checkpoint_and_which_entries_are_where(
     assert contents(directory) == before
 
 
-def test_verify_finds_nothing_in_a_sound_directory_and_changes_nothing(
+def test_verify_passes_an_intact_directory_and_changes_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory = store(tmp_path / "data")
@@ -91,7 +89,7 @@ def test_verify_names_each_damaged_file_with_offset_and_advice(
     assert len(json.loads(capsys.readouterr().out)) == len(lines)
 
 
-def test_verify_names_a_damaged_way_to_the_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_reports_a_damaged_current_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     directory = store(tmp_path / "data")
     [current] = directory.rglob("CURRENT")
     current.write_text("x")
@@ -100,7 +98,7 @@ def test_verify_names_a_damaged_way_to_the_files(tmp_path: Path, capsys: pytest.
 
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
-def test_the_directory_of_a_running_member_is_left_alone(
+def test_directory_of_a_running_member_is_not_touched(
     command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory = store(tmp_path / "data")
@@ -111,9 +109,7 @@ def test_the_directory_of_a_running_member_is_left_alone(
 
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
-def test_a_directory_that_is_no_members_is_an_error(
-    command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_non_member_directory_is_an_error(command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["log", command, str(tmp_path / "nowhere")]) == 1
     captured = capsys.readouterr()
     assert str(tmp_path / "nowhere") in captured.out + captured.err
@@ -122,7 +118,7 @@ def test_a_directory_that_is_no_members_is_an_error(
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
 @pytest.mark.parametrize(("name", "words"), [("data", "not the data directory of a member"), ("no", "No such file")])
-def test_a_directory_of_no_member_is_reported_as_that_and_not_as_damaged(
+def test_non_member_directory_is_not_reported_as_damaged(
     command: str, name: str, words: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "data" / "member-1").mkdir(parents=True)

@@ -42,7 +42,7 @@ def typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
 
 
 @pytest.mark.slow
-async def test_after_a_login_commands_need_no_arguments_until_it_ends(api: Api, typed: Typed, tmp_path: Path) -> None:
+async def test_saved_login_is_used_until_the_session_ends(api: Api, typed: Typed, tmp_path: Path) -> None:
     dead = f"127.0.0.1:{free_port()}"
     logged_in = await typed(
         f"login --server {dead} --server {api.address} --user ann --password-file {{here}}/ann --timeout 60"
@@ -65,7 +65,7 @@ async def test_after_a_login_commands_need_no_arguments_until_it_ends(api: Api, 
 
 
 @pytest.mark.slow
-async def test_logins_have_names_and_arguments_and_variables_outweigh_them(
+async def test_arguments_and_variables_override_named_logins(
     api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     where = f"login --server {api.address} --password-file {{here}}"

@@ -92,7 +92,7 @@ async def test_consume_prints_the_same_json_from_a_stream_as_from_a_fetch(
     assert '"reason": "discarded"' in lines[0]
 
 
-async def test_request_prints_the_reply_or_fails_in_time(api: Api, run: Run, capfd: pytest.CaptureFixture[str]) -> None:
+async def test_request_prints_the_reply_or_times_out(api: Api, run: Run, capfd: pytest.CaptureFixture[str]) -> None:
     async with connect(api) as broker:
         await broker.create_queue("q")
         asking = asyncio.ensure_future(run("request", "q", "apple"))

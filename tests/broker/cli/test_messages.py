@@ -59,14 +59,14 @@ def run(api: Api, monkeypatch: pytest.MonkeyPatch) -> Run:
         ["console", "--listen", "localhost:99999"],
     ],
 )
-def test_wrong_arguments_end_with_status_2(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_exit_with_status_2(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(arguments)
     assert ended.value.code == 2
     assert "usage: sybline" in capsys.readouterr().err
 
 
-async def test_ctrl_c_ends_a_publish_that_waits_for_its_next_line_and_its_session(api: Api) -> None:
+async def test_ctrl_c_ends_a_publish_from_stdin_and_logs_out(api: Api) -> None:
     sessions = api.log.machine.session_count()
     ended = await asyncio.create_subprocess_exec(
         SYBLINE,
@@ -121,7 +121,7 @@ async def test_json_output_shows_the_exchange_and_the_routing_key(
     assert api.log.machine.queue("orders").bytes == 0
 
 
-async def test_a_reader_that_has_seen_enough_is_no_error(run: Run, api: Api) -> None:
+async def test_broken_pipe_is_not_an_error(run: Run, api: Api) -> None:
     assert await run("publish", "--create", "orders", "first") == 0
     command = f"{SYBLINE} consume orders --server {api.address} --user {ADMIN} | true; exit ${{PIPESTATUS[0]}}"
     ended = await asyncio.create_subprocess_exec("bash", "-c", command, stderr=asyncio.subprocess.PIPE)
@@ -129,7 +129,7 @@ async def test_a_reader_that_has_seen_enough_is_no_error(run: Run, api: Api) -> 
     assert (ended.returncode, told) == (NO_READER_STATUS, b"")
 
 
-async def test_without_texts_each_line_of_the_input_that_is_not_empty_is_a_message(
+async def test_publish_sends_each_non_empty_stdin_line(
     run: Run, capfdbinary: pytest.CaptureFixture[bytes], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     lines = tmp_path / "lines"
@@ -149,7 +149,7 @@ async def test_more_than_one_batch_is_consumed(run: Run, capfdbinary: pytest.Cap
     assert capfdbinary.readouterr().out.decode().splitlines() == ["published: 130", *texts]
 
 
-async def test_fewer_messages_than_asked_for_is_a_failure_after_the_time(
+async def test_consume_fails_at_the_timeout_with_too_few_messages(
     api: Api, run: Run, end_time: Callable[[], None], capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     await run("publish", "--create", "orders", "only")
@@ -175,7 +175,7 @@ async def test_a_consume_timeout_reports_its_cause(
     assert "DEADLINE_EXCEEDED" in told
 
 
-async def test_without_the_queue_it_says_so_at_once(run: Run, capfd: pytest.CaptureFixture[str]) -> None:
+async def test_missing_queue_is_reported_immediately(run: Run, capfd: pytest.CaptureFixture[str]) -> None:
     assert await run("publish", "nowhere", "text") == 1
     assert "; --create makes a queue of that name; published before: 0" in capfd.readouterr().err
     assert await run("consume", "nowhere") == 1
@@ -194,13 +194,13 @@ async def test_without_the_queue_it_says_so_at_once(run: Run, capfd: pytest.Capt
         ("dns:///broker:1", "dns:///broker:1"),
     ],
 )
-def test_a_server_without_a_port_has_that_of_a_member(given: str, used: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_server_address_defaults_to_the_client_port(given: str, used: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     command = build_parser().parse_args(["consume", "orders", "--server", given])
     assert load_access(command).addresses == (used,)
 
 
-async def test_over_tls_with_the_ca_that_signed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_commands_work_over_tls_with_the_signing_ca(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     authority = Authority()
     server = authority.issue()
@@ -212,7 +212,7 @@ async def test_over_tls_with_the_ca_that_signed(tmp_path: Path, monkeypatch: pyt
         assert await asyncio.to_thread(main, ["publish", *arguments]) == 0
 
 
-async def test_tls_to_a_port_in_plain_text_is_one_line(api: Api, tmp_path: Path) -> None:
+async def test_tls_to_a_plaintext_port_gives_one_error_line(api: Api, tmp_path: Path) -> None:
     ca = tmp_path / "ca.crt"
     ca.write_bytes(Authority().pem)
     ended = await asyncio.create_subprocess_exec(
@@ -233,7 +233,7 @@ async def test_tls_to_a_port_in_plain_text_is_one_line(api: Api, tmp_path: Path)
     assert line.startswith(b"sybline: ")
 
 
-async def test_a_member_that_is_about_to_serve_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_command_waits_for_a_starting_member(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     monkeypatch.setattr(f"{publish.__module__}.RESTART_S", HANG_S)
     port = free_port()
@@ -246,7 +246,7 @@ async def test_a_member_that_is_about_to_serve_is_waited_for(monkeypatch: pytest
         assert await publishing == 0
 
 
-async def test_creating_a_queue_that_is_there_changes_nothing(run: Run) -> None:
+async def test_creating_an_existing_queue_changes_nothing(run: Run) -> None:
     assert await run("publish", "--create", "orders", "first") == 0
     assert await run("publish", "--create", "orders", "second") == 0
 
@@ -280,7 +280,7 @@ async def test_publishing_needs_only_the_permission_for_single_messages(api: Api
     assert await asyncio.to_thread(main, line.split()) == 0
 
 
-async def test_a_queue_that_is_there_with_other_settings_is_there(
+async def test_create_accepts_an_existing_queue_with_other_options(
     api: Api, run: Run, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async with api.client() as client:
@@ -374,7 +374,7 @@ async def test_a_publish_waits_for_the_voters_of_a_new_cluster(api: Api, run: Ru
     await publish_amid(api, lose, mend)
 
 
-async def test_what_may_be_stored_is_not_sent_again_when_its_key_may_be_forgotten(
+async def test_publish_with_unknown_outcome_is_not_retried_after_the_deduplication_window(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.client.idempotent_publish._KEYED_PUBLISH_S_MAX", 0)
@@ -388,7 +388,7 @@ async def test_what_may_be_stored_is_not_sent_again_when_its_key_may_be_forgotte
     assert len(api.log.proposed) == before + 1
 
 
-async def test_what_is_not_stored_is_sent_again_however_late(
+async def test_publish_that_was_definitely_not_stored_is_always_retried(
     api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await run("publish", "--create", "orders", "before")

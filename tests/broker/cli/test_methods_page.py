@@ -39,7 +39,7 @@ def test_the_page_names_the_methods_of_streams() -> None:
         assert f"`{method.name}`" in PAGE
 
 
-def test_the_page_names_each_route_of_the_original_with_its_method() -> None:
+def test_page_lists_each_legacy_route_with_its_method() -> None:
     beside = {name: routes for methods, routes in rows("Messages") for name in methods}
     for change in CHANGES:
         assert f"`{change.method} {change.path}`" in beside[change.call]
@@ -55,7 +55,7 @@ def test_the_page_of_rest_names_each_short_route_with_its_method() -> None:
 
 
 @pytest.mark.slow
-async def test_each_command_of_the_page_calls_the_methods_beside_it(
+async def test_each_documented_command_calls_its_documented_methods(
     api: Api, typed: Typed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -183,7 +183,7 @@ async def test_programs_keep_declaring_queues_that_the_old_client_created(
     assert options_of(api, "resized").max_messages == 9
 
 
-async def test_the_client_uses_the_original_api_of_the_first_release() -> None:
+async def test_the_client_uses_the_original_api_of_release_0_1() -> None:
     requests = []
 
     async def call(method: str, request: object) -> None:
@@ -215,7 +215,7 @@ async def test_the_audit_line_has_every_limit(typed: Typed) -> None:
     assert changed.items() >= {"max_messages": 7, "max_bytes": 80, "max_attempts": 0}.items()
 
 
-async def test_invalid_options_are_named(api: Api, site: Site, typed: Typed, tmp_path: Path) -> None:
+async def test_invalid_options_are_reported(api: Api, site: Site, typed: Typed, tmp_path: Path) -> None:
     response = await site.ask("POST", "/Queues/CreateQueue", {"name": "q", "options": {"max_messages": 0}})
     assert (response.status, "max_messages must be a whole number from 1" in response.text) == (400, True)
     (file := tmp_path / "queues.yaml").write_text("queues: {q: {deliveries: 1, max_attempts: 2}}")

@@ -34,7 +34,7 @@ async def log_in(api: Api, password: str) -> None:
     await (await logged_in(api.address, "ann", password)).close()
 
 
-async def test_both_passwords_log_in_until_the_grace_period_ends(api: Api, client: Client) -> None:
+async def test_old_and_new_password_work_during_the_grace_period(api: Api, client: Client) -> None:
     await apply_user(client, "old")
     with refused("UNAUTHENTICATED", "invalid login"):
         await log_in(api, "new")  # The throttle must not remember it as wrong after the rotation.
@@ -57,7 +57,7 @@ async def test_both_passwords_log_in_until_the_grace_period_ends(api: Api, clien
         ({"rights": [{"action": "Fly", "allow": ["*"]}]}, "invalid field found"),
     ],
 )
-async def test_a_wrong_request_names_its_field(client: Client, fields: dict[str, Any], text: str) -> None:
+async def test_an_invalid_request_names_its_field(client: Client, fields: dict[str, Any], text: str) -> None:
     with refused("INVALID_ARGUMENT", text):
         await apply_user(client, "secret", **fields)
 

@@ -26,7 +26,7 @@ async def test_a_full_queue_with_a_hanging_consumer_is_shown_as_such(api: Api, t
         assert (consumer["kind"], consumer["prefetch"], consumer["unacked"]) == ("polling", 20, 2)
 
 
-async def test_one_message_and_one_consumer_are_singular(api: Api, typed: Typed) -> None:
+async def test_counts_of_one_use_the_singular(api: Api, typed: Typed) -> None:
     async with api.client() as client:
         await client.create_queue("orders", size=1)
         await client.publish("orders", b"x")

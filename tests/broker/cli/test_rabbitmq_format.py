@@ -66,9 +66,7 @@ async def test_an_export_restores_every_queue_exchange_and_binding(
         assert (await typed("definitions export"))[1] == before
 
 
-async def test_an_export_says_what_it_lacks_and_the_report_repeats_that(
-    site: Site, typed: Typed, tmp_path: Path
-) -> None:
+async def test_export_and_report_list_what_was_omitted(site: Site, typed: Typed, tmp_path: Path) -> None:
     assert (await site.get("/definitions/%2F"))["sybline_omissions"] == []
     for line in ("queues create q", "queues allow q --consume sybline", "vhosts update / --max-bytes 100000"):
         assert (await typed(line))[0] == 0, line
@@ -92,7 +90,9 @@ async def test_edited_arguments_override_the_options_in_an_export(site: Site, ty
     assert (await site.get("/queues/%2F/copy"))["arguments"]["x-max-length"] == 9
 
 
-async def test_the_route_replaces_policies_and_users_and_keeps_queues_and_exchanges(site: Site, typed: Typed) -> None:
+async def test_import_route_replaces_policies_and_users_and_keeps_queues_and_exchanges(
+    site: Site, typed: Typed
+) -> None:
     def build(number: int) -> dict[str, Any]:
         return {
             "users": [{"name": "ann", "password": f"password {number}", "tags": "management"}],
@@ -123,7 +123,7 @@ async def test_a_user_without_permissions_is_imported_without_any(site: Site, ty
     assert ("idle" in await site.names("/users"), (await site.ask("/whoami", "idle")).status) == (True, 401)
 
 
-async def test_the_route_fails_where_the_command_reports(site: Site) -> None:
+async def test_import_route_fails_on_entries_that_the_command_only_reports(site: Site) -> None:
     binding = {"source": "amq.direct", "destination": "none", "destination_type": "queue"}
     for section, entry, status, cause in (
         ("queues", {"name": "q", "arguments": {"x-queue-type": "mqtt"}}, 400, "x-queue-type"),
@@ -145,9 +145,7 @@ async def test_the_route_fails_where_the_command_reports(site: Site) -> None:
     assert await site.get("/policies") == await site.get("/queues") == []
 
 
-async def test_the_route_handles_few_entries_in_each_turn_of_the_loop(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_import_route_yields_to_the_event_loop(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     turns = [0]
 
     def count(owner: type, name: str) -> None:

@@ -74,7 +74,7 @@ async def test_the_only_virtual_host_with_queues_keeps_its_name_only_on_request(
     assert (await typed(f"definitions diff {file}"))[0] == 0
 
 
-async def test_a_mistaken_command_says_what_to_do(typed: Typed, tmp_path: Path) -> None:
+async def test_usage_errors_suggest_a_fix(typed: Typed, tmp_path: Path) -> None:
     (own := tmp_path / "own.json").write_text('{"queues": {"a": {}}}')
     for line, advice in (
         (f"apply {WHOLE_BROKER}", "use `sybline definitions import`"),

@@ -34,7 +34,7 @@ async def test_each_dead_letter_returns_to_its_queue_in_order(broker: sybline.Br
     assert await take(broker, "emails", 1) == [b"emails 0"]
 
 
-async def test_other_messages_stay_even_if_they_are_named(api: Api, broker: sybline.Broker, typed: Typed) -> None:
+async def test_redrive_ignores_ids_of_unrelated_messages(api: Api, broker: sybline.Broker, typed: Typed) -> None:
     await dead_letter_through_an_exchange(broker, orders=1)
     await broker.publish("failures", b"ordinary")
     _, ordinary = api.log.machine.peek("failures", 0)

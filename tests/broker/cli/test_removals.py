@@ -7,7 +7,7 @@ from tests.support.admin_cli import Typed
 pytestmark = pytest.mark.slow
 
 
-async def test_a_removal_says_where_it_found_nothing(typed: Typed) -> None:
+async def test_deleting_a_missing_object_reports_the_virtual_host(typed: Typed) -> None:
     steps = {
         "vhosts create v": "vhosts delete v --yes",
         "queues create q --vhost v": "queues delete q --yes --vhost v",

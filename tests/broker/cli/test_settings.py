@@ -23,7 +23,7 @@ async def test_settings_are_shown_set_and_reset(api: Api, typed: Typed) -> None:
     assert api.api_context.settings.queue_defaults().max_messages == 5, "reset resets what it names"
 
 
-async def test_what_is_wrong_is_named_and_nothing_is_changed(api: Api, typed: Typed) -> None:
+async def test_invalid_setting_is_reported_and_changes_nothing(api: Api, typed: Typed) -> None:
     for arguments, text in (
         ("set queues.messages=5 queues.lease_s=9999", "queues.lease_s: '9999' is not allowed; allowed: seconds from"),
         ("set queues.messages=5 log.level=info", "the cluster has no setting 'log.level'; it has queues.bytes"),

@@ -48,7 +48,7 @@ async def test_a_named_reader_continues_and_can_be_managed(api: Api, broker: syb
     assert await typed("readers list s") == (0, "no named readers")
 
 
-async def test_a_running_reader_follows_a_reset_and_ends_with_its_permission(
+async def test_running_reader_follows_a_reset_and_stops_when_its_permission_is_revoked(
     api: Api, broker: sybline.Broker, typed: Typed
 ) -> None:
     await api.add_user("ann")
@@ -108,7 +108,7 @@ async def test_an_unnamed_reader_that_closes_skips_nothing(api: Api, broker: syb
     assert scrape(api)['sybline_stream_skipped_messages_total{queue="s"}'] == 0
 
 
-async def test_an_overtaken_reader_is_told_and_counted(api: Api, broker: sybline.Broker) -> None:
+async def test_reader_overtaken_by_retention_is_notified_and_counted(api: Api, broker: sybline.Broker) -> None:
     async with broker.consume("s", start="first", reader="r", prefetch=1) as reader:
         first = await anext(reader)
         api.log.advance(45)
@@ -162,7 +162,7 @@ async def test_a_redrive_from_a_stream_is_rejected(broker: sybline.Broker, typed
     assert (status, "replay" in printed) == (1, True), printed
 
 
-async def test_a_policy_gives_a_stream_no_limit_that_nobody_has_set(api: Api, typed: Typed) -> None:
+async def test_policy_adds_no_implicit_limit_to_a_stream(api: Api, typed: Typed) -> None:
     assert (await typed("queues create s --type stream"))[0] == 0
     assert (await typed('policies set p s {"max-age":"1h"}'))[0] == 0
     shown = (await typed("queues show s"))[1]
@@ -171,7 +171,7 @@ async def test_a_policy_gives_a_stream_no_limit_that_nobody_has_set(api: Api, ty
     assert "5 messages" in (await typed("queues update s --max-messages 5"))[1]
 
 
-async def test_a_change_says_what_it_deletes(broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
+async def test_retention_change_reports_what_it_deletes(broker: sybline.Broker, typed: Typed, tmp_path: Path) -> None:
     loss = "the retention of stream s deletes 2 messages after a grace period of 10m"
     (file := tmp_path / "cluster.yaml").write_text("policies: {p: {pattern: s, definition: {max-age: 15s}}}")
     assert loss in (await typed("queues update s --retention 15s --dry-run"))[1]

@@ -48,7 +48,7 @@ def reject(line: str, capsys: pytest.CaptureFixture[str]) -> str:
         "tls init '' --force",
     ],
 )
-def test_what_an_unset_variable_leaves_is_rejected(
+def test_empty_arguments_from_unset_variables_are_rejected(
     line: str, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -66,7 +66,7 @@ async def test_arguments_that_would_be_ignored_are_rejected(typed: Typed) -> Non
 
 
 @pytest.mark.slow
-async def test_a_list_whose_last_user_was_deleted_is_shown_and_stays_closed(api: Api, typed: Typed) -> None:
+async def test_access_list_stays_restrictive_after_its_last_user_is_deleted(api: Api, typed: Typed) -> None:
     await typed("queues create audit --dead-letters")
     await api.add_user("ann", "CONSUMER")
     await api.add_user("bob", "CONSUMER")
@@ -139,14 +139,14 @@ async def test_consume_escapes_for_a_terminal_and_gives_other_readers_the_exact_
         "config check --set admin.password:hunter2",
     ],
 )
-def test_a_password_on_the_command_line_is_not_repeated(line: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_password_on_the_command_line_is_not_echoed(line: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert "hunter2" not in reject(line, capsys)
 
 
 @pytest.mark.parametrize(
     "user", ["hunter2", "{password: hunter2}", "{password:hunter2}", "{password_hash: [hunter2]}", "{roles: hunter2}"]
 )
-def test_a_misplaced_password_in_a_file_is_not_repeated(user: str, tmp_path: Path) -> None:
+def test_misplaced_password_in_a_file_is_not_echoed(user: str, tmp_path: Path) -> None:
     with pytest.raises(InvalidDefinitions) as caught:
         parse_text("file", f"users: {{shop: {user}}}".encode(), bytes)
     (tmp_path / "member.yaml").write_text(f"redis: {user.replace('password:', 'pasword:')}")
@@ -172,7 +172,7 @@ def test_definitions_and_their_changes_have_no_password_in_their_repr() -> None:
     ],
     ids=["duplicate", "text for a list", "list for a text", "deep"],
 )
-def test_a_damaged_profile_is_rejected_without_its_token(content: str, tmp_path: Path) -> None:
+def test_corrupt_profile_error_omits_the_token(content: str, tmp_path: Path) -> None:
     (tmp_path / "sybline/logins").mkdir(parents=True)
     (tmp_path / "sybline/logins/default.json").write_text(content)
     with pytest.raises(ProfileError) as caught:

@@ -38,14 +38,14 @@ async def test_a_virtual_host_keeps_the_options_that_a_command_does_not_name(typ
     ]
 
 
-async def test_a_share_is_shown_and_exported_until_it_is_removed(typed: Typed) -> None:
+async def test_vhost_share_is_shown_and_exported_until_removed(typed: Typed) -> None:
     await succeeds(typed, "vhosts create shop --max-share 10")
     assert (await succeeds(typed, "vhosts update shop --tag eu"))[1] == "shop 0 0 B 0 0% of 10% eu"
     assert "max_share: 10" in " ".join(await succeeds(typed, "definitions export"))
     assert (await succeeds(typed, "vhosts update shop --no-max-share"))[1] == "shop 0 0 B 0 eu"
 
 
-async def test_deleting_a_virtual_host_says_what_is_lost(typed: Typed) -> None:
+async def test_deleting_a_virtual_host_reports_what_is_lost(typed: Typed) -> None:
     await succeeds(typed, "vhosts create shop")
     await succeeds(typed, "publish --create q hello --vhost shop")
     status, said = await typed("vhosts delete shop")
@@ -56,7 +56,7 @@ async def test_deleting_a_virtual_host_says_what_is_lost(typed: Typed) -> None:
         assert (status, "VHOST_NOT_FOUND" in said) == (1, True), said
 
 
-async def test_messages_stay_in_the_virtual_host_of_the_variable(
+async def test_environment_variable_selects_the_virtual_host_for_messages(
     api: Api, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async def run(line: str) -> str:
@@ -147,7 +147,7 @@ async def test_a_removed_user_leaves_no_role_of_a_deleted_virtual_host(typed: Ty
     assert (await succeeds(typed, "roles list user."))[1:] == ["user.anna 0 Ack"]
 
 
-async def test_show_says_which_policy_each_changed_option_comes_from(typed: Typed) -> None:
+async def test_show_reports_which_policy_each_changed_option_comes_from(typed: Typed) -> None:
     await succeeds(typed, 'policies set short ^q {"max-length":50,"message-ttl":60000} --priority -2')
     await succeeds(typed, 'policies set cap . {"max-length":10} --operator')
     await succeeds(typed, "queues create q --max-messages 100")

@@ -67,7 +67,7 @@ async def run(directory: Path, *command: str) -> tuple[int | None, str, str]:
     return process.returncode, out.decode(), err.decode()
 
 
-async def test_messages_and_members_need_no_extra(tmp_path: Path) -> None:
+async def test_message_and_member_commands_need_no_package_extras(tmp_path: Path) -> None:
     authority = Authority()
     (tmp_path / "ca.crt").write_bytes(authority.pem)
     pair = authority.issue()

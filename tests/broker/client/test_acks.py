@@ -28,7 +28,7 @@ async def test_an_awaited_ack_returns_only_once_it_is_stored(api: Api, broker: s
         await first.ack()  # a second time
 
 
-async def test_an_ack_after_the_end_of_the_lease_raises_and_is_logged(
+async def test_ack_after_lease_expiry_raises_and_is_logged(
     api: Api, broker: sybline.Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
     await broker.publish("q", b"x")
@@ -42,7 +42,7 @@ async def test_an_ack_after_the_end_of_the_lease_raises_and_is_logged(
     assert caplog.messages == ["queue 'q': the lease of 1 messages expired before their ack or nack"]
 
 
-async def test_an_ack_on_a_broken_stream_says_whether_it_may_be_stored(
+async def test_an_ack_on_a_broken_stream_reports_whether_it_may_be_stored(
     relay: Relay, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)
@@ -90,7 +90,7 @@ async def test_a_receive_that_timed_out_loses_no_later_message(broker: sybline.B
         await messages.receive()
 
 
-async def test_an_unreachable_cluster_is_not_taken_for_an_empty_queue(relay: Relay) -> None:
+async def test_an_unreachable_cluster_is_not_mistaken_for_an_empty_queue(relay: Relay) -> None:
     async with relay.connect() as broker, broker.consume("q") as messages:
         assert await messages.receive(timeout=0) is None
         await relay.stop()
@@ -112,7 +112,7 @@ async def test_a_handler_without_an_await_does_not_hold_back_acks(
         assert first._stream.unsent == 0
 
 
-async def test_keepalives_flow_while_a_message_is_in_work_and_reveal_a_silent_member(
+async def test_keepalives_continue_during_processing_and_detect_an_unresponsive_member(
     relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 0.01)

@@ -65,7 +65,7 @@ def is_interrupted(call: Callable[[], object], at: int) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("call", [take, work, send])
-def test_ctrl_c_at_any_line_leaves_no_coroutine_and_no_thread_that_waits(
+def test_ctrl_c_at_any_line_leaks_no_coroutine_or_thread(
     call: Callable[[sybline.BlockingBroker], object], caplog: pytest.LogCaptureFixture
 ) -> None:
     for at in range(1, LINES_MAX):
@@ -90,7 +90,7 @@ def test_ctrl_c_at_any_line_leaves_no_coroutine_and_no_thread_that_waits(
     pytest.fail("the call did not end")
 
 
-def test_a_thread_that_waits_hears_that_another_one_closes_the_broker() -> None:
+def test_closing_the_broker_wakes_a_waiting_thread() -> None:
     with ThreadPoolExecutor(1) as threads, sybline.testing.broker().blocking() as broker:
         waiting = threads.submit(broker._loop.run, asyncio.sleep, 3600)
         broker.close()

@@ -24,7 +24,7 @@ from tests.support.python_client import WAIT_S, connect, total
 from tests.support.waiting import wait_for
 
 
-async def test_a_consumer_may_have_as_many_messages_as_members_allow(broker: sybline.Broker) -> None:
+async def test_prefetch_may_be_as_high_as_the_broker_limit(broker: sybline.Broker) -> None:
     async with broker.publisher() as messages:
         for _ in range(5):
             await messages.send("q", b"x")
@@ -35,9 +35,7 @@ async def test_a_consumer_may_have_as_many_messages_as_members_allow(broker: syb
         assert (await anext(consumer)).body == b"last"
 
 
-async def test_a_consumer_has_no_more_bytes_than_it_asked_for_but_gets_each_message(
-    api: Api, broker: sybline.Broker
-) -> None:
+async def test_byte_prefetch_is_respected_and_every_message_is_delivered(api: Api, broker: sybline.Broker) -> None:
     sizes = (40, 50, 30, 500, 20, 20)
     await asyncio.gather(*(broker.publish("q", b"x" * size) for size in sizes))
     stats = api.log.machine.queue
@@ -51,20 +49,20 @@ async def test_a_consumer_has_no_more_bytes_than_it_asked_for_but_gets_each_mess
     await wait_for(lambda: stats("q").bytes == 0, what="all are done", deadline_s=WAIT_S)
 
 
-async def test_a_wrong_number_for_a_queue_is_rejected_by_its_name(broker: sybline.Broker) -> None:
+async def test_invalid_numeric_queue_option_is_named_in_the_error(broker: sybline.Broker) -> None:
     for option, number in (("max_messages", -1), ("max_messages", "5"), ("max_attempts", 2**32)):
         options: dict[str, Any] = {option: number}
         with pytest.raises(ValueError, match=f"{option} must be a whole number from . to 4294967295, not {number!r}"):
             await broker.create_queue("z", **options)
 
 
-async def test_a_consumer_cannot_wait_for_messages_that_it_does_not_ask_for(broker: sybline.Broker) -> None:
+async def test_out_of_range_prefetch_is_rejected(broker: sybline.Broker) -> None:
     for prefetch in (0, 10_001):
         with pytest.raises(ValueError, match=f"prefetch must be from 1 to 10000, not {prefetch}"):
             broker.consume("q", prefetch=prefetch)
 
 
-async def test_a_program_without_asyncio_hears_of_a_prefetch_that_cannot_be(api: Api) -> None:
+async def test_blocking_client_rejects_an_invalid_prefetch(api: Api) -> None:
     def work() -> None:
         with connect(api).blocking() as broker, broker.consume("q") as messages:
             messages.set_prefetch(-1)
@@ -74,7 +72,7 @@ async def test_a_program_without_asyncio_hears_of_a_prefetch_that_cannot_be(api:
             await asyncio.to_thread(work)
 
 
-async def test_a_consumer_hears_that_its_queue_is_deleted(api: Api, broker: sybline.Broker) -> None:
+async def test_consumer_is_notified_of_queue_deletion(api: Api, broker: sybline.Broker) -> None:
     async with broker.consume("q") as consumer:
         waiting = asyncio.create_task(anext(consumer))
         await wait_for(lambda: api.waiting("q"), what="the consumer waits", deadline_s=WAIT_S)
@@ -134,9 +132,7 @@ async def test_a_message_nacked_with_a_delay_returns_after_it_and_blocks_no_othe
     assert seen == [(b"4", 0), (b"1", 1), (b"3", 1), (b"2", 1)]
 
 
-async def test_workers_handle_messages_at_the_same_time_and_an_exception_counts_for_its_own_alone(
-    broker: sybline.Broker,
-) -> None:
+async def test_handlers_run_concurrently_and_an_exception_fails_only_its_message(broker: sybline.Broker) -> None:
     for body in (b"good", b"good", b"bad"):
         await broker.publish("q", body)
     all_in_work = asyncio.Barrier(3)
@@ -157,7 +153,7 @@ async def test_workers_handle_messages_at_the_same_time_and_an_exception_counts_
     ]
 
 
-async def test_threads_handle_messages_at_the_same_time_and_finish_them_when_one_fails(api: Api) -> None:
+async def test_threads_run_concurrently_and_finish_their_messages_when_one_fails(api: Api) -> None:
     failed = threading.Event()
     all_in_work = threading.Barrier(3, timeout=WAIT_S)
 
@@ -182,14 +178,14 @@ async def test_threads_handle_messages_at_the_same_time_and_finish_them_when_one
     assert total(api) == 1
 
 
-async def test_a_consumer_that_is_closed_brings_nothing(broker: sybline.Broker) -> None:
+async def test_closed_consumer_yields_no_messages(broker: sybline.Broker) -> None:
     await broker.publish("q", b"x")
     consumer = broker.consume("q")
     await consumer.close()
     assert [message async for message in consumer] == []
 
 
-async def test_a_consumer_that_works_on_a_message_leaves_the_next_ones_to_others(broker: sybline.Broker) -> None:
+async def test_busy_consumer_leaves_further_messages_to_others(broker: sybline.Broker) -> None:
     async with broker.consume("q") as busy, broker.consume("q") as idle:
         await broker.publish("q", b"long")
         long = await anext(busy)
@@ -200,7 +196,7 @@ async def test_a_consumer_that_works_on_a_message_leaves_the_next_ones_to_others
         long.ack()
 
 
-async def test_a_program_may_have_many_messages_in_work_without_asking_for_a_number(api: Api) -> None:
+async def test_default_prefetch_allows_many_messages_in_progress(api: Api) -> None:
     def work() -> int:
         with connect(api).blocking() as broker, broker.consume("q") as messages:
             return len({next(messages).id for _ in range(ADAPTIVE_PREFETCH_MAX)})
@@ -213,7 +209,7 @@ async def test_a_program_may_have_many_messages_in_work_without_asking_for_a_num
         assert await asyncio.to_thread(work) == ADAPTIVE_PREFETCH_MAX
 
 
-async def test_a_consumer_that_a_program_drops_keeps_no_message_from_the_next_one(broker: sybline.Broker) -> None:
+async def test_abandoned_consumer_releases_its_messages(broker: sybline.Broker) -> None:
     await broker.publish_many("q", [b"1", b"2", b"3"])
     async for message in broker.consume("q"):
         message.ack()
@@ -224,7 +220,7 @@ async def test_a_consumer_that_a_program_drops_keeps_no_message_from_the_next_on
     assert (await anext(broker.consume("q"))).body == b"3"
 
 
-async def test_a_loop_of_a_program_without_asyncio_keeps_no_message_from_the_next_one(api: Api) -> None:
+async def test_leaving_a_blocking_loop_releases_its_messages(api: Api) -> None:
     def work() -> list[bytes]:
         with connect(api).blocking() as broker:
             broker.create_queue("q")
@@ -255,7 +251,7 @@ async def cancel_work(messages: consumer.Consumer) -> None:
     await asyncio.wait((working,))
 
 
-async def test_a_program_that_ends_in_the_middle_of_a_message_is_no_failed_attempt(api: Api) -> None:
+async def test_exit_during_processing_counts_no_failed_attempt(api: Api) -> None:
     def exit_at_once() -> None:
         with connect(api).blocking() as broker:
             for message in broker.consume("q"):
@@ -273,7 +269,7 @@ async def test_a_program_that_ends_in_the_middle_of_a_message_is_no_failed_attem
         assert (message.deliveries, message.failures) == (3, 0)
 
 
-async def test_a_message_whose_work_a_program_gives_up_is_a_failed_attempt(
+async def test_abandoned_processing_counts_a_failed_attempt(
     broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(message_module, "INTERRUPTED_S", 0.0)
@@ -326,7 +322,7 @@ async def test_an_ack_after_the_lease_has_expired_does_not_count_as_stored(api: 
             assert (late.is_lost, in_time.is_lost) == (True, False)
 
 
-async def test_a_consumer_that_cannot_resume_moves_on_when_its_member_stops(
+async def test_consumer_that_cannot_resume_reconnects_when_its_member_stops(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "RESUMABLE_KEY", "unknown")
@@ -350,9 +346,7 @@ async def test_a_consumer_that_cannot_resume_moves_on_when_its_member_stops(
         assert total(api) == 0
 
 
-async def test_a_consumer_whose_streams_break_and_serve_in_turn_pauses_no_longer_each_time(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_reconnect_backoff_resets_after_a_working_stream(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subscription, "PAUSE_S", (0.001, 3_600.0))  # twice as long after each of 30 streams: for ever
     member = MemoryMember()
     broker = Broker(Access(("memory:0",), USER, "", token=USER), open_channel=lambda *_: member)
@@ -366,7 +360,7 @@ async def test_a_consumer_whose_streams_break_and_serve_in_turn_pauses_no_longer
                 call.cancel()
 
 
-async def test_a_session_that_ends_costs_no_message_in_work(api: Api, broker: sybline.Broker) -> None:
+async def test_session_expiry_loses_no_message_in_progress(api: Api, broker: sybline.Broker) -> None:
     for body in (b"1", b"2"):
         await broker.publish("q", body)
     async with broker.consume("q", prefetch=1) as consumer:

@@ -48,7 +48,7 @@ async def broker(member: RecordingMember) -> AsyncIterator[sybline.Broker]:
         yield broker
 
 
-async def test_a_message_shows_how_it_was_published(broker: sybline.Broker) -> None:
+async def test_message_exposes_its_publish_options(broker: sybline.Broker) -> None:
     await broker.create_queue("q")
     await broker.create_exchange("events", "topic")
     await broker.bind("q", "order.*", exchange="events")
@@ -83,7 +83,7 @@ async def test_two_dead_letters_of_one_message_have_their_own_ids_and_histories(
     assert (await broker.queue_info("dead")).ready == 0
 
 
-async def test_only_the_acks_of_groups_do_not_linger(broker: sybline.Broker, member: RecordingMember) -> None:
+async def test_only_acks_of_grouped_messages_skip_the_linger(broker: sybline.Broker, member: RecordingMember) -> None:
     for queue, group in (("plain", ""), ("grouped", "g")):
         await broker.create_queue(queue)
         await broker.publish(queue, b"x", group=group)
@@ -130,7 +130,7 @@ def test_run_leaves_the_delay_to_a_queue_with_a_backoff() -> None:
         assert broker.consume("q").receive(timeout=4) is not None  # The client's own backoff takes 5 s.
 
 
-async def test_the_broker_for_tests_keeps_time_while_it_is_idle() -> None:
+async def test_in_memory_broker_advances_time_while_idle() -> None:
     async with asyncio.timeout(HANG_S), sybline.testing.broker() as broker:
         await broker.create_queue("q", dead_letters=True)
         began_s = time.monotonic()
@@ -142,9 +142,7 @@ async def test_the_broker_for_tests_keeps_time_while_it_is_idle() -> None:
         assert time.monotonic() - began_s >= 0.098  # Log time has whole milliseconds.
 
 
-async def test_a_queue_that_gets_one_attempt_by_default_is_warned_about(
-    broker: sybline.Broker, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_default_of_one_attempt_logs_a_warning(broker: sybline.Broker, caplog: pytest.LogCaptureFixture) -> None:
     await broker.create_queue("chosen", dead_letters=True, max_attempts=1)
     await broker.create_queue("patient", dead_letters=True, max_attempts=5)
     await broker.create_queue("patient", dead_letters=True)

@@ -26,7 +26,7 @@ def connect(*addresses: str, password: str = ADMIN_PASSWORD) -> sybline.Broker:
     return sybline.Broker(access, patience_s=WAIT_S, open_channel=Http2Channel)
 
 
-async def test_messages_of_all_sizes_come_back_and_errors_have_their_reasons(api: Api) -> None:
+async def test_messages_of_all_sizes_round_trip_and_errors_keep_their_reasons(api: Api) -> None:
     bodies = [b"x" * size for size in (4_000_000, 1, 16_384, 70_000)]
     async with asyncio.timeout(WAIT_S), connect("127.0.0.1:1", api.address) as broker:  # nothing listens on port 1
         await broker.create_queue("q")
@@ -48,7 +48,7 @@ async def test_messages_of_all_sizes_come_back_and_errors_have_their_reasons(api
     assert refused.value.reason == "INVALID_LOGIN"
 
 
-async def test_a_message_in_work_outlives_the_age_of_its_connection(api: Api) -> None:
+async def test_message_in_progress_survives_max_connection_age(api: Api) -> None:
     aging = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE, connection_age_s=0.3)
     await aging.start()
     async with asyncio.timeout(2 * WAIT_S), connect(f"127.0.0.1:{aging.port}") as broker:
@@ -109,7 +109,7 @@ with connect() as broker:
 
 
 @pytest.mark.slow
-async def test_a_forked_child_connects_and_keeps_no_message_of_its_dead_parent(api: Api) -> None:
+async def test_forked_child_connects_and_holds_no_leases_of_its_dead_parent(api: Api) -> None:
     environment = {"PATH": os.environ["PATH"], "SYB_PASSWORD": ADMIN_PASSWORD, "ADDRESS": api.address, "ADMIN": ADMIN}
     async with asyncio.timeout(2 * WAIT_S), connect(api.address) as broker:
         await broker.create_queue("q")
@@ -135,7 +135,7 @@ async def test_a_forked_child_connects_and_keeps_no_message_of_its_dead_parent(a
 @pytest.mark.parametrize(
     ("status", "code"), [("403", "PERMISSION_DENIED"), ("413", "INVALID_ARGUMENT"), ("502", "UNAVAILABLE")]
 )
-async def test_the_http_status_of_a_proxy_is_named(api: Api, status: str, code: str) -> None:
+async def test_the_http_status_of_a_proxy_is_reported(api: Api, status: str, code: str) -> None:
     channel = Http2Channel(api.address, Access((api.address,), ADMIN, ADMIN_PASSWORD))
     call = channel.open_call("/any", bytes, bytes, (), None)
     call.take_headers([(":status", status)])
@@ -146,7 +146,7 @@ async def test_the_http_status_of_a_proxy_is_named(api: Api, status: str, code: 
     await channel.close()
 
 
-async def test_calls_above_the_limit_of_the_peer_wait(api: Api) -> None:
+async def test_calls_above_max_concurrent_streams_wait(api: Api) -> None:
     async with asyncio.timeout(WAIT_S), connect(api.address) as broker:
         (connection,) = broker._connection.members.get().channel._connections
         connection._h2.remote_settings[SettingCodes.MAX_CONCURRENT_STREAMS] = 2

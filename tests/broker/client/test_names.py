@@ -25,7 +25,7 @@ def test_each_export_is_listed_and_known_to_type_checkers() -> None:
     assert sybline.__version__ == importlib.metadata.version("sybline")
 
 
-def test_both_brokers_have_the_same_calls_with_the_same_parameters() -> None:
+def test_async_and_blocking_brokers_have_the_same_signatures() -> None:
     for name, function in inspect.getmembers(sybline.Broker, inspect.isfunction):
         if not name.startswith("_") and name != "blocking":
             blocking = getattr(sybline.BlockingBroker, name)
@@ -75,5 +75,5 @@ def test_reprs_show_neither_passwords_nor_bodies() -> None:
         assert repr(broker) == "<BlockingBroker test@memory:0 connected>"
 
 
-def test_the_old_name_of_queue_info_is_in_the_module_that_had_it() -> None:
+def test_old_queue_info_name_is_importable_from_its_old_module() -> None:
     assert importlib.import_module("sybline.client.broker").QueueFacts is sybline.QueueInfo

@@ -13,7 +13,7 @@ def handle(supply: Prefetch, *, each_s: float, rounds: int) -> int:
     return supply.messages
 
 
-def test_a_quick_program_gets_a_supply_and_a_slow_one_a_message_at_a_time() -> None:
+def test_prefetch_adapts_to_the_processing_speed() -> None:
     supply = Prefetch(None)
     assert handle(supply, each_s=0.06, rounds=10) == 1
     assert handle(supply, each_s=0.0001, rounds=10) == ADAPTIVE_PREFETCH_MAX

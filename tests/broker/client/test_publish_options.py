@@ -69,7 +69,7 @@ def frames(monkeypatch: pytest.MonkeyPatch) -> Frames:
         ({"tll": 1}, TypeError, "unexpected keyword argument 'tll'"),
     ],
 )
-def test_a_bad_option_is_named_with_its_range(options: Any, error: type[Exception], text: str) -> None:
+def test_a_bad_option_is_reported_with_its_range(options: Any, error: type[Exception], text: str) -> None:
     with pytest.raises(error, match=text):
         read_options(options)
 
@@ -148,7 +148,7 @@ async def test_every_publish_method_reports_the_queues_that_skipped(broker: sybl
     assert (await broker.queue_info("q")).ready == 7
 
 
-async def test_frames_with_options_are_limited_and_plain_ones_stay_plain(
+async def test_frames_with_options_are_bounded_and_plain_frames_carry_no_options(
     broker: sybline.Broker, frames: Frames
 ) -> None:
     await broker.publish("q", b"x", mandatory=False)

@@ -27,14 +27,14 @@ PUBLISH = "/sybline.v1.Streams/Publish"
 DAY_S = 24 * 3_600.0
 
 
-async def test_a_message_that_cannot_be_sent_takes_no_error_from_another(broker: sybline.Broker) -> None:
+async def test_unsendable_message_does_not_mask_another_error(broker: sybline.Broker) -> None:
     outcomes = await asyncio.gather(
         broker.publish("", b"x"), broker.publish("nowhere", b"x"), broker.publish("q", b"x"), return_exceptions=True
     )
     assert [getattr(outcome, "reason", None) for outcome in outcomes] == ["INVALID_ARGUMENT", "KEY_NOT_FOUND", None]
 
 
-async def test_the_largest_message_spoils_none_that_is_sent_with_it(api: Api, broker: sybline.Broker) -> None:
+async def test_largest_message_does_not_fail_its_batch(api: Api, broker: sybline.Broker) -> None:
     bodies = [b"x" * 200_000, b"x" * limits.BODY_BYTES_DEFAULT, b"x"]
     await asyncio.gather(*(broker.publish("q", body) for body in [b"first", *bodies]))
     assert total(api) == 4
@@ -57,7 +57,7 @@ async def test_an_invalid_message_fails_alone(
     assert outcomes[1] is None
 
 
-async def test_messages_bring_the_headers_that_they_were_published_with(broker: sybline.Broker) -> None:
+async def test_messages_keep_their_headers(broker: sybline.Broker) -> None:
     sent = [{}, {"type": "order"}, {"type": "order", "raw": b"\xff"}, {"type": "order"}, {"type": b"order"}]
     await asyncio.gather(*(broker.publish("q", b"x", headers) for headers in sent))
     async with broker.consume("q") as consumer:
@@ -66,7 +66,7 @@ async def test_messages_bring_the_headers_that_they_were_published_with(broker: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-async def test_messages_of_any_mix_arrive_whole_and_in_order(broker: sybline.Broker, seed: int) -> None:
+async def test_mixed_messages_arrive_intact_and_in_order(broker: sybline.Broker, seed: int) -> None:
     rng = random.Random(seed)
     sent: dict[str, list[tuple[bytes, Any]]] = {"q": [], "r": []}
     await broker.create_queue("r")
@@ -109,7 +109,7 @@ async def test_headers_that_cannot_be_sent_fail_no_other_message(
     assert outcomes[1] is None
 
 
-async def test_a_producer_goes_on_after_a_silent_day(api: Api, broker: sybline.Broker) -> None:
+async def test_producer_continues_after_a_day_of_inactivity(api: Api, broker: sybline.Broker) -> None:
     await broker.publish("q", b"1")
     api.log.advance(DAY_S + 1)
     await asyncio.gather(broker.publish("q", b"2"), broker.publish("q", b"3"))
@@ -117,7 +117,7 @@ async def test_a_producer_goes_on_after_a_silent_day(api: Api, broker: sybline.B
 
 
 @pytest.mark.slow
-async def test_a_producer_goes_on_after_others_took_its_place(
+async def test_producer_continues_after_eviction(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PRODUCERS_MAX", 1)
@@ -128,7 +128,7 @@ async def test_a_producer_goes_on_after_others_took_its_place(
     assert total(api) == 6
 
 
-async def test_a_frame_that_overtakes_the_first_one_makes_no_duplicate(
+async def test_reordered_first_frames_cause_no_duplicate(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new leader refuses a frame while it is not ready yet, and takes the next one. The first is proposed again."""
@@ -148,7 +148,7 @@ async def test_a_frame_that_overtakes_the_first_one_makes_no_duplicate(
     assert total(api) == 5
 
 
-async def test_a_caller_that_gives_up_takes_no_confirm_from_others(api: Api, broker: sybline.Broker) -> None:
+async def test_cancelled_caller_does_not_affect_other_confirms(api: Api, broker: sybline.Broker) -> None:
     api.log.released.clear()
     tasks = [asyncio.create_task(broker.publish("q", b"x")) for _ in range(3)]
     await wait_for(lambda: api.metrics.started[PUBLISH], what="they are sent", deadline_s=WAIT_S)
@@ -173,7 +173,7 @@ async def test_a_broker_closes_while_tasks_publish(api: Api, broker: sybline.Bro
         await broker.create_queue("another")
 
 
-async def test_callers_hear_of_it_when_the_task_that_sends_has_ended(api: Api, broker: sybline.Broker) -> None:
+async def test_callers_get_an_error_when_the_sender_task_dies(api: Api, broker: sybline.Broker) -> None:
     api.log.released.clear()
     publishing = asyncio.create_task(broker.publish("q", b"x"))
     await wait_for(lambda: broker._publisher._sent, what="it is sent", deadline_s=WAIT_S)
@@ -185,7 +185,7 @@ async def test_callers_hear_of_it_when_the_task_that_sends_has_ended(api: Api, b
     await broker.publish("q", b"x")
 
 
-async def test_a_publish_that_may_be_stored_is_not_retryable(api: Api) -> None:
+async def test_publish_with_unknown_outcome_is_not_retryable(api: Api) -> None:
     """Its session ends before the confirm, and then the login fails."""
     other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
@@ -238,7 +238,7 @@ async def test_a_limit_of_the_cluster_is_reported_at_once(
     assert (told.value.reason, told.value.may_retry) == ("LIMIT", False)
 
 
-async def test_a_list_is_safe_as_a_whole_or_says_which_messages_are_not(api: Api, broker: sybline.Broker) -> None:
+async def test_publish_many_confirms_all_or_reports_the_failed_messages(api: Api, broker: sybline.Broker) -> None:
     await broker.publish_many("q", (b"%d" % number for number in range(3_000)))
     assert total(api) == 3_000
     await broker.create_queue("small", size=2)
@@ -253,7 +253,7 @@ async def test_a_list_is_safe_as_a_whole_or_says_which_messages_are_not(api: Api
     assert (total(api), total(api, "small")) == (3_000, 2)
 
 
-async def test_a_caller_that_gives_up_a_list_leaves_no_error_that_nothing_asks_for(
+async def test_cancelled_publish_many_leaves_no_unretrieved_exception(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "BUFFERED_BYTES_MAX", 1)

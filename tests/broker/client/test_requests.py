@@ -75,7 +75,7 @@ async def test_a_reply_has_the_timeout_of_its_request_as_its_ttl(
         assert (await broker.queue_info("replies")).ready == ready
 
 
-async def test_a_reply_queue_that_vanishes_is_created_again(
+async def test_a_reply_queue_that_vanishes_is_recreated(
     api: Api, broker: sybline.Broker, service: sybline.Consumer
 ) -> None:
     asking = asyncio.create_task(broker.request("q", b"1"))
@@ -115,7 +115,7 @@ async def test_closing_the_broker_fails_its_waiting_requests(api: Api, service: 
         await client.request("q", b"x")
 
 
-async def test_what_is_no_request_fails_at_once(broker: sybline.Broker, service: sybline.Consumer) -> None:
+async def test_invalid_request_or_reply_fails_immediately(broker: sybline.Broker, service: sybline.Consumer) -> None:
     with pytest.raises(sybline.PublishError, match="nowhere"):
         await broker.request("nowhere", b"x")
     with pytest.raises(ValueError, match="'reply-to' is reserved"):

@@ -44,7 +44,7 @@ async def other_member(api: Api) -> AsyncIterator[tuple[ApiServer, sybline.Broke
 
 
 @pytest.mark.parametrize("grace_s", [0.0, WAIT_S])
-async def test_a_job_and_the_active_consumer_outlive_their_member(
+async def test_unacked_message_and_active_consumer_survive_a_member_failure(
     api: Api, broker: sybline.Broker, grace_s: float
 ) -> None:
     await broker.create_queue("jobs", single_active_consumer=True)
@@ -86,7 +86,7 @@ async def test_a_resume_whose_outcome_is_unknown_is_retried(api: Api, broker: sy
     assert total(api) == 0
 
 
-async def test_an_ack_that_a_silent_member_swallowed_is_sent_again(
+async def test_ack_lost_at_an_unresponsive_member_is_resent(
     api: Api, relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "STREAM_KEEPALIVE_S", 0.05)
@@ -151,7 +151,7 @@ async def fill_stream(broker: sybline.Broker, events: int) -> None:
     await broker.publish_many("s", [b"x"] * events)
 
 
-async def test_a_reader_keeps_its_acks_above_the_gap_and_its_failure_counts(api: Api, broker: sybline.Broker) -> None:
+async def test_resumed_reader_keeps_out_of_order_acks_and_failure_counts(api: Api, broker: sybline.Broker) -> None:
     await fill_stream(broker, 4)
     async with broker.consume("s", start="first", reader="r", prefetch=4) as consumer:
         failing, delayed, slow, done = [await anext(consumer) for _ in range(4)]

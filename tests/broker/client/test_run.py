@@ -70,7 +70,7 @@ async def test_an_async_run_keeps_the_message_of_a_handler_that_did_not_run(hand
         assert (await anext(broker.consume("q"))).failures == 0
 
 
-def test_a_blocking_run_reports_errors_and_goes_on_until_it_is_stopped(blocking: sybline.BlockingBroker) -> None:
+def test_a_blocking_run_reports_errors_and_continues_until_it_is_stopped(blocking: sybline.BlockingBroker) -> None:
     blocking.create_queue("q")
     blocking.publish_many("q", [b"poison", b"last"])
     consumer, errors = blocking.consume("q", prefetch=1), []
@@ -85,7 +85,7 @@ def test_a_blocking_run_reports_errors_and_goes_on_until_it_is_stopped(blocking:
     assert info.ready + info.delayed == 1
 
 
-async def test_on_error_may_reject_the_message_and_stop_lets_handlers_finish() -> None:
+async def test_on_error_can_reject_and_stop_waits_for_handlers() -> None:
     async with sybline.testing.broker() as broker:
         await broker.create_queue("q", max_attempts=9, dead_letters=True)
         await broker.publish_many("q", [b"slow", b"poison"])
@@ -104,7 +104,7 @@ async def test_on_error_may_reject_the_message_and_stop_lets_handlers_finish() -
         assert [(await broker.queue_info(queue)).ready for queue in ("q", "q-dlq")] == [0, 1]
 
 
-def test_an_on_error_that_raises_or_cannot_run_ends_the_run(blocking: sybline.BlockingBroker) -> None:
+def test_failing_on_error_callback_ends_the_run(blocking: sybline.BlockingBroker) -> None:
     for queue, on_error, error in (("q", lambda *_: [][0], IndexError), ("r", lambda *_: coroutine(), TypeError)):
         blocking.create_queue(queue)
         blocking.publish(queue, b"poison")
@@ -113,7 +113,7 @@ def test_an_on_error_that_raises_or_cannot_run_ends_the_run(blocking: sybline.Bl
         assert next(blocking.consume(queue)).failures == 1
 
 
-async def test_a_message_that_ends_each_run_steps_aside_after_its_second_failure(broker: sybline.Broker) -> None:
+async def test_poison_message_is_delayed_after_its_second_failure(broker: sybline.Broker) -> None:
     await broker.publish_many("q", [b"poison", b"good"])
     for _ in range(2):
         with pytest.raises(ZeroDivisionError):

@@ -53,7 +53,7 @@ async def test_a_long_outage_is_logged_again(
         await wait_for(lambda: "still disconnected" in caplog.text, what="a reminder")
 
 
-async def test_probes_cost_no_login_and_a_wrong_password_is_not_connected(
+async def test_probes_need_no_new_login_and_report_a_wrong_password_as_disconnected(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(status, "IDLE_PROBE_S", 0.01)

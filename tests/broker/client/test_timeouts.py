@@ -55,7 +55,7 @@ async def test_calls_to_a_frozen_member_time_out_with_an_unknown_outcome(relay: 
         relay.flows.set()
 
 
-async def test_a_login_times_out_also_behind_one_with_a_longer_timeout(relay: Relay) -> None:
+async def test_login_times_out_while_queued_behind_a_longer_timeout(relay: Relay) -> None:
     relay.flows.clear()
     broker = relay.connect()
     patient = asyncio.create_task(broker.ping())
@@ -69,7 +69,7 @@ async def test_a_login_times_out_also_behind_one_with_a_longer_timeout(relay: Re
     await broker.close()
 
 
-async def test_a_message_that_times_out_unsent_is_never_stored_and_spoils_no_other(relay: Relay) -> None:
+async def test_message_that_times_out_unsent_is_not_stored_and_fails_no_other(relay: Relay) -> None:
     async with relay.connect() as broker:
         await broker.publish("q", b"1")
         relay.flows.clear()
@@ -85,7 +85,7 @@ async def test_a_message_that_times_out_unsent_is_never_stored_and_spoils_no_oth
         assert await bodies(broker) == [b"1", b"2", b"3", b"4"]
 
 
-async def test_the_timeout_of_a_call_may_be_longer_than_the_brokers(api: Api, relay: Relay) -> None:
+async def test_call_timeout_may_exceed_the_default_timeout(api: Api, relay: Relay) -> None:
     async with await relay.connect(timeout=SHORT_S).open(timeout=WAIT_S) as broker:
         await broker.publish("q", b"1", timeout=WAIT_S)
         relay.flows.clear()
@@ -117,7 +117,7 @@ async def test_a_message_for_a_cluster_that_is_down_is_certainly_not_stored(api:
             assert "failed to connect" in str(error)
 
 
-async def test_messages_that_nothing_awaits_time_out_at_the_flush_and_closing_is_bounded(
+async def test_unawaited_publishes_time_out_on_flush_and_close_is_bounded(
     relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "FRAME_BYTES", 1)
@@ -137,7 +137,7 @@ async def test_messages_that_nothing_awaits_time_out_at_the_flush_and_closing_is
     assert [message async for message in consumer] == []
 
 
-async def test_time_in_which_the_program_blocks_the_loop_does_not_fail_its_messages(
+async def test_blocked_event_loop_does_not_time_out_publishes(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(timeouts, "_LATE_S", 0.1)
@@ -160,7 +160,7 @@ async def test_a_call_that_times_out_while_the_loop_is_blocked_has_an_unknown_ou
 
 
 @pytest.mark.parametrize(("timeout", "error"), [(-1, ValueError), (math.nan, ValueError), ("5", TypeError)])
-async def test_what_is_no_timeout_is_rejected(broker: sybline.Broker, timeout: Any, error: type[Exception]) -> None:
+async def test_invalid_timeout_is_rejected(broker: sybline.Broker, timeout: Any, error: type[Exception]) -> None:
     with pytest.raises(error, match="timeout must be"):
         sybline.connect("a", password="x", timeout=timeout)
     for call in (broker.ping(timeout=timeout), broker.publish("q", b"x", timeout=timeout)):

@@ -50,7 +50,7 @@ async def broker() -> AsyncIterator[sybline.Broker]:
 
 
 @pytest.mark.parametrize("method", ["publish", "publish_many", "send"])
-async def test_a_trace_goes_on_in_the_consumer(spans: Recorder, broker: sybline.Broker, method: str) -> None:
+async def test_trace_context_propagates_to_the_consumer(spans: Recorder, broker: sybline.Broker, method: str) -> None:
     headers, token = {"type": "order"}, context.attach(baggage.set_baggage("tenant", "shop"))
     async with broker.publisher() as publisher:
         with spans.start("checkout"):
@@ -82,7 +82,7 @@ def test_the_blocking_api_keeps_the_context_across_its_threads(spans: Recorder, 
     spans.assert_chain("checkout", "publish orders", "process orders", "charge")
 
 
-async def test_a_reply_belongs_to_the_trace_and_has_no_random_name(spans: Recorder, broker: sybline.Broker) -> None:
+async def test_reply_span_joins_the_trace_and_has_a_stable_name(spans: Recorder, broker: sybline.Broker) -> None:
     async def respond(message: sybline.Message) -> None:
         await message.reply(b"yes")
         orders.stop()
@@ -106,7 +106,7 @@ async def test_errors_are_recorded_and_still_raised(spans: Recorder, broker: syb
 
 
 @pytest.mark.parametrize("given", [TRACEPARENT, TRACEPARENT.encode()])
-async def test_the_context_of_the_caller_stays(spans: Recorder, broker: sybline.Broker, given: str | bytes) -> None:
+async def test_callers_trace_context_is_preserved(spans: Recorder, broker: sybline.Broker, given: str | bytes) -> None:
     await broker.publish("orders", b"1", {"traceparent": given})
     async with broker.consume("orders") as orders, await orders.receive():
         pass
@@ -114,14 +114,14 @@ async def test_the_context_of_the_caller_stays(spans: Recorder, broker: sybline.
 
 
 @pytest.mark.usefixtures("spans")
-async def test_tracing_fails_neither_an_idempotent_retry_nor_full_headers(broker: sybline.Broker) -> None:
+async def test_tracing_works_with_idempotent_retries_and_headers_at_the_limit(broker: sybline.Broker) -> None:
     for _ in range(2):
         await broker.publish("orders", b"1", {"type": "order"}, idempotency_key="7")
     await broker.publish("orders", b"2", {str(number): "" for number in range(limits.HEADERS_MAX)})
     assert (await broker.queue_info("orders")).ready == 2
 
 
-async def test_it_can_be_turned_on_twice_and_off(spans: Recorder, broker: sybline.Broker) -> None:
+async def test_instrumentation_is_idempotent_and_reversible(spans: Recorder, broker: sybline.Broker) -> None:
     tracing.instrument(spans.provider)
     await broker.publish("orders", b"1")
     tracing.uninstrument()

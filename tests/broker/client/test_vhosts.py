@@ -146,7 +146,7 @@ async def test_bindings_to_a_headers_exchange_differ_by_their_arguments(broker: 
     assert await broker.bindings() == []
 
 
-async def test_invalid_binding_arguments_are_named(broker: sybline.Broker) -> None:
+async def test_invalid_binding_arguments_are_reported(broker: sybline.Broker) -> None:
     with pytest.raises(ValueError, match="default exchange has no arguments"):
         await broker.bind("q", "key", arguments={"format": "pdf"})
     with pytest.raises(TypeError, match="only the values of JSON"):

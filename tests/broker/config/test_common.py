@@ -30,7 +30,7 @@ class Member:
         self._own = check_tree({"development": True, "queues": queues}, under="file")
 
 
-def test_the_leaders_configuration_counts_until_an_administrator_sets_a_value() -> None:
+def test_leaders_configuration_applies_until_an_administrator_sets_a_value() -> None:
     replicas = Replicas()
     leader, follower = Member(replicas, lease_s=60), Member(replicas, lease_s=7)
     assert (leader.settings.lease_ms(), follower.settings.lease_ms()) == (60_000, 7_000), "nothing is adopted yet"
@@ -55,7 +55,7 @@ def test_the_leaders_configuration_counts_until_an_administrator_sets_a_value() 
     assert leases() == {7_000}, "that of the new leader"
 
 
-def test_a_member_names_its_overridden_values_and_the_command_that_applies_them() -> None:
+def test_member_reports_overridden_values_and_the_command_to_apply_them() -> None:
     replicas = Replicas()
     leader, follower = Member(replicas, lease_s=60), Member(replicas, lease_s=7)
     assert follower.settings.differences(leads=False) == ()
@@ -70,7 +70,7 @@ def test_a_member_names_its_overridden_values_and_the_command_that_applies_them(
     assert "`sybline settings reset queues.lease_s`" in text
 
 
-async def test_overridden_values_are_logged_at_the_start_and_when_a_change_lasts(
+async def test_overridden_values_are_logged_at_startup_and_after_a_lasting_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     looks = [("a",), ("a",), (), ("b",), ("b",), (), ()]
@@ -90,13 +90,13 @@ async def test_overridden_values_are_logged_at_the_start_and_when_a_change_lasts
     ]
 
 
-def test_before_the_members_know_common_settings_each_goes_by_its_own() -> None:
+def test_members_use_local_values_until_common_settings_are_supported() -> None:
     member = Member(Replicas(version=versions.FIRST), lease_s=7)
     assert member.settings.lease_ms() == 7_000
     assert {each.source for each in member.settings.listed()} == {SettingSource.MEMBER}
 
 
-def test_a_value_that_another_release_has_stored_and_this_one_does_not_allow_is_not_used() -> None:
+def test_invalid_value_stored_by_another_release_is_ignored() -> None:
     replicas = Replicas()
     member = Member(replicas, lease_s=7)
     replicas.apply(AdoptSettings((("queues.lease_s", "1000000"), ("queues.colour", "blue"))))
@@ -124,9 +124,7 @@ def test_only_a_user_that_may_manage_the_cluster_sets_settings() -> None:
         ("queues.messages", "many", None),
     ],
 )
-def test_a_value_is_stored_in_one_way_or_rejected_with_what_is_allowed(
-    name: str, text: str, stored: str | None
-) -> None:
+def test_value_is_normalized_or_rejected_with_the_allowed_values(name: str, text: str, stored: str | None) -> None:
     assert name in COMMON_KEYS
     if stored is None:
         with pytest.raises(InvalidSetting, match=f"{documented_setting(name)}: .* is not allowed; allowed: "):

@@ -41,7 +41,7 @@ class Container:
         return self.load(way).settings.member.data_dir
 
 
-def test_a_directory_that_the_user_names_by_any_name_outweighs_that_of_the_image(tmp_path: Path) -> None:
+def test_configured_data_directory_overrides_the_image_default(tmp_path: Path) -> None:
     container = Container(tmp_path)
     assert container.data_dir({}) == container.default
     assert [container.data_dir(way) for way in container.ways] == [container.chosen] * 4
@@ -49,7 +49,7 @@ def test_a_directory_that_the_user_names_by_any_name_outweighs_that_of_the_image
 
 
 @pytest.mark.parametrize("volumes", [1, 2])
-def test_a_member_goes_on_where_the_default_of_the_first_image_had_put_its_data(
+def test_member_keeps_using_the_data_directory_of_the_0_1_image(
     volumes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """That image set DATA_DIR, which outweighed RAFT_VOL_DIR and the file, also in every pod of the operator."""
@@ -77,13 +77,13 @@ def use(directory: Path) -> None:
     assert {*MEMBER_FILES} <= {each.name for each in directory.iterdir()}
 
 
-def test_an_unknown_default_is_named() -> None:
+def test_an_unknown_default_is_reported() -> None:
     with pytest.raises(ConfigError, match="did you mean SYBLINE_MEMBER__DATA_DIR"):
         load_settings(None, {**ENOUGH, "SYBLINE_DEFAULT__MEMBER__DATADIR": "/data"})
 
 
 @pytest.mark.parametrize("dockerfile", ["broker/Dockerfile", "operator/Dockerfile"])
-def test_images_set_no_variable_that_is_for_users(dockerfile: str) -> None:
+def test_images_set_no_user_facing_variables(dockerfile: str) -> None:
     lines = re.findall(r"^ENV (.*)$", (ROOT / dockerfile).read_text(), re.MULTILINE)
     names = {pair.partition("=")[0] for line in lines for pair in line.split()}
     assert not names & {*NAMES, *(key.environment_name for key in KEYS.values())}

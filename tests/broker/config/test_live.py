@@ -41,7 +41,7 @@ def running(tmp_path: Path) -> Running:
     return Running(tmp_path / "config")
 
 
-async def test_a_live_key_comes_into_force_while_the_member_runs(running: Running) -> None:
+async def test_reloadable_key_applies_without_a_restart(running: Running) -> None:
     before = running.live.sha256
     (line,) = await running.write({"queues": {"lease_s": 60}, "log": {"level": "debug"}})
     assert line["event"] == "settings_in_force"
@@ -52,14 +52,14 @@ async def test_a_live_key_comes_into_force_while_the_member_runs(running: Runnin
     assert (running.live.reloads, running.live.refusals) == (1, 0)
 
 
-async def test_a_file_that_stays_is_not_taken_again(running: Running) -> None:
+async def test_unchanged_file_is_not_reloaded(running: Running) -> None:
     with capture_logs() as lines:
         await running.live.check()
     assert lines == []
     assert running.live.reloads == 0
 
 
-async def test_a_key_that_needs_a_restart_is_named_and_waits(running: Running) -> None:
+async def test_key_that_needs_a_restart_is_reported_as_pending(running: Running) -> None:
     taken, waiting = await running.write({"raft": {"heartbeat_s": 0.2}, "queues": {"lease_s": 60}})
     assert taken["changes"] == ["queues.lease_s: 300 -> 60"]
     assert (waiting["event"], waiting["keys"]) == ("settings_need_restart", ["raft.heartbeat_s"])
@@ -70,7 +70,7 @@ async def test_a_key_that_needs_a_restart_is_named_and_waits(running: Running) -
     assert running.live.effective.queues.lease_s == 300
 
 
-async def test_a_bad_file_is_refused_as_a_whole_and_said_once(running: Running) -> None:
+async def test_invalid_file_is_rejected_entirely_and_logged_once(running: Running) -> None:
     before = running.live.sha256
     (line,) = await running.write({"queues": {"lease_s": 9_999}, "log": {"level": "debug"}})
     assert line["event"] == "settings_refused"
@@ -84,7 +84,7 @@ async def test_a_bad_file_is_refused_as_a_whole_and_said_once(running: Running) 
     assert running.live.refusals == 1
 
 
-async def test_settings_come_into_force_once_the_secret_they_name_is_there(running: Running, tmp_path: Path) -> None:
+async def test_settings_apply_once_their_secret_file_exists(running: Running, tmp_path: Path) -> None:
     pepper = tmp_path / "pepper"
     wanted = {"passwords": {"pepper_file": str(pepper)}, "queues": {"lease_s": 60}}
     assert [line["event"] for line in await running.write(wanted)] == ["settings_refused"]
@@ -94,7 +94,7 @@ async def test_settings_come_into_force_once_the_secret_they_name_is_there(runni
     assert (running.live.refusal, running.live.refusals) == ("", 1)
 
 
-async def test_a_refusal_is_said_again_when_its_reason_changes(running: Running, tmp_path: Path) -> None:
+async def test_rejection_is_logged_again_when_its_reason_changes(running: Running, tmp_path: Path) -> None:
     pepper = tmp_path / "pepper"
     await running.write({"passwords": {"pepper_file": str(pepper)}})
     pepper.touch()
@@ -107,7 +107,7 @@ async def test_a_refusal_is_said_again_when_its_reason_changes(running: Running,
 
 
 @pytest.mark.parametrize("content", ["queues: [", "quues:\n  lease_s: 5\n", "[]", "\x00", 'a: "\\UFFFFFFFF"'])
-async def test_what_a_start_refuses_a_running_member_refuses_too(running: Running, content: str) -> None:
+async def test_reload_validates_like_startup(running: Running, content: str) -> None:
     (line,) = await running.write(content)
     assert line["event"] == "settings_refused"
     await running.write({"queues": {"lease_s": 5}})
@@ -115,7 +115,7 @@ async def test_what_a_start_refuses_a_running_member_refuses_too(running: Runnin
     assert running.live.effective.queues.lease_s == 5
 
 
-async def test_a_file_that_is_gone_is_refused_and_the_old_settings_stay(tmp_path: Path) -> None:
+async def test_missing_file_keeps_the_old_settings(tmp_path: Path) -> None:
     path = tmp_path / "sybline.yaml"
     path.write_text(yaml.safe_dump(START))
     live = LiveSettings(load_settings(path, {}), on_change=lambda _: None)
@@ -127,25 +127,25 @@ async def test_a_file_that_is_gone_is_refused_and_the_old_settings_stay(tmp_path
     assert live.effective.queues.lease_s == 300
 
 
-async def test_the_environment_wins_over_the_file_as_at_the_start(tmp_path: Path) -> None:
+async def test_environment_overrides_the_file_on_reload(tmp_path: Path) -> None:
     running = Running(tmp_path / "config", SYBLINE_QUEUES__LEASE_S="7")
     (line,) = await running.write({"queues": {"lease_s": 60}})
     assert line["changes"] == []
     assert running.live.effective.queues.lease_s == 7
 
 
-async def test_without_a_file_there_is_nothing_to_follow() -> None:
+async def test_nothing_is_watched_without_a_settings_file() -> None:
     live = LiveSettings(load_settings(None, {"SYBLINE_DEVELOPMENT": "true"}), on_change=print)
     await live.check()
     assert (live.sha256, live.refusal, live.reloads) == ("", "", 0)
 
 
-async def test_a_refusal_is_reported_in_a_bounded_text(running: Running) -> None:
+async def test_rejection_text_is_bounded(running: Running) -> None:
     await running.write("".join(f"key{number}: 1\n" for number in range(1_000)))
     assert len(running.live.refusal) == limits.SETTINGS_REFUSAL_CHARACTERS_MAX
 
 
-def test_a_live_key_that_does_not_fit_what_stays_until_the_restart_waits_for_it() -> None:
+def test_reloadable_key_waits_for_a_restart_if_it_depends_on_a_pending_key() -> None:
     running = check_tree(
         {"development": True, "limits": {"body_bytes_max": "32MiB", "memory_high_mark_bytes": "1GiB"}}, under="x"
     )
@@ -157,7 +157,7 @@ def test_a_live_key_that_does_not_fit_what_stays_until_the_restart_waits_for_it(
     assert split.pending == ("limits.body_bytes_max", "limits.memory_high_mark_bytes")
 
 
-def test_a_tree_in_a_document_is_judged_by_the_same_rules_and_named_after_its_place() -> None:
+def test_embedded_settings_are_validated_with_their_path_in_errors() -> None:
     with pytest.raises(ConfigError) as refused:
         check_tree(
             {"queues": {"lease_s": 0}, "raft": {"heartbeat_s": 9}, "logs": {}, "development": True}, under="spec.config"
@@ -170,7 +170,7 @@ def test_a_tree_in_a_document_is_judged_by_the_same_rules_and_named_after_its_pl
     ]
 
 
-def test_what_is_bound_when_a_listener_or_the_log_is_opened_is_not_live() -> None:
+def test_listener_and_log_settings_are_not_reloadable() -> None:
     live = {path for path, key in KEYS.items() if key.is_live}
     assert live == {
         "rest.on_http_port",
@@ -190,9 +190,7 @@ def test_what_is_bound_when_a_listener_or_the_log_is_opened_is_not_live() -> Non
     }
 
 
-def test_the_optional_file_supplies_what_the_file_leaves_out_and_may_have_keys_of_later_releases(
-    tmp_path: Path,
-) -> None:
+def test_optional_file_fills_in_missing_keys_and_tolerates_unknown_ones(tmp_path: Path) -> None:
     file, optional = tmp_path / "sybline.yaml", tmp_path / "sybline.yaml.optional"
     file.write_text(yaml.safe_dump(START))
     optional.write_text("queues: {lease_s: 7}\nlisten: {rest_port: 7879, later_port: 1}\n")

@@ -61,7 +61,7 @@ def warnings(environment: dict[str, str]) -> list[str]:
     return [line for line in load(environment).warnings if line != PLAIN_TEXT_WARNING]
 
 
-def test_every_variable_has_its_row_here() -> None:
+def test_test_table_covers_every_legacy_variable() -> None:
     peers = {"NODES", "ADDRESSES"}
     pods = {"K8S_AUTO", "HOSTNAME", "STATEFULSET_NAME", "REPLICA_COUNT", "HEADLESS_SERVICE"}
     refused = {"TLS_VERIFY_SKIP"}
@@ -69,7 +69,7 @@ def test_every_variable_has_its_row_here() -> None:
 
 
 @pytest.mark.parametrize(("name", "key"), ALIASES)
-def test_a_kept_variable_sets_its_key(name: str, key: str, tmp_path: Path) -> None:
+def test_supported_legacy_variable_sets_its_key(name: str, key: str, tmp_path: Path) -> None:
     value, shown = (text.replace("FILE", str(tmp_path / "file")) for text in KEPT[name])
     (tmp_path / "file").write_text("content")
     environment = {**ENOUGH, name: value}
@@ -82,20 +82,20 @@ def test_a_kept_variable_sets_its_key(name: str, key: str, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", WITHOUT_EFFECT)
-def test_a_variable_without_effect_costs_one_line(name: str) -> None:
+def test_ignored_legacy_variable_logs_one_warning(name: str) -> None:
     (line,) = warnings({**ENOUGH, name: "7"})
     assert line.startswith(f"{name}: has no effect: ")
     assert load({**ENOUGH, name: "7"}).settings == load(ENOUGH).settings
 
 
 @pytest.mark.parametrize("name", NEVER_READ)
-def test_a_variable_of_earlier_documentation_says_that_it_has_no_effect(name: str) -> None:
+def test_variable_from_old_documentation_warns_that_it_is_ignored(name: str) -> None:
     (line,) = warnings({**ENOUGH, name: "true"})
     assert line.startswith(f"{name}: has no effect: ")
     assert name not in NAMES, "the operator would refuse it in pods that run with it"
 
 
-def test_the_documented_times_and_distances_of_earlier_versions_are_taken() -> None:
+def test_documented_legacy_raft_values_are_clamped_with_warnings() -> None:
     documented = {"ELECTION_TIMEOUT": "2", "HEARTBEAT_TIMEOUT": "2", "SNAPSHOT_THRESHOLD": "10"}
     raft = load({**ENOUGH, **documented}).settings.raft
     assert (raft.election_timeout_s, raft.heartbeat_s, raft.checkpoint_entries) == (2, 0.666, 100)
@@ -106,12 +106,12 @@ def test_the_documented_times_and_distances_of_earlier_versions_are_taken() -> N
     assert load({**ENOUGH, "HEARTBEAT_TIMEOUT": "2"}).settings.raft.heartbeat_s == 0.333
 
 
-def test_a_default_heartbeat_gives_way_to_the_election_time_out() -> None:
+def test_default_heartbeat_adapts_to_the_election_timeout() -> None:
     assert load({**ENOUGH, "ELECTION_TIMEOUT": "0.3"}).settings.raft.heartbeat_s == pytest.approx(0.099)
     assert warnings({**ENOUGH, "ELECTION_TIMEOUT": "0.3"}) == []
 
 
-def test_variables_of_redis_do_nothing_unless_the_settings_choose_it() -> None:
+def test_redis_variables_are_ignored_unless_redis_is_selected() -> None:
     """An earlier deployment has them, whatever became of its Redis."""
     given = {
         "REDIS_IP": "redis:6380",
@@ -132,22 +132,22 @@ def test_variables_of_redis_do_nothing_unless_the_settings_choose_it() -> None:
     )
 
 
-def test_empty_variables_are_none() -> None:
+def test_empty_variables_count_as_unset() -> None:
     loaded = load({**dict.fromkeys(NAMES, ""), **ENOUGH})
     assert loaded.settings == load(ENOUGH).settings
     assert loaded.warnings == (PLAIN_TEXT_WARNING,)
 
 
-def test_empty_salt_is_no_pepper() -> None:
+def test_empty_salt_sets_no_pepper() -> None:
     assert load({**ENOUGH, "SALT": ""}).settings.passwords.pepper.get_secret_value() == ""
 
 
-def test_nodes_and_addresses_are_the_other_members() -> None:
+def test_nodes_and_addresses_variables_define_the_peers() -> None:
     environment = {**ENOUGH, "CLUSTER_SECRET": "s", "NODES": "2, 3", "ADDRESSES": "b, c:4"}
     assert load(environment).settings.member.peers == {2: "b:1111", 3: "c:4"}
 
 
-def test_a_member_that_lists_its_peers_needs_its_own_number() -> None:
+def test_member_with_peers_needs_an_id() -> None:
     """It used to start, and to wait for ever to be added to a cluster."""
     unnumbered = {"SYBLINE_ADMIN_PASSWORD": "s", "CLUSTER_SECRET": "s", "NODES": "2,3", "ADDRESSES": "b,c"}
     (line,) = problems(unnumbered)
@@ -160,7 +160,7 @@ def test_a_member_that_lists_its_peers_needs_its_own_number() -> None:
     assert load({**unnumbered, "SYBLINE_MEMBER__PEERS": "2=b"}).settings.member.id is None
 
 
-def test_empty_nodes_make_a_cluster_of_one() -> None:
+def test_empty_nodes_variable_gives_a_single_member_cluster() -> None:
     assert load({**ENOUGH, "NODES": "", "ADDRESSES": ""}).settings.member.peers == {}
 
 
@@ -173,17 +173,17 @@ def test_empty_nodes_make_a_cluster_of_one() -> None:
         ("K8S_AUTO", "si", "K8S_AUTO: 'si' is not allowed; allowed: true or false"),
     ],
 )
-def test_what_is_not_understood_or_unsafe_stops_the_start(name: str, value: str, said: str) -> None:
+def test_invalid_or_unsafe_legacy_values_fail_startup(name: str, value: str, said: str) -> None:
     (line,) = problems({**ENOUGH, name: value})
     assert line.startswith(said)
 
 
 @pytest.mark.parametrize("name", ["TLS_ENABLED", "TLS_VERIFY_SKIP", "K8S_AUTO"])
-def test_a_switch_that_is_off_changes_nothing(name: str) -> None:
+def test_disabled_flag_changes_nothing(name: str) -> None:
     assert load({**ENOUGH, name: "false"}).settings == load(ENOUGH).settings
 
 
-def test_two_names_for_one_key_the_first_wins_with_a_line() -> None:
+def test_first_of_two_aliases_wins_with_a_warning() -> None:
     environment = {**ENOUGH, "DATA_DIR": "/a", "RAFT_VOL_DIR": "/b"}
     assert load(environment).settings.member.data_dir == Path("/a")
     assert warnings(environment) == ["RAFT_VOL_DIR: has no effect: DATA_DIR is set, too"]
@@ -192,7 +192,7 @@ def test_two_names_for_one_key_the_first_wins_with_a_line() -> None:
     assert warnings(newer) == ["DATA_DIR: has no effect: SYBLINE_MEMBER__DATA_DIR is set, too"]
 
 
-def test_a_member_with_a_number_of_earlier_versions_begins_a_cluster_by_default(tmp_path: Path) -> None:
+def test_member_with_a_legacy_id_bootstraps_by_default(tmp_path: Path) -> None:
     assert load(ENOUGH).settings.member.bootstrap
     assert load(POD).settings.member.bootstrap
     joins = {"CLUSTER_SECRET": "s", **ENOUGH}
@@ -203,7 +203,7 @@ def test_a_member_with_a_number_of_earlier_versions_begins_a_cluster_by_default(
 
 
 # --- Kubernetes ---
-def test_eleven_replicas_know_each_other_by_ordinal() -> None:
+def test_peers_of_eleven_replicas_are_derived_from_pod_ordinals() -> None:
     for ordinal in range(11):
         member = load({**POD, "HOSTNAME": f"broker-a-{ordinal}"}).settings.member
         assert member.id == ordinal + 1
@@ -226,11 +226,11 @@ def test_eleven_replicas_know_each_other_by_ordinal() -> None:
         ({"HEADLESS_SERVICE": "a b"}, "K8S_AUTO: 'broker-a-0.a b' is not allowed"),
     ],
 )
-def test_a_pod_that_cannot_know_its_peers_does_not_start(changed: dict[str, str], said: str) -> None:
+def test_pod_that_cannot_derive_its_peers_does_not_start(changed: dict[str, str], said: str) -> None:
     assert any(line.startswith(said) for line in problems({**POD, **changed}))
 
 
-def test_what_k8s_auto_computes_is_not_taken_from_elsewhere() -> None:
+def test_k8s_auto_overrides_id_and_peer_variables() -> None:
     environment = {**POD, "RAFT_NODE_ID": "4", "NODES": "1", "ADDRESSES": "x"}
     assert load(environment).settings.member.id == 11
     assert warnings(environment) == [
@@ -240,12 +240,12 @@ def test_what_k8s_auto_computes_is_not_taken_from_elsewhere() -> None:
     ]
 
 
-def test_pod_variables_without_k8s_auto_cost_a_line_each_but_for_the_host_name() -> None:
+def test_pod_variables_except_hostname_warn_without_k8s_auto() -> None:
     environment = {**ENOUGH, "HOSTNAME": "laptop", "REPLICA_COUNT": "3", "STATEFULSET_NAME": "a"}
     assert [re.split(":", line)[0] for line in warnings(environment)] == ["STATEFULSET_NAME", "REPLICA_COUNT"]
 
 
-def test_what_kubernetes_sets_for_a_service_named_sybline_is_no_setting() -> None:
+def test_kubernetes_service_link_variables_are_ignored() -> None:
     links = {
         "SYBLINE_SERVICE_HOST": "10.0.0.1",
         "SYBLINE_SERVICE_PORT": "2221",
@@ -262,7 +262,7 @@ def test_what_kubernetes_sets_for_a_service_named_sybline_is_no_setting() -> Non
     assert load({**ENOUGH, **links}).settings == load(ENOUGH).settings
 
 
-def test_services_named_server_prom_and_raft_set_no_port() -> None:
+def test_service_links_named_server_prom_and_raft_set_no_port() -> None:
     links = dict.fromkeys(("SERVER_PORT", "PROM_PORT", "RAFT_PORT"), "tcp://10.96.14.3:80")
     loaded = load({**ENOUGH, **links, "SYBLINE_LISTEN__GRPC_PORT": "udp://10.96.14.3:80"})
     assert loaded.settings == load(ENOUGH).settings

@@ -25,7 +25,7 @@ SESSION = StoredSession(b"#" * 32, "ann", b"random", 1, "cluster", 2)
 FOLLOWS_S = 60.0
 
 
-def test_files_that_cannot_be_used_are_named_with_their_key_and_the_reason(tmp_path: Path) -> None:
+def test_unusable_files_are_reported_with_key_and_reason(tmp_path: Path) -> None:
     one, other = Authority(), Authority()
     (tmp_path / "ca.pem").write_bytes(one.pem)
     (tmp_path / "cert.pem").write_bytes(one.issue().certificate)
@@ -46,7 +46,7 @@ def test_files_that_cannot_be_used_are_named_with_their_key_and_the_reason(tmp_p
 
 
 @pytest.mark.slow  # it needs Redis
-async def test_a_running_member_follows_a_new_password_and_certificates_of_another_ca(tmp_path: Path) -> None:
+async def test_running_member_reloads_the_redis_password_and_ca(tmp_path: Path) -> None:
     port = free_port()
     files = {key: tmp_path / key for key in ("password", "ca", "cert", "key")}
     given = {f"SYBLINE_REDIS__{key.upper()}_FILE": str(file) for key, file in files.items()}

@@ -21,7 +21,7 @@ def problems(environment: Mapping[str, str], path: Path | None = None) -> tuple[
     return error.value.problems
 
 
-def test_secrets_show_nowhere(tmp_path: Path) -> None:
+def test_secrets_are_never_printed(tmp_path: Path) -> None:
     loaded = load({**WITH_PEERS, "SALT": "hunter2", "CLUSTER_SECRET": "hunter2"})
     assert "hunter2" not in repr(loaded)
     too_long = "hunter2" * 200
@@ -34,7 +34,7 @@ def test_secrets_show_nowhere(tmp_path: Path) -> None:
     assert "SALT: (not shown) is not allowed; allowed: 1 to 1024 bytes of UTF-8" in said
 
 
-def test_secrets_come_from_files_without_the_last_line_break(tmp_path: Path) -> None:
+def test_trailing_newline_of_a_secret_file_is_stripped(tmp_path: Path) -> None:
     for name in ("secret", "password", "pepper"):
         (tmp_path / name).write_text(f"the {name}\n")
     settings = load(
@@ -62,7 +62,7 @@ def test_secrets_come_from_files_without_the_last_line_break(tmp_path: Path) -> 
         (b"x" * 1025, "too long"),
     ],
 )
-def test_a_bad_secret_file_is_named_with_the_reason(tmp_path: Path, content: bytes | None, said: str) -> None:
+def test_a_bad_secret_file_is_reported_with_the_reason(tmp_path: Path, content: bytes | None, said: str) -> None:
     path = tmp_path / "secret"
     if content is not None:
         path.write_bytes(content)
@@ -78,7 +78,7 @@ def test_a_secret_and_its_file_from_one_source_exclude_each_other() -> None:
     assert "SYBLINE_ADMIN_PASSWORD, SYBLINE_ADMIN_PASSWORD_FILE: give only one of the two" in said
 
 
-def test_a_secret_from_a_stronger_source_replaces_the_file_of_a_weaker_one(tmp_path: Path) -> None:
+def test_secret_of_higher_precedence_overrides_a_secret_file(tmp_path: Path) -> None:
     path = tmp_path / "member.yaml"
     path.write_text("admin: {password_file: /nowhere}")
     settings = load_settings(path, ENOUGH).settings
@@ -86,7 +86,7 @@ def test_a_secret_from_a_stronger_source_replaces_the_file_of_a_weaker_one(tmp_p
     assert settings.admin.password_file is None
 
 
-def test_a_secret_on_the_command_line_is_refused() -> None:
+def test_a_secret_on_the_command_line_is_rejected() -> None:
     with pytest.raises(ConfigError) as error:
         load_settings(None, ENOUGH, {"peer.secret": "hunter2"})
     assert error.value.problems == (
@@ -101,7 +101,7 @@ def test_development_mode_needs_no_secrets() -> None:
     assert loaded.warnings == ()
 
 
-def test_a_generated_password_needs_a_file_and_is_not_read_from_it(tmp_path: Path) -> None:
+def test_password_generation_needs_a_file_path_that_need_not_exist_yet(tmp_path: Path) -> None:
     environment = {"RAFT_NODE_ID": "1", "CLUSTER_SECRET": "s", "SYBLINE_ADMIN__GENERATE_PASSWORD": "true"}
     assert "admin.password_file (SYBLINE_ADMIN_PASSWORD_FILE): missing" in problems(environment)[0]
     later = str(tmp_path / "later")
@@ -109,12 +109,12 @@ def test_a_generated_password_needs_a_file_and_is_not_read_from_it(tmp_path: Pat
     assert settings.admin.password.get_secret_value() == ""
 
 
-def test_plain_text_outside_development_costs_a_warning() -> None:
+def test_plaintext_outside_development_logs_a_warning() -> None:
     assert load().warnings == ("TLS is off: clients and members communicate in plaintext",)
     assert load({**ENOUGH, "TLS_ENABLED": "true"}).warnings == ()
 
 
-def test_members_trust_each_other_by_tls_or_by_a_secret() -> None:
+def test_peers_need_tls_or_a_shared_secret() -> None:
     without = {name: value for name, value in WITH_PEERS.items() if name != "CLUSTER_SECRET"}
     assert load({**without, "TLS_ENABLED": "true"}).settings.tls.enabled
     assert problems(without)[0].startswith("peer.secret (CLUSTER_SECRET): missing; a shared secret")
@@ -132,6 +132,6 @@ def test_members_trust_each_other_by_tls_or_by_a_secret() -> None:
         ({"SYBLINE_TLS__PEER_IDENTITY": "no uri"}, "SYBLINE_TLS__PEER_IDENTITY: 'no uri' is not"),
     ],
 )
-def test_halves_of_tls_settings_stop_the_start(given: dict[str, str], said: str) -> None:
+def test_incomplete_tls_settings_fail_startup(given: dict[str, str], said: str) -> None:
     (line,) = problems({**ENOUGH, **given})
     assert line.startswith(said)

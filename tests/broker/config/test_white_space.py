@@ -17,7 +17,7 @@ def load(environment: dict[str, str], path: Path | None = None) -> Loaded:
 
 
 @pytest.mark.parametrize("key", ["member.data_dir", "member.recovery_file", "log.level", "member.name", "member.peers"])
-def test_every_source_drops_white_space_around_a_value(key: str, tmp_path: Path) -> None:
+def test_every_source_drops_whitespace_around_a_value(key: str, tmp_path: Path) -> None:
     value = {"log.level": "debug", "member.peers": "2=two:2222"}.get(key, "some-name")
     text = f" {value}{AROUND}"
     section, _, name = key.partition(".")
@@ -45,7 +45,7 @@ def test_a_secret_is_the_same_as_a_variable_as_a_file_and_in_the_settings_file(t
     ]
 
 
-def test_an_environment_with_line_ends_of_windows_is_the_same_environment(tmp_path: Path) -> None:
+def test_crlf_line_endings_in_the_environment_are_ignored(tmp_path: Path) -> None:
     settings = tmp_path / "member.yaml"
     settings.write_text("log: {level: debug}\n")
     unix = {**ENOUGH, "DATA_DIR": "data", "NODES": "2,3", "ADDRESSES": "b,c", "TLS_ENABLED": "true", "HOST_IP": "x"}
@@ -55,7 +55,7 @@ def test_an_environment_with_line_ends_of_windows_is_the_same_environment(tmp_pa
     assert loaded.warnings == load_settings(settings, unix).warnings
 
 
-def test_a_directory_whose_name_ends_in_white_space_is_used_while_only_it_holds_data(tmp_path: Path) -> None:
+def test_directory_with_trailing_whitespace_is_used_only_if_it_alone_has_data(tmp_path: Path) -> None:
     with_space, without = tmp_path / "data\r", tmp_path / "data"
     environment = {"DATA_DIR": str(with_space)}
     assert load(environment).settings.member.data_dir == without, "nothing is there yet"
@@ -73,7 +73,7 @@ def test_a_directory_whose_name_ends_in_white_space_is_used_while_only_it_holds_
     assert len(error.value.problems) == 1
 
 
-def test_a_path_on_the_command_line_follows_the_same_rule(tmp_path: Path) -> None:
+def test_command_line_path_handles_whitespace_like_other_sources(tmp_path: Path) -> None:
     written = f"{tmp_path}/dev_data\r"
     assert trim_path(written) == tmp_path / "dev_data"
     Path(written).mkdir()
@@ -82,7 +82,7 @@ def test_a_path_on_the_command_line_follows_the_same_rule(tmp_path: Path) -> Non
     assert trim_path(f"{too_long}\n") == Path(too_long)
 
 
-def test_a_directory_named_by_white_space_inside_the_right_one_is_found(tmp_path: Path) -> None:
+def test_whitespace_named_data_subdirectory_is_found(tmp_path: Path) -> None:
     """`/data/` and a CR behind it were a directory of their own on the volume."""
     inner = tmp_path / "\r"
     inner.mkdir()

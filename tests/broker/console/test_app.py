@@ -32,14 +32,14 @@ def app(gateway: Gateway) -> Any:
     return Console(gateway, ManualClock(), is_secure=False).build_app()
 
 
-async def test_consoles_on_two_ports_of_a_machine_have_logins_of_their_own(gateway: Gateway) -> None:
+async def test_consoles_on_different_ports_have_separate_logins(gateway: Gateway) -> None:
     app = Console(gateway, ManualClock(), is_secure=False).build_app()
     cookies = [await log_in(app, f"localhost:{port}") for port in (8080, 8081)]
     assert [cookie.key for cookie in cookies] == ["sybline-8080", "sybline-8081"]
 
 
 @pytest.mark.parametrize(("is_secure", "name"), [(False, "sybline"), (True, "__Host-sybline")])
-async def test_no_script_and_no_other_site_gets_at_the_cookie(gateway: Gateway, is_secure: bool, name: str) -> None:
+async def test_cookie_is_http_only_and_same_site(gateway: Gateway, is_secure: bool, name: str) -> None:
     cookie = await log_in(Console(gateway, ManualClock(), is_secure=is_secure).build_app(), "console.example")
     assert cookie.key == name
     assert (cookie["httponly"], cookie["samesite"], cookie["path"], cookie["domain"]) == (True, "strict", "/", "")
@@ -47,7 +47,7 @@ async def test_no_script_and_no_other_site_gets_at_the_cookie(gateway: Gateway, 
 
 
 @pytest.mark.parametrize("path", ["/api/login", "/api/logout", "/api/call/Queues/ListQueues"])
-async def test_only_pages_of_the_console_may_change_something(gateway: Gateway, path: str) -> None:
+async def test_cross_origin_writes_are_rejected(gateway: Gateway, path: str) -> None:
     app = Console(gateway, ManualClock(), is_secure=False).build_app()
     for foreign in ({"origin": "http://other.example"}, {"origin": "null"}, {"sec-fetch-site": "cross-site"}):
         assert (await ask(app, path, LOGIN, **foreign))[0] == 403, foreign
@@ -55,7 +55,7 @@ async def test_only_pages_of_the_console_may_change_something(gateway: Gateway, 
     assert (await ask(app, path, LOGIN if path == "/api/login" else {}, **own))[0] != 403
 
 
-async def test_every_response_has_the_policy_that_allows_only_own_scripts(gateway: Gateway) -> None:
+async def test_every_response_has_a_strict_content_security_policy(gateway: Gateway) -> None:
     app = Console(gateway, ManualClock(), is_secure=False).build_app()
     for method, path in (("GET", "/"), ("GET", "/assets/main.js"), ("GET", "/assets/none"), ("POST", "/api/logout")):
         policy = (await ask(app, path, {}, method=method)).headers["content-security-policy"]
@@ -63,7 +63,7 @@ async def test_every_response_has_the_policy_that_allows_only_own_scripts(gatewa
         assert "unsafe" not in policy
 
 
-async def test_a_browser_may_keep_only_the_files_of_this_release(app: Any) -> None:
+async def test_only_files_of_this_release_are_cacheable(app: Any) -> None:
     index = await ask(app, "/queues", {}, method="GET")
     [script] = re.findall(r"assets-\w+/main.js", index.body.decode())
     assert index.headers["cache-control"] == "no-cache"
@@ -115,7 +115,7 @@ async def test_with_https_a_login_by_plain_http_works_only_on_loopback(
 
 
 @pytest.mark.parametrize(("name", "shown"), [("", CLUSTER_ID), ("Production", "Production")])
-async def test_the_cluster_is_named_with_and_without_a_session(gateway: Gateway, name: str, shown: str) -> None:
+async def test_cluster_name_is_shown_with_and_without_a_session(gateway: Gateway, name: str, shown: str) -> None:
     app = Console(gateway, ManualClock(), is_secure=False, name=name).build_app()
     for cookie in ("", "sybline=expired", "sybline=ä", f"sybline={(await log_in(app, 'console.example')).value}"):
         assert json.loads((await ask(app, "/api/me", {}, method="GET", cookie=cookie)).body)["cluster"] == shown
@@ -137,7 +137,7 @@ async def test_the_cluster_is_named_with_and_without_a_session(gateway: Gateway,
     ],
     ids=lambda value: str(value)[:30],
 )
-async def test_input_that_would_be_misread_is_rejected(app: Any, path: str, body: object, status: int) -> None:
+async def test_ambiguous_input_is_rejected(app: Any, path: str, body: object, status: int) -> None:
     response = await ask(app, path, body)
     assert response.status == status
     assert json.loads(response.body)["message"]

@@ -17,7 +17,7 @@ from tests.support.ports import free_port
 
 
 @pytest.mark.slow
-async def test_a_member_that_hangs_is_asked_once_and_then_another() -> None:
+async def test_gateway_fails_over_from_a_hanging_member() -> None:
     with socket.create_server(("127.0.0.1", 0)) as hanging:  # it never accepts a connection
         host, port = hanging.getsockname()
         async with serving_api() as api:

@@ -4,7 +4,7 @@ from sybline.console.history import Histories, History
 from sybline.v1 import queues_pb2 as pb
 
 
-def test_a_new_queue_leaves_the_history_of_all_together_as_it_is() -> None:
+def test_new_queue_does_not_change_the_aggregate_history() -> None:
     history = History()
     orders = pb.Queue(name="orders", counts=pb.QueueCounts(ready=5))
     history.take([orders], 0.0)
@@ -14,7 +14,7 @@ def test_a_new_queue_leaves_the_history_of_all_together_as_it_is() -> None:
     assert history.sums([orders, returns])[0] == [5, 5, 6]
 
 
-def test_charts_keep_their_time_also_if_a_page_asks_less_often() -> None:
+def test_charts_keep_their_time_span_at_lower_polling_rates() -> None:
     history = History()
     history.take([pb.Queue(name="orders", counts=pb.QueueCounts(ready=5))], 0.0)
     later = pb.Queue(name="orders", counts=pb.QueueCounts(ready=20), totals=pb.QueueTotals(published=30, acked=15))
@@ -30,7 +30,7 @@ def test_there_is_no_rate_before_the_second_sample() -> None:
     assert history.show(orders)["in"] is None, "nor after a long pause"
 
 
-def test_rejections_are_seen_also_if_the_member_reports_only_their_number() -> None:
+def test_rejections_are_detected_from_their_counter_alone() -> None:
     history, seen = History(), []
     for now_s, rejected in ((0.0, 7), (2.0, 7), (4.0, 9), (300.0, 9), (310.0, 9)):
         orders = pb.Queue(name="orders", totals=pb.QueueTotals(refused={"queue_full": rejected}))
@@ -39,7 +39,7 @@ def test_rejections_are_seen_also_if_the_member_reports_only_their_number() -> N
     assert seen == ["", "", "rejecting", "rejecting", ""]
 
 
-def test_each_virtual_host_has_its_own_samples_until_no_page_shows_it() -> None:
+def test_samples_are_kept_per_virtual_host_while_a_page_shows_it() -> None:
     histories = Histories()
     first = histories.of("eu", 0.0)
     assert histories.of("us", 500.0) is not first

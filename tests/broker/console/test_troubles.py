@@ -49,7 +49,7 @@ def test_a_queue_is_full_by_the_limit_and_the_overflow_of_its_policy() -> None:
         (queue(keys="", ready=100, consumers=0), ["full", "dead letters"]),
     ],
 )
-def test_every_trouble_is_found_and_the_most_severe_is_first(given: pb.Queue, kinds: list[str]) -> None:
+def test_all_problems_are_found_and_sorted_by_severity(given: pb.Queue, kinds: list[str]) -> None:
     assert [each.kind for each in find_troubles(given)] == kinds
 
 
@@ -69,12 +69,12 @@ def test_the_text_names_the_limit_that_is_reached() -> None:
 
 
 @pytest.mark.parametrize(("before", "rate_out", "is_growing"), [(1_000, 5, True), (1_900, 5, False), (1_000, 9, False)])
-def test_a_queue_grows_while_more_comes_in_than_goes_out(before: int, rate_out: int, is_growing: bool) -> None:
+def test_queue_is_growing_while_inflow_exceeds_outflow(before: int, rate_out: int, is_growing: bool) -> None:
     found = find_troubles(queue(ready=2_000, most=10_000), Trend(before, 9, rate_out, has_rejected=False))
     assert [each.kind for each in found] == (["growing"] if is_growing else [])
 
 
-def test_the_alerts_have_the_same_thresholds() -> None:
+def test_console_and_alerts_use_the_same_thresholds() -> None:
     expressions = dict(re.findall(r"alert: (\w+)\n +expr: (.*)", ALERTS.read_text()))
     assert expressions["SyblineQueueAlmostFull"].endswith(f">= {troubles.ALMOST_FULL}")
     assert expressions["SyblineMessageUnacked"].endswith(f">= {troubles.UNACKED_S}")

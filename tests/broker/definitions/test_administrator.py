@@ -8,7 +8,7 @@ from sybline.definitions.administrator import FirstAdministrator
 from sybline.errors import NotProposed
 
 
-def test_the_first_administrator_has_the_password_that_the_file_holds_now(tmp_path: Path) -> None:
+def test_first_administrator_gets_the_current_password_from_the_file(tmp_path: Path) -> None:
     file = tmp_path / "password"
     file.write_text("first\n")
     environment = {"SYBLINE_DEVELOPMENT": "true", "SYBLINE_ADMIN__PASSWORD_FILE": str(file)}
@@ -21,7 +21,7 @@ def test_the_first_administrator_has_the_password_that_the_file_holds_now(tmp_pa
     assert admin.read() == ("sybline", "first")
 
 
-async def test_a_cluster_on_a_busy_machine_waits_for_the_hash_of_its_first_password() -> None:
+async def test_bootstrap_waits_for_a_slow_password_hash() -> None:
     """It once gave up after 10 s, again and again, and never served."""
 
     async def hash_in_minutes(_password: str, *, deadline_s: float) -> bytes:

@@ -34,7 +34,7 @@ def file(tmp_path: Path) -> Path:
         ("settings: {queues.lease_s: 9999}", "'9999' is not allowed; allowed: seconds from 0.1 to 3600"),
     ],
 )
-def test_what_no_cluster_could_have_is_rejected_with_its_place(file: Path, content: str, text: str) -> None:
+def test_invalid_definitions_are_rejected_with_their_location(file: Path, content: str, text: str) -> None:
     file.write_text(content)
     with pytest.raises(InvalidDefinitions) as refused:
         load_definitions(file)
@@ -42,7 +42,7 @@ def test_what_no_cluster_could_have_is_rejected_with_its_place(file: Path, conte
     assert text in str(refused.value)
 
 
-def test_a_good_file_is_known_by_its_content(file: Path) -> None:
+def test_valid_file_is_identified_by_its_content(file: Path) -> None:
     file.write_text(GOOD)
     loaded = load_definitions(file)
     assert loaded is not None
@@ -68,7 +68,7 @@ def test_a_file_that_changes_while_it_is_read_is_applied_with_the_next_start(
     assert loaded.sha256 == hashlib.sha256(GOOD.encode()).hexdigest()
 
 
-def test_config_check_judges_the_file_as_a_start_does(
+def test_config_check_validates_the_file_like_startup(
     file: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYBLINE_DEVELOPMENT", "true")

@@ -184,7 +184,7 @@ def test_export_and_apply_lose_nothing(steps: list[list[Step]], output: str) -> 
         asyncio.run(move([each for group in steps for each in group], output))
 
 
-async def test_a_file_can_give_a_queue_its_surviving_dead_letter_queue_again() -> None:
+async def test_file_can_reattach_an_orphaned_dead_letter_queue() -> None:
     async with cluster() as api:
         mover = log_in(api, "mover")
         for method, request in (*FIRST_STEPS, *outlive("no")):

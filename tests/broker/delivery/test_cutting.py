@@ -40,7 +40,7 @@ def count_by_entry(scene: Scene, monkeypatch: pytest.MonkeyPatch, method: str) -
     return calls
 
 
-async def test_each_range_is_renewed_once_and_few_in_one_command(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_lease_renewals_cover_each_range_once_in_bounded_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     scene, held = Scene(), (4, 101, 6, 3, 10, 11)
     for ranges in held:
         await holding(scene, ranges)
@@ -73,7 +73,7 @@ async def test_a_mass_ack_or_nack_takes_several_entries(kind, monkeypatch: pytes
     assert (sum(calls.values()), max(calls.values()), own.too_late) == (95, MOST, 0)
 
 
-def test_the_parts_of_a_nack_keep_their_delays() -> None:
+def test_split_nack_keeps_its_delays() -> None:
     nack = Nack(Caller("", b""), "q", (PositionRange(0, 4), PositionRange(20, 8)), delays_ms=(1, 2))
     assert [(each.ranges, each.delays_ms) for each in cutting.cut_messages(nack)] == [
         ((PositionRange(0, 4), PositionRange(20, 6)), (1, 2)),

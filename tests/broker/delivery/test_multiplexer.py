@@ -129,7 +129,7 @@ async def test_a_rejected_publish_gets_its_own_outcome() -> None:
     assert scene.kinds() == ["EnqueueBatch"]
 
 
-async def test_an_impatient_caller_does_not_fail_the_others() -> None:
+async def test_caller_timeout_does_not_fail_other_callers() -> None:
     scene = Scene()
     scene.log.released.clear()
     patient, impatient = scene.publish(), scene.publish(deadline_s=0.01)
@@ -163,9 +163,7 @@ async def test_the_work_of_one_entry_is_bounded(monkeypatch: pytest.MonkeyPatch)
     assert scene.kinds() == ["EnqueueBatch", "EnqueueBatch", "Enqueue"]
 
 
-async def test_costly_routes_fill_an_entry_and_are_not_looked_up_beyond_the_budget_of_a_frame(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_expensive_routes_count_toward_the_entry_and_frame_budgets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 6)
     monkeypatch.setattr(limits, "FRAME_ROUTE_STEPS_MAX", 50)
     scene = Scene()
@@ -184,7 +182,7 @@ async def test_costly_routes_fill_an_entry_and_are_not_looked_up_beyond_the_budg
 
 
 @pytest.mark.parametrize(("exchange", "headers"), [("amq.headers", {"to": "all"}), ("amq.direct", {"CC": ["all"]})])
-async def test_the_queues_that_only_headers_lead_to_count_toward_the_work_of_an_entry(
+async def test_header_routed_queues_count_toward_the_entry_budget(
     monkeypatch: pytest.MonkeyPatch, exchange: str, headers: dict[str, object]
 ) -> None:
     monkeypatch.setattr(batcher, "BATCH_WEIGHT_MAX", 10)
@@ -256,7 +254,7 @@ async def test_a_lease_that_finds_nothing_is_not_retried() -> None:
     assert (scene.kinds(), worker.received) == (["Enqueue", "LeaseMessages", "Enqueue", "Enqueue"], [])
 
 
-async def test_the_leader_leases_what_a_follower_publishes_unless_the_follower_does() -> None:
+async def test_leader_adds_leases_to_a_forwarded_publish_unless_the_follower_has() -> None:
     scene = Scene()
     await scene.consume(10)
     multiplexer, proposed = scene.multiplexers[0], []
@@ -272,7 +270,7 @@ async def test_the_leader_leases_what_a_follower_publishes_unless_the_follower_d
     assert [each.amount for each in proposed] == [3]
 
 
-async def test_a_quick_consumer_takes_several_messages_at_once_and_a_slow_one_its_equal_share() -> None:
+async def test_fast_consumer_gets_batches_and_a_slow_one_a_fair_share() -> None:
     for work_s, expected in ((0.001, [5, 1]), (1.0, [3, 3])):
         scene = Scene()
         workers = [await scene.consume(10), await scene.consume(10)]
@@ -316,7 +314,7 @@ async def test_leases_and_acks_are_retried_while_there_is_no_leader() -> None:
 
 # --- renewal ---
 @pytest.mark.usefixtures("quick_timers")
-async def test_waiting_consumers_write_nothing_and_working_ones_one_entry_for_all() -> None:
+async def test_idle_consumers_write_nothing_and_busy_ones_share_one_entry() -> None:
     scene = Scene()
     workers = [await scene.consume(1) for _ in range(100)]
     await renewals()
@@ -356,7 +354,7 @@ async def test_consumers_on_members_without_publishers_get_their_share(monkeypat
     assert all(80 <= len(each.received) <= 120 for each in workers), [len(each.received) for each in workers]
 
 
-async def test_a_member_takes_what_it_left_to_consumers_that_are_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_member_reclaims_the_share_of_closed_remote_consumers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scheduler, "YIELD_S", 0.01)
     scene = Scene(members=2)
     near, far = await scene.consume(100, acks=True), await scene.consume(1, member=1)

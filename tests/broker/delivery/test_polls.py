@@ -20,14 +20,14 @@ def polls(clock: ManualClock) -> RecentPolls:
     return RecentPolls(clock)
 
 
-def test_a_lone_session_is_told_that_nobody_else_polls(polls: RecentPolls) -> None:
+def test_sole_poller_sees_no_other_pollers(polls: RecentPolls) -> None:
     for _ in range(3):
         polls.note("q", ONE)
     assert not polls.others_poll("q", ONE)
     assert not polls.others_poll("another", ONE)
 
 
-def test_another_session_counts_in_either_order(polls: RecentPolls) -> None:
+def test_two_pollers_see_each_other_in_either_order(polls: RecentPolls) -> None:
     polls.note("q", ONE)
     polls.note("q", TWO)
     assert polls.others_poll("q", ONE)
@@ -37,7 +37,7 @@ def test_another_session_counts_in_either_order(polls: RecentPolls) -> None:
     assert polls.others_poll("q", ONE)
 
 
-def test_a_poll_is_forgotten_after_its_time_and_not_before(polls: RecentPolls, clock: ManualClock) -> None:
+def test_poll_record_expires_exactly_at_its_timeout(polls: RecentPolls, clock: ManualClock) -> None:
     polls.note("q", TWO)
     clock.now_s += REMEMBERED_S
     polls.note("q", ONE)
@@ -47,7 +47,7 @@ def test_a_poll_is_forgotten_after_its_time_and_not_before(polls: RecentPolls, c
     assert polls.others_poll("q", TWO)
 
 
-def test_members_tell_and_ask_by_notes(polls: RecentPolls) -> None:
+def test_members_report_and_query_pollers_through_the_leader(polls: RecentPolls) -> None:
     assert polls.on_note(poll_note("größe", TWO)) == b""
     assert is_yes(polls.on_note(poll_query_note("größe", ONE)))
     assert not is_yes(polls.on_note(poll_query_note("größe", TWO)))
@@ -55,11 +55,11 @@ def test_members_tell_and_ask_by_notes(polls: RecentPolls) -> None:
 
 
 @pytest.mark.parametrize("note", [b"", b"P", b"X" + ONE + b"q", b"P" + ONE + b"\xff", b"A"])
-def test_a_note_that_is_none_harms_nobody(polls: RecentPolls, note: bytes) -> None:
+def test_malformed_poll_report_is_ignored(polls: RecentPolls, note: bytes) -> None:
     assert not is_yes(polls.on_note(note))
 
 
-def test_the_memory_is_bounded(polls: RecentPolls) -> None:
+def test_poll_records_are_bounded(polls: RecentPolls) -> None:
     for number in range(limits.QUEUES_MAX + 5):
         polls.note(f"q{number}", ONE)
     assert len(polls) == limits.QUEUES_MAX
@@ -67,7 +67,7 @@ def test_the_memory_is_bounded(polls: RecentPolls) -> None:
     assert polls.others_poll("q5", TWO)
 
 
-def test_a_poller_is_reported_at_once_and_then_now_and_again(clock: ManualClock) -> None:
+def test_poller_is_reported_immediately_and_then_periodically(clock: ManualClock) -> None:
     reports = PollReports(clock)
     assert reports.is_due("q", ONE, 1)
     assert not reports.is_due("q", ONE, 1)
@@ -77,14 +77,14 @@ def test_a_poller_is_reported_at_once_and_then_now_and_again(clock: ManualClock)
     assert reports.is_due("q", ONE, 1)
 
 
-def test_a_new_leader_is_told_everything_again(clock: ManualClock) -> None:
+def test_pollers_are_reported_again_to_a_new_leader(clock: ManualClock) -> None:
     reports = PollReports(clock)
     assert reports.is_due("q", ONE, 1)
     assert reports.is_due("q", ONE, 2)
     assert not reports.is_due("q", ONE, 2)
 
 
-def test_the_memory_of_reports_is_bounded(clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_report_records_are_bounded(clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "POLL_REPORTS_MAX", 2)
     reports = PollReports(clock)
     for queue in ("a", "b", "c"):

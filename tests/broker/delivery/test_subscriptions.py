@@ -34,7 +34,7 @@ async def pass_time(scene, milliseconds, *, alive=(0, 1)):
         scene.log.apply(Tick())
 
 
-async def test_a_standby_consumer_costs_no_entries_and_takes_over_in_order():
+async def test_standby_consumers_write_no_entries_and_take_over_in_order():
     scene = scene_with(single_active_consumer=True)
     first = await scene.consume(1, "t")
     second = await scene.consume(10, "t", member=1)
@@ -50,7 +50,7 @@ async def test_a_standby_consumer_costs_no_entries_and_takes_over_in_order():
     assert second.received[0] == first.received[0]
 
 
-async def test_the_next_stream_of_the_active_consumer_stays_active_once_the_last_has_acked():
+async def test_active_consumer_stays_active_on_a_new_stream_after_the_old_one_acks():
     scene = scene_with(single_active_consumer=True)
     old = await scene.consume(1, "t", name="a")
     other = await scene.consume(10, "t", name="b")
@@ -100,7 +100,7 @@ async def test_a_temporary_queue_ends_if_its_client_does_not_come_back():
     assert scene.log.machine.queue("t") is None
 
 
-async def test_a_second_consumer_of_an_exclusive_queue_is_rejected_and_leaves_nothing_behind():
+async def test_a_second_consumer_of_an_exclusive_queue_is_rejected_and_leaks_nothing():
     scene = scene_with(exclusive=True)
     await scene.consume(1, "t", name="a")
     rejected = await scene.consumers[1].open(scene.root, "t", lambda: None, "b")
@@ -129,7 +129,7 @@ async def test_open_consumers_subscribe_when_their_queue_begins_to_track_them():
     assert scene.log.machine.queue("r").consumers == 0
 
 
-async def test_only_the_first_open_consumer_goes_on_when_their_queue_gets_a_single_active_one():
+async def test_enabling_single_active_consumer_keeps_only_the_first_consumer_active():
     scene = Scene()
     first, second = await scene.consume(10, "r"), await scene.consume(10, "r")
     scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueueFeatures(single_active_consumer=True)))

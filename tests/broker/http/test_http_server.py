@@ -102,13 +102,13 @@ async def site() -> AsyncIterator[Site]:
 
 # --- answers ---
 @pytest.mark.parametrize("path", ["/livez", "/readyz"])
-async def test_a_member_that_is_well_says_ok(site: Site, path: str) -> None:
+async def test_healthy_member_returns_ok(site: Site, path: str) -> None:
     answer = await site.ask(path)
     assert (answer.status, answer.body) == (200, "ok\n")
     assert answer.headers["cache-control"] == "no-store"
 
 
-async def test_a_member_that_is_not_says_why(site: Site) -> None:
+async def test_unhealthy_member_returns_the_reason(site: Site) -> None:
     site.health.why_not_ready = "no leader is known"
     answer = await site.ask("/readyz")
     assert (answer.status, answer.message) == (503, "no leader is known")
@@ -117,7 +117,7 @@ async def test_a_member_that_is_not_says_why(site: Site) -> None:
     assert (await site.ask("/livez")).message == "stuck"
 
 
-async def test_a_startup_probe_is_answered_when_the_member_serves(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_startup_probe_succeeds_once_the_member_is_ready(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Probes that fail before that would leave a Warning at every start."""
     was_asked, reason = asyncio.Event(), "reading the log"
 
@@ -133,9 +133,7 @@ async def test_a_startup_probe_is_answered_when_the_member_serves(site: Site, mo
     assert (await probe).status == 200
 
 
-async def test_a_member_that_waits_for_others_is_alive_all_the_same(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_member_waiting_for_peers_is_live(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HTTP_READY_S", 0.05)
     site.health.why_not_ready = "no leader is known"
     assert (await site.ask("/livez?wait=ready")).status == 200
@@ -158,19 +156,19 @@ async def test_head_is_answered_without_a_body(site: Site, path: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["/", "/livez/", "/LIVEZ", "/metrics/x", "/api/v1/info/routing/metrics", "/docs"])
-async def test_everything_else_is_not_found(site: Site, path: str) -> None:
+async def test_unknown_paths_return_404(site: Site, path: str) -> None:
     answer = await site.ask(path)
     assert (answer.status, answer.message) == (404, "Not Found")
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "OPTIONS", "BREW"])
-async def test_nothing_can_be_changed_here(site: Site, method: str) -> None:
+async def test_write_methods_are_rejected(site: Site, method: str) -> None:
     answer = await site.ask("/metrics", method)
     assert (answer.status, answer.message) == (405, "Method Not Allowed")
     assert set(answer.headers["allow"].split(", ")) == {"GET", "HEAD"}
 
 
-async def test_a_bug_is_a_result(site: Site) -> None:
+async def test_handler_exception_returns_500(site: Site) -> None:
     site.health.why_not_ready = "raise"
     answer = await site.ask("/readyz")
     assert (answer.status, answer.message) == (500, "internal error")
@@ -178,7 +176,7 @@ async def test_a_bug_is_a_result(site: Site) -> None:
     assert await site.count(f"http_requests_total{{{labels}}}") == 1
 
 
-async def test_every_request_is_counted_under_its_route_and_refused_ones_too(site: Site) -> None:
+async def test_accepted_and_rejected_requests_are_counted_by_route(site: Site) -> None:
     await site.ask("/livez")
     await site.ask("/livez", "POST")
     for path in ("/a", "/b"):
@@ -193,7 +191,7 @@ async def test_every_request_is_counted_under_its_route_and_refused_ones_too(sit
 
 
 # --- the listener ---
-async def test_a_taken_port_is_an_error_that_names_it() -> None:
+async def test_port_in_use_is_reported() -> None:
     with socket.create_server((HOST, 0)) as taken:
         port = taken.getsockname()[1]
         server = HttpServer(build_app(metrics=Metrics(), health=Health()), HOST, port)
@@ -209,13 +207,13 @@ async def test_a_stopped_server_frees_its_port_at_once() -> None:
             assert (await site.ask("/livez")).status == 200
 
 
-async def test_signals_stay_with_the_process() -> None:
+async def test_server_installs_no_signal_handlers() -> None:
     before = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]
     async with serving():
         assert [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)] == before
 
 
-async def test_idle_connections_and_half_sent_requests_do_not_hold_up_the_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_connections_and_half_sent_requests_do_not_block_the_stop(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HTTP_STOP_S", 600)
     async with serving() as site, dialled_often(site.server.port, 3) as connections:
         reader, writer = connections[0]
@@ -242,7 +240,7 @@ async def test_probes_are_answered_although_other_clients_hold_all_connections(m
                 assert await reader.read() == b""
 
 
-def test_those_cut_off_while_they_open_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connections_dropped_while_opening_do_not_leak(monkeypatch: pytest.MonkeyPatch) -> None:
     """Members run on uvloop, which does not tell the protocol about it."""
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 2)
 
@@ -282,7 +280,7 @@ async def test_an_idle_connection_stays_open_for_its_proxy(site: Site) -> None:
     assert site.server._config.timeout_keep_alive > 600
 
 
-async def test_a_request_that_waits_for_the_member_is_not_cut_off(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_handler_does_not_time_out_its_connection(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     was_asked, reason = asyncio.Event(), "reading the log"
 
     def ready() -> str:
@@ -299,7 +297,7 @@ async def test_a_request_that_waits_for_the_member_is_not_cut_off(site: Site, mo
 
 
 @pytest.mark.parametrize("expects_continue", [False, True])
-async def test_an_upload_that_the_member_holds_back_is_not_cut_off(expects_continue: bool) -> None:
+async def test_upload_under_backpressure_does_not_time_out(expects_continue: bool) -> None:
     """A large request is not read while it waits for memory (Z-7)."""
     has_memory, size = asyncio.Event(), 200_000
 
@@ -328,15 +326,13 @@ async def test_an_upload_that_the_member_holds_back_is_not_cut_off(expects_conti
         await server.stop()
 
 
-async def test_what_is_not_http_is_refused(site: Site) -> None:
+async def test_non_http_input_is_rejected(site: Site) -> None:
     async with dialled(site.server.port) as (reader, writer):
         writer.write(b"\x16\x03\x01\x02\x00\x01\r\n\r\n")
         assert b" 400 " in await reader.readline()
 
 
-async def test_simultaneous_requests_for_a_long_page_of_metrics_get_the_same_one(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_concurrent_scrapes_share_one_metrics_page(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a thousand queues a page takes 30 ms of the loop. A hundred pages would stop a leader for 3 s."""
     now_s = 0.0
 
@@ -353,7 +349,7 @@ async def test_simultaneous_requests_for_a_long_page_of_metrics_get_the_same_one
         now_s += 0.5
 
 
-async def test_no_page_of_metrics_is_old_however_long_it_took(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_metrics_page_is_never_served_stale(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """The process may have stood still for minutes meanwhile."""
     now_s = 0.0
 

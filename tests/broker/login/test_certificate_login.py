@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.integration]
     ("engine", "client_auth", "name_from"),
     [("auto", "required", "none"), ("nghttp2", "optional", "common_name"), ("grpcio", "required", "common_name")],
 )
-async def test_a_certificate_logs_in_only_if_configured_and_never_that_of_a_member(
+async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, engine: str, client_auth: str, name_from: str
 ) -> None:
     authority = Authority()
@@ -87,7 +87,7 @@ async def test_a_certificate_logs_in_only_if_configured_and_never_that_of_a_memb
             assert await logs_in(pair) == {False}
 
 
-async def test_a_certificate_login_ends_with_its_certificate_or_its_user(
+async def test_certificate_session_ends_with_certificate_expiry_or_user_removal(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     authority, life_s = Authority(), 900  # That is less than the duration of a session.

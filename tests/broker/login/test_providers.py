@@ -57,7 +57,7 @@ def query_of(url: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("name", PROVIDERS)
-async def test_the_settings_of_the_manual_fit_applications_and_the_console(tmp_path: Path, name: str) -> None:
+async def test_documented_settings_work_for_applications_and_the_console(tmp_path: Path, name: str) -> None:
     (application, person, needed), clock = PROVIDERS[name], SystemClock()
     page = (ROOT / "docs/identity-providers.md").read_text(encoding="utf-8")
     with Issuer(tmp_path) as provider:
@@ -86,7 +86,7 @@ async def test_the_settings_of_the_manual_fit_applications_and_the_console(tmp_p
         {"scopes_claim": "scp", "scope_permissions": False},
     ],
 )
-def test_settings_that_cannot_work_are_rejected(wrong: dict[str, Any]) -> None:
+def test_invalid_settings_are_rejected(wrong: dict[str, Any]) -> None:
     oidc = {"issuer": "https://login.example", "audience": "a"} | wrong
     with pytest.raises(ConfigError, match=next(iter(wrong))):
         check_tree({"development": True, "oidc": oidc}, under="settings")
@@ -141,7 +141,7 @@ async def test_the_console_logs_the_providers_error_without_secrets(site: Site) 
     assert reason.endswith("'invalid_request': 'AADSTS9 [hidden] [hidden]'")
 
 
-async def test_a_member_logs_what_has_arrived_and_what_it_expects(site: Site) -> None:
+async def test_member_logs_the_received_and_the_expected_claims(site: Site) -> None:
     token = site.provider.token
     for secret, cause in (
         (token(scope="openid", groups=["/ops"]), "has ['/ops'], and oidc.roles maps ['senders', 'ops', 'eu', 'own']"),
@@ -168,7 +168,7 @@ async def test_only_the_keys_of_one_exchange_count_toward_the_limit(site: Site) 
     assert "too complex" in site.causes()
 
 
-async def test_tokens_outlast_a_new_issuer_url_of_kubernetes(site: Site) -> None:
+async def test_tokens_stay_valid_when_the_kubernetes_issuer_url_changes(site: Site) -> None:
     await site.bind("worker", "PRODUCER")
     await site.expect(OK, former := site.kubernetes.token(sub=WORKER))
     site.kubernetes.discovery["issuer"] = "https://new.example"

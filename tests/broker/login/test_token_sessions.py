@@ -77,7 +77,7 @@ async def test_a_service_account_may_outlive_its_token_but_not_its_user(tmp_path
         assert (await channel.client.wait_for_end())["reply_code"] == 320
 
 
-async def test_no_session_outlasts_its_jwt(site: Site) -> None:
+async def test_no_session_survives_its_jwt(site: Site) -> None:
     await site.rest.log_in()
     await site.rest.publish("q", "x", "y")
     token = site.provider.token(5)
@@ -146,7 +146,7 @@ async def test_the_python_client_keeps_its_messages_through_a_rotation(
             await broker.publish("q", b"z")
 
 
-async def test_a_consumer_waits_for_a_late_token_and_ends_with_one_that_has_no_group(
+async def test_consumer_waits_for_a_token_refresh_and_fails_on_a_token_without_permissions(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(login, "TOKEN_POLL_S", 0.02)
@@ -219,14 +219,14 @@ async def test_a_token_that_allows_nothing_gets_no_session(site: Site) -> None:
     assert site.counts() == before
 
 
-async def test_a_chosen_name_is_not_the_account_of_another_subject(tmp_path: Path) -> None:
+async def test_chosen_name_cannot_impersonate_another_subject(tmp_path: Path) -> None:
     async with serving_logins(tmp_path, oidc={"username_claim": "name"}) as site:
         tokens = site.provider.token(name="billing"), site.provider.token(sub="billing")
         names = [(await site.management.get("/whoami", f":{each}"))["name"] for each in tokens]
         assert names == ["oidc:billing", "oidc:billing!sub"]
 
 
-async def test_a_token_in_place_of_its_path_is_not_repeated_in_the_error(
+async def test_token_passed_as_a_path_is_not_echoed_in_the_error(
     site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     token, address = site.provider.token(), site.api.address
@@ -280,7 +280,7 @@ async def test_an_expired_saved_login_asks_for_a_new_token(
     assert "get a new token, and run `sybline login --token-file FILE`" in capsys.readouterr().err
 
 
-async def test_a_consumer_waits_for_a_late_token_unless_its_login_never_worked(
+async def test_consumer_waits_for_a_token_refresh_unless_it_never_logged_in(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(login, "TOKEN_POLL_S", 0.02)
@@ -304,7 +304,7 @@ async def test_a_consumer_waits_for_a_late_token_unless_its_login_never_worked(
         assert (await anext(consumer)).failures == 0
 
 
-async def test_celery_takes_a_late_token_for_an_outage(site: Site, tmp_path: Path) -> None:
+async def test_celery_treats_a_late_token_refresh_as_an_outage(site: Site, tmp_path: Path) -> None:
     def connect() -> None:
         with kombu.Connection(f"sybline://{site.api.address}", transport_options={"token_file": str(path)}) as each:
             each.transport.close_connection(each.transport.establish_connection())

@@ -47,7 +47,7 @@ async def test_wrong_passwords_are_throttled(site: Site) -> None:
     assert (responses[-1].status, "retry-after" in responses[-1].headers) == (429, True)
 
 
-async def test_a_web_page_cannot_use_a_password(site: Site) -> None:
+async def test_basic_auth_from_a_web_page_is_rejected(site: Site) -> None:
     assert (await site.ask("/overview", origin="https://elsewhere.test")).status == 401
 
 
@@ -68,6 +68,8 @@ async def test_a_required_certificate_and_the_connection_limit_apply(api: Api) -
         ("GET", "/queues/shop", 404, "no virtual host 'shop'"),
     ],
 )
-async def test_what_is_not_served_says_so(site: Site, method: str, path: str, status: int, words: str) -> None:
+async def test_unsupported_endpoints_return_an_explanation(
+    site: Site, method: str, path: str, status: int, words: str
+) -> None:
     response = await site.ask(path, method=method)
     assert (response.status, words in response.text) == (status, True)

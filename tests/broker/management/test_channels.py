@@ -6,7 +6,7 @@ from tests.broker.management.management_site import serving_management
 from tests.support.amqp import serving_amqp
 
 
-async def test_channels_are_listed_and_found_by_name_for_those_who_see_their_connection() -> None:
+async def test_channels_are_visible_to_users_who_can_see_their_connection() -> None:
     async with serving_amqp() as amqp, serving_management(amqp.api) as site:
         await amqp.api.add_user("ann", "CONSUMER")
         await amqp.channel("ann")

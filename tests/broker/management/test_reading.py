@@ -60,7 +60,7 @@ async def test_rates_are_measured_between_samples_and_left_out_while_unknown(sit
     assert await published() == (11, None)
 
 
-async def test_a_list_has_pages_a_filter_an_order_and_columns(site: Site) -> None:
+async def test_lists_support_paging_filtering_sorting_and_columns(site: Site) -> None:
     site.declare("mail", "Orders", "orders.retry", "sms")
     page = await site.get("/queues/%2F?page=2&page_size=1&name=ORDER&columns=name,consumers")
     counts = {"filtered_count": 2, "item_count": 1, "page": 2, "page_count": 2, "page_size": 1, "total_count": 4}
@@ -82,12 +82,12 @@ async def test_a_list_has_pages_a_filter_an_order_and_columns(site: Site) -> Non
     ],
     ids=lambda value: value[:20],
 )
-async def test_a_bad_query_gets_its_cause(site: Site, query: str, cause: str) -> None:
+async def test_invalid_query_error_states_the_cause(site: Site, query: str, cause: str) -> None:
     response = await site.ask(f"/queues?{query}")
     assert (response.status, cause in response.data["reason"]) == (400, True)
 
 
-async def test_an_expression_that_backtracks_in_other_engines_is_quick(site: Site) -> None:
+async def test_regex_filter_has_no_catastrophic_backtracking(site: Site) -> None:
     site.declare("a" * 200 + "!")
     assert await site.names(f"/queues?page=1&use_regex=true&name={quote('^(a+)+$')}") == []
 
@@ -115,7 +115,7 @@ async def test_alarms_fail_the_health_check_and_need_no_leader(site: Site) -> No
 
 
 @pytest.mark.slow
-async def test_lists_of_the_most_queues_do_not_pause_the_loop(site: Site) -> None:
+async def test_listing_the_maximum_number_of_queues_does_not_block_the_loop(site: Site) -> None:
     site.declare(*(f"queue-{number}" for number in range(limits.QUEUES_MAX)))
     await site.get("/whoami")
     turns: list[float] = []

@@ -33,7 +33,7 @@ def view(
     return AdmissionContext(own, configuration, stays.version, known, is_authenticated)
 
 
-def test_a_member_whose_program_is_too_old_for_the_state_is_rejected_with_the_reason() -> None:
+def test_member_too_old_for_the_state_version_is_rejected() -> None:
     seen = replace(view(), state_version=3)
     assert judge(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=3)) is None
     refusal = judge(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=2))
@@ -50,15 +50,15 @@ def kind(seen: AdmissionContext, peer: Introduction) -> RejectionKind | None:
 
 
 @pytest.mark.parametrize("uid", [0, 77])
-def test_members_of_one_cluster_talk_whether_they_know_its_number_yet_or_not(uid: int) -> None:
+def test_peers_connect_with_or_without_a_known_cluster_uid(uid: int) -> None:
     assert kind(view(), Introduction(2, cluster_uid=uid, version=1)) is None
 
 
-def test_a_member_of_another_cluster_is_rejected_under_any_number() -> None:
+def test_member_of_another_cluster_is_rejected_regardless_of_its_id() -> None:
     assert kind(view(), Introduction(2, cluster_uid=78, version=9)) is RejectionKind.ANOTHER_CLUSTER
 
 
-def test_a_voter_whose_disk_is_empty_has_lost_it_once_the_cluster_has_formed() -> None:
+def test_voter_with_an_empty_disk_is_rejected_after_bootstrap() -> None:
     blank, unformed = Introduction(2, is_blank=True), static_configuration((1, 2, 3))
     assert kind(view(), blank) is RejectionKind.LOST_DISK
     not_sure = view(own=Introduction(1), committed=unformed)
@@ -66,7 +66,7 @@ def test_a_voter_whose_disk_is_empty_has_lost_it_once_the_cluster_has_formed() -
     assert kind(view(unformed, own=Introduction(1)), blank) is None
 
 
-def test_a_member_alone_accepts_only_members_that_it_added() -> None:
+def test_a_single_member_accepts_only_members_that_it_added() -> None:
     """The member may have another disk. Then it has begun another cluster and must not vote in the old one."""
     alone = with_cluster_uid(static_configuration((1,)), 88)
     grown = changed(alone, AddLearner(70_000, "", "h:1"))
@@ -75,7 +75,7 @@ def test_a_member_alone_accepts_only_members_that_it_added() -> None:
     assert kind(view(grown, own=Introduction(1, cluster_uid=88)), joiner) is None
 
 
-def test_an_empty_disk_is_welcome_as_a_learner_only() -> None:
+def test_member_with_an_empty_disk_is_accepted_only_as_a_learner() -> None:
     grown = changed(FORMED, AddLearner(70_000, "", "h:1"))
     shrunk = changed(FORMED, Remove(3))
     assert kind(view(grown), Introduction(70_000, is_blank=True)) is None

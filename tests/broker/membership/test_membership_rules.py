@@ -23,7 +23,7 @@ from tests.support.node_table import JOINER, TIMING, Table, change, everybody, f
 
 
 # --- forming ---
-def test_a_cluster_of_one_member_has_its_number_from_the_beginning() -> None:
+def test_single_member_cluster_has_its_uid_from_the_start() -> None:
     table = Table(1)
     assert table.journals[1].cluster_uid == 77
     table.nodes[1].tick()
@@ -32,7 +32,7 @@ def test_a_cluster_of_one_member_has_its_number_from_the_beginning() -> None:
     assert table.journals[1].cluster_uid == 77
 
 
-def test_nothing_is_taken_before_the_cluster_has_formed() -> None:
+def test_proposals_are_rejected_before_bootstrap_completes() -> None:
     table = Table(1, 2, 3)
     leader = table.lead(1, 2)
     refused: list[bool] = []
@@ -45,7 +45,7 @@ def test_nothing_is_taken_before_the_cluster_has_formed() -> None:
     assert refused == [False]
 
 
-def test_a_cluster_forms_once_every_first_member_has_something_on_disk() -> None:
+def test_bootstrap_completes_once_every_initial_member_has_stored_an_entry() -> None:
     table = Table(1, 2, 3)
     leader = table.lead(1, 2)
     table.beat(1, 2)
@@ -60,7 +60,7 @@ def test_a_cluster_forms_once_every_first_member_has_something_on_disk() -> None
     assert table.journals[2].cluster_uid in uids
 
 
-def test_a_number_that_was_not_committed_is_not_noted() -> None:
+def test_uncommitted_cluster_uid_is_not_persisted() -> None:
     table = Table(1, 2, 3)
     table.lead(1, 2, 3)
     table.lose()
@@ -79,7 +79,7 @@ def test_a_number_that_was_not_committed_is_not_noted() -> None:
     assert uids == {table.nodes[1].configuration.cluster_uid}
 
 
-def test_a_first_member_with_an_empty_disk_takes_part_once_it_has_met_enough_others() -> None:
+def test_initial_member_with_an_empty_disk_participates_after_contacting_enough_peers() -> None:
     table = Table(1, 2, 3)
     node = table.start(3, meets=False)
     asked = RequestVote(term=5, last=0, last_term=0, transfer=False)
@@ -103,7 +103,7 @@ def test_a_first_member_with_an_empty_disk_takes_part_once_it_has_met_enough_oth
 
 
 # --- one at a time ---
-def test_s17_a_change_waits_for_the_one_before_and_for_the_first_entry_of_the_term() -> None:
+def test_change_waits_for_the_previous_change_and_the_first_commit_of_the_term() -> None:
     table = formed(1, 2, 3, 4, 5)
     leader = table.nodes[1]
     outcome = change(leader, Remove(5))
@@ -130,7 +130,7 @@ def test_s17_a_change_waits_for_the_one_before_and_for_the_first_entry_of_the_te
         change(other, Remove(1))
 
 
-def test_a_change_for_another_version_is_refused() -> None:
+def test_change_with_a_stale_version_is_rejected() -> None:
     table = formed(1, 2, 3)
     node = table.nodes[1]
     for version in (0, 2):
@@ -138,7 +138,7 @@ def test_a_change_for_another_version_is_refused() -> None:
         assert reason(call) is ChangeReason.VERSION
 
 
-def test_while_leadership_is_handed_over_nothing_changes() -> None:
+def test_changes_are_rejected_during_leadership_transfer() -> None:
     table = formed(1, 2, 3)
     node = table.nodes[1]
     assert node.transfer_leadership(2)
@@ -146,7 +146,7 @@ def test_while_leadership_is_handed_over_nothing_changes() -> None:
 
 
 # --- which configuration counts ---
-def test_s18_after_a_restart_the_log_names_the_voters_before_anything_is_applied() -> None:
+def test_restart_reads_the_voters_from_the_log_before_applying_it() -> None:
     table = formed(1, 2, 3, 4, 5)
     for gone in (5, 4):
         change(table.nodes[1], Remove(gone))
@@ -162,14 +162,14 @@ def test_s18_after_a_restart_the_log_names_the_voters_before_anything_is_applied
     assert restarted.role == "leader", "2 of 3"
 
 
-def test_s18_an_uncommitted_change_counts_after_a_restart_too() -> None:
+def test_uncommitted_change_stays_effective_after_a_restart() -> None:
     table = formed(1, 2, 3)
     change(table.nodes[1], Remove(3))
     table.deliver(1, 2)
     assert table.start(2).configuration.voters == {1, 2}
 
 
-def test_s19_a_checkpoint_has_the_configuration_of_its_entry_not_the_newest() -> None:
+def test_checkpoint_stores_the_configuration_as_of_its_index() -> None:
     table = Table(1, 2, 3, entries=5)
     leader = table.lead(1, 2, 3)
     table.beat(1, 2, 3)
@@ -188,7 +188,7 @@ def test_s19_a_checkpoint_has_the_configuration_of_its_entry_not_the_newest() ->
     assert restarted.configuration == before
 
 
-def test_a_change_that_is_cut_off_never_was() -> None:
+def test_truncated_change_is_reverted() -> None:
     table = formed(1, 2, 3, 4, 5)
     leader = table.nodes[1]
     before = leader.configuration
@@ -202,7 +202,7 @@ def test_a_change_that_is_cut_off_never_was() -> None:
 
 
 # --- learners ---
-def test_a_learner_gets_everything_and_counts_nowhere() -> None:
+def test_learner_replicates_but_counts_toward_no_quorum() -> None:
     table = formed(1, 2, 3)
     leader, learner = table.nodes[1], table.start(JOINER)
     assert change(leader, AddLearner(JOINER, "", "")) == []
@@ -224,14 +224,14 @@ def test_a_learner_gets_everything_and_counts_nowhere() -> None:
     assert not leader.quorum_confirmed, "it hears only members that do not vote"
 
 
-def test_a_new_member_answers_the_leader_although_it_knows_no_member() -> None:
+def test_new_member_replies_to_the_leader_without_a_configuration() -> None:
     table = formed(1, 2, 3)
     learner = table.start(JOINER)
     learner.receive(2, RequestVote(term=9, last=5, last_term=1, transfer=False))
     assert table.sent(JOINER, VoteReply) == [VoteReply(9, granted=True)]
 
 
-def test_a_learner_is_promoted_only_when_it_is_heard_and_has_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_learner_is_promoted_only_when_reachable_and_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CAUGHT_UP_LAG_ENTRIES_MAX", 5)
     table = formed(1, 2, 3)
     leader = table.nodes[1]
@@ -256,7 +256,7 @@ def test_a_learner_is_promoted_only_when_it_is_heard_and_has_caught_up(monkeypat
 
 
 # --- removal ---
-def test_l12_a_removed_member_is_told_before_it_is_dropped_and_then_keeps_quiet() -> None:
+def test_removed_member_is_notified_before_disconnect_and_stays_passive() -> None:
     table = formed(1, 2, 3)
     leader, gone = table.nodes[1], table.nodes[3]
     change(leader, Remove(3))
@@ -276,7 +276,7 @@ def test_l12_a_removed_member_is_told_before_it_is_dropped_and_then_keeps_quiet(
     assert leader.commit_index == leader.journal.last
 
 
-def test_a_removed_member_that_does_not_listen_is_dropped_in_time() -> None:
+def test_unresponsive_removed_member_is_disconnected_after_a_timeout() -> None:
     table = formed(1, 2, 3)
     leader = table.nodes[1]
     change(leader, Remove(3))
@@ -286,7 +286,7 @@ def test_a_removed_member_that_does_not_listen_is_dropped_in_time() -> None:
     assert leader.leaving == frozenset()
 
 
-def test_a_member_that_was_told_of_its_removal_does_not_campaign_until_a_leader_sends_entries() -> None:
+def test_removed_member_does_not_campaign_until_a_leader_sends_entries() -> None:
     table = formed(1, 2, 3)
     node = table.nodes[3]
     node.on_reported_removed()
@@ -305,7 +305,7 @@ def test_a_member_that_was_told_of_its_removal_does_not_campaign_until_a_leader_
     assert not learner.is_removed, "it never thought that it was a member"
 
 
-def test_a_leader_goes_only_if_it_must_and_does_not_count_itself_then() -> None:
+def test_leader_removes_itself_only_if_forced_and_does_not_count_toward_that_quorum() -> None:
     table = formed(1, 2, 3, 4, 5)
     leader = table.nodes[1]
     assert reason(lambda: change(leader, Remove(1))) is ChangeReason.LEADS
@@ -338,7 +338,7 @@ def test_a_change_that_leaves_too_few_healthy_voters_is_made_only_when_forced() 
     assert leader.configuration.voters == {1, 3}
 
 
-def test_figure_4_6_a_voter_whose_removal_only_it_knows_still_campaigns() -> None:
+def test_voter_with_an_uncommitted_removal_still_campaigns() -> None:
     table = formed(1, 2, 3, 4)
     change(table.nodes[1], Remove(2))
     table.deliver(1, 2)
@@ -360,7 +360,7 @@ def test_figure_4_6_a_voter_whose_removal_only_it_knows_still_campaigns() -> Non
     assert other.is_configuration_committed
 
 
-def test_a_new_leader_judges_a_member_only_after_hearing_from_it() -> None:
+def test_new_leader_assesses_a_members_health_only_after_contact() -> None:
     table = formed(1, 2, 3)
     table.start(JOINER)
     change(table.nodes[1], AddLearner(JOINER, "", ""))
@@ -376,7 +376,7 @@ def test_a_new_leader_judges_a_member_only_after_hearing_from_it() -> None:
     assert leader.configuration.voters == {1, 2, 3, JOINER}
 
 
-def test_a_member_that_comes_back_is_fed_again() -> None:
+def test_replication_resumes_for_a_member_that_is_added_again() -> None:
     table = formed(1, 2, 3)
     leader = table.nodes[1]
     change(leader, Remove(3))

@@ -19,7 +19,7 @@ FIRST_SEED = int(os.environ.get("PERMISSIONS_SEED") or 0)
 SEEDS = range(FIRST_SEED, FIRST_SEED + max(1, int(os.environ.get("PERMISSIONS_N") or 500) // ATTEMPTS))
 
 
-async def test_the_check_equals_the_operation_and_a_restriction_never_allows_more(tmp_path: Path) -> None:
+async def test_access_check_matches_enforcement_and_a_restriction_never_widens_access(tmp_path: Path) -> None:
     faults, allowed, checked = [], 0, 0
     async with serving_trials(tmp_path, versions.KNOWN) as trials:
         for seed in SEEDS:
@@ -48,7 +48,7 @@ def is_corrected(identity: Identity, attempt: Attempt, *, is_allowed: bool) -> b
     return bool(identity.scopes) and attempt.method in ("Bind", "queue.bind")
 
 
-async def test_every_verdict_is_that_of_release_0_5_except_for_the_corrections(tmp_path: Path) -> None:
+async def test_decisions_match_release_0_5_except_for_known_fixes(tmp_path: Path) -> None:
     release, arguments = releases.installed(releases.FIFTH), map(str, (tmp_path, SEEDS.start, SEEDS.stop))
     source, timeout_s = Path(script.__file__).read_bytes(), 120 + 5 * len(SEEDS)
     subprocess.run([release.python, "-", *arguments], input=source, cwd=release.source, check=True, timeout=timeout_s)
@@ -90,7 +90,7 @@ CORRECTIONS = (
 
 
 @pytest.mark.parametrize("version", [5, 6])
-async def test_each_correction_begins_with_state_version_6(tmp_path: Path, version: int) -> None:
+async def test_each_permission_fix_starts_with_state_version_6(tmp_path: Path, version: int) -> None:
     async with serving_trials(tmp_path, version) as trials:
         for identity, restriction, attempt, is_allowed in CORRECTIONS:
             await trials.begin(identity)
@@ -100,7 +100,7 @@ async def test_each_correction_begins_with_state_version_6(tmp_path: Path, versi
             assert (before, after) == ((False, True) if version == 5 else (is_allowed, is_allowed)), attempt
 
 
-async def test_over_amqp_the_keys_of_scopes_restrict_an_administrator_as_in_rabbitmq(tmp_path: Path) -> None:
+async def test_scope_routing_keys_restrict_an_administrator_over_amqp_as_in_rabbitmq(tmp_path: Path) -> None:
     async with serving_trials(tmp_path, versions.KNOWN) as trials:
         await trials.begin(Identity(scopes=("sybline.read:*/events/b", "sybline.write:*/*"), tags=("administrator",)))
         attempts = [Attempt("amqp", "queue.bind", BINDING | {"routing_key": key}) for key in "bc"]

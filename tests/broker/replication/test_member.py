@@ -42,7 +42,7 @@ ADMIN = BootstrapAdmin("root", PASSWORD)
 
 
 # --- proposing ---
-async def test_any_member_takes_a_command_and_all_apply_it(tmp_path: Path) -> None:
+async def test_any_member_accepts_a_command_and_all_apply_it(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -58,7 +58,7 @@ async def test_any_member_takes_a_command_and_all_apply_it(tmp_path: Path) -> No
         assert engine_of(leader).proposals.pending_bytes == 0
 
 
-async def test_a_lone_member_leads_at_once(tmp_path: Path) -> None:
+async def test_single_member_becomes_leader_immediately(tmp_path: Path) -> None:
     async with running(Group(tmp_path, size=1, timing=NEVER)) as group:
         member = group.running[1]
         assert await member.wait_for_leader(deadline_s=DEADLINE_S)
@@ -70,7 +70,7 @@ async def test_a_lone_member_leads_at_once(tmp_path: Path) -> None:
         assert not await member.transfer_leadership(deadline_s=DEADLINE_S)
 
 
-async def test_what_is_ready_in_one_turn_is_one_write_and_one_message(tmp_path: Path) -> None:
+async def test_commands_of_one_loop_iteration_share_one_write_and_one_append(tmp_path: Path) -> None:
     durations = Durations()
     async with running(Group(tmp_path, observer=durations)) as group:
         leader = await group.leader()
@@ -113,7 +113,7 @@ class Leaser:
             self.leases.append((self._member.status().last_index, add(checkout, deadline_s=DEADLINE_S)))
 
 
-async def test_a_source_adds_its_command_before_the_other_one_is_stored(tmp_path: Path) -> None:
+async def test_early_lease_is_proposed_before_its_publish_is_stored(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -148,7 +148,7 @@ async def test_full_segments_roll_over_without_rejecting_a_command(tmp_path: Pat
         assert messages(leader) == 160
 
 
-async def test_a_caller_that_leaves_leaves_nothing_behind(tmp_path: Path) -> None:
+async def test_cancelled_caller_leaks_no_state(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         for member in (await group.leader(), *(await group.followers())):
             calls = [
@@ -182,7 +182,7 @@ async def propose_without_majority(group: Group, *, deadline_s: float) -> tuple[
     return leader, proposing
 
 
-async def test_without_a_majority_every_call_ends_in_time(tmp_path: Path) -> None:
+async def test_every_call_times_out_without_a_majority(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader, handed_over = await propose_without_majority(group, deadline_s=0.2)
         assert type(await outcome(handed_over)) is DeadlinePassed
@@ -213,7 +213,7 @@ async def test_proposals_above_the_pending_limit_are_rejected_at_once(tmp_path: 
         assert all(isinstance(found, NotApplied) for found in outcomes)
 
 
-async def test_a_rejected_command_leaves_the_memory_with_its_caller(tmp_path: Path) -> None:
+async def test_rejected_command_is_freed_without_garbage_collection(tmp_path: Path) -> None:
     async with running(Group(tmp_path), 1) as group:
         member = group.running[1]
         message = Root().message(b"x" * (4 * limits.MIB))
@@ -261,7 +261,7 @@ async def test_a_member_that_stops_after_the_others_does_not_wait_for_a_majority
 
 
 # --- reads ---
-async def test_a_barrier_sees_what_was_acknowledged_anywhere_before(tmp_path: Path) -> None:
+async def test_read_barrier_sees_all_acknowledged_writes(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -273,7 +273,7 @@ async def test_a_barrier_sees_what_was_acknowledged_anywhere_before(tmp_path: Pa
             assert messages(reader) == number + 1
 
 
-async def test_only_the_leader_replies_to_a_note(tmp_path: Path) -> None:
+async def test_only_the_leader_replies_to_leader_queries(tmp_path: Path) -> None:
     group = Group(tmp_path, on_note=lambda number: lambda note: note + b" to %d" % number)
     async with running(group):
         leader = number_of(await group.leader())
@@ -313,7 +313,7 @@ async def test_leadership_is_transferred(tmp_path: Path) -> None:
         assert number_of(await group.leader()) != third
 
 
-async def test_before_the_start_a_member_says_that_it_is_not_ready(tmp_path: Path) -> None:
+async def test_member_is_not_ready_before_startup(tmp_path: Path) -> None:
     member = Group(tmp_path).build(1)
     assert (member.status().ready, member.status().leader) == (False, None)
     assert (member.log_bytes, member.log_live_bytes, member.resources) == (0, 0, ResourceUse())
@@ -339,7 +339,7 @@ async def test_an_idle_cluster_writes_nothing(tmp_path: Path) -> None:
         assert leader.counters.ticks_proposed == 0
 
 
-async def test_what_is_due_happens_without_a_call(tmp_path: Path) -> None:
+async def test_due_timers_fire_without_client_calls(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -353,7 +353,7 @@ async def test_what_is_due_happens_without_a_call(tmp_path: Path) -> None:
 
 
 # --- a disk that fails ---
-async def test_a_leader_whose_disk_hangs_lets_another_one_lead_and_publishes_go_on(
+async def test_leader_with_a_hanging_disk_steps_down_and_publishes_continue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "UNSYNCED_BYTES_MAX", 20_000)

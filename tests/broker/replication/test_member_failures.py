@@ -77,7 +77,7 @@ async def test_commands_in_flight_survive_the_loss_of_the_leader_and_are_applied
             assert len(stored) <= messages(member) <= len(stored) + unknown
 
 
-async def test_a_lost_leader_is_replaced_before_its_time_out(tmp_path: Path) -> None:
+async def test_disconnected_leader_is_replaced_before_the_election_timeout(tmp_path: Path) -> None:
     async with running(Group(tmp_path, timing=NEVER)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -96,7 +96,7 @@ async def leave_behind(group: Group, root: Root, last: int) -> None:
         await root.settle_all(leader)
 
 
-async def test_a_member_that_was_away_for_long_gets_a_checkpoint(tmp_path: Path) -> None:
+async def test_long_absent_member_gets_a_snapshot(tmp_path: Path) -> None:
     durations = Durations()
     distance = CheckpointDistance(entries=50)
     async with running(Group(tmp_path, checkpoint=distance, observer=durations)) as group:
@@ -122,7 +122,7 @@ async def test_a_member_that_was_away_for_long_gets_a_checkpoint(tmp_path: Path)
         assert messages(group.running[away]) == 2
 
 
-async def test_a_caller_that_waits_during_an_install_gets_the_reply_in_the_checkpoint(
+async def test_caller_waiting_during_a_snapshot_install_gets_its_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     distance = CheckpointDistance(entries=50)
@@ -153,7 +153,7 @@ async def test_a_caller_that_waits_during_an_install_gets_the_reply_in_the_check
 
 
 # --- the disk ---
-async def test_publishes_are_refused_in_the_name_of_the_member_whose_disk_is_full(
+async def test_publish_rejection_names_the_member_with_the_full_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     full: set[str] = set()
@@ -177,9 +177,7 @@ async def test_publishes_are_refused_in_the_name_of_the_member_whose_disk_is_ful
         await until(lambda: leader.resources.disk_free_bytes == 10**11, "measured again")
 
 
-async def test_a_full_log_takes_commands_while_there_is_room_and_refuses_them_until_there_is_more(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_full_log_rejects_commands_until_space_is_freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "RESOURCES_INTERVAL_S", 0.02)
     async with running(Group(tmp_path, size=1)) as group:
         member = group.running[1]
@@ -203,7 +201,7 @@ async def test_a_full_log_takes_commands_while_there_is_room_and_refuses_them_un
 
 
 # --- members that are refused, and how a member ends ---
-async def test_a_start_that_fails_releases_what_it_took(tmp_path: Path) -> None:
+async def test_failed_startup_releases_its_resources(tmp_path: Path) -> None:
     async with running(Group(tmp_path), 1) as group:
         with pytest.raises(DirectoryInUse):
             await group.build(1).start()
@@ -217,7 +215,7 @@ async def test_a_start_that_fails_releases_what_it_took(tmp_path: Path) -> None:
         await taken.stop()
 
 
-async def test_a_program_that_is_too_old_for_the_stored_state_says_so_and_changes_no_file(
+async def test_release_too_old_for_the_stored_state_fails_without_changing_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     group, later = Group(tmp_path, size=1), versions.KNOWN + 1
@@ -236,7 +234,7 @@ async def test_a_program_that_is_too_old_for_the_stored_state_says_so_and_change
     assert stored() == before
 
 
-async def test_an_error_while_changing_ends_exactly_that_member(tmp_path: Path) -> None:
+async def test_error_during_apply_stops_only_that_member(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -259,9 +257,7 @@ async def test_an_error_while_changing_ends_exactly_that_member(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("error", [OSError(5, "input/output error"), FailStop("broken")])
-async def test_a_sync_that_fails_ends_exactly_that_member_and_is_not_repeated(
-    tmp_path: Path, error: BaseException
-) -> None:
+async def test_failed_fsync_stops_only_that_member_and_is_not_retried(tmp_path: Path, error: BaseException) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         root = await Root.create(leader)
@@ -305,7 +301,9 @@ async def test_a_damaged_entry_is_reported_and_does_not_stop_the_member(tmp_path
         assert (member.storage.damaged_files, group.deaths[1]) == (1, [])
 
 
-async def test_a_member_whose_disk_hangs_while_it_stops_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_member_exits_even_if_its_disk_hangs_during_shutdown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         journal, goes_on = engine_of(await group.leader()).journal, threading.Event()
         await until(lambda: bool(journal.checkpoint_index), "nothing else is being written")
@@ -318,7 +316,7 @@ async def test_a_member_whose_disk_hangs_while_it_stops_ends(tmp_path: Path, mon
         assert DISK_ADVICE in group.deaths[1][0]
 
 
-async def test_a_bug_in_a_background_task_ends_the_member(tmp_path: Path) -> None:
+async def test_an_exception_in_a_background_task_stops_the_member(tmp_path: Path) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         member = group.running[1]
 

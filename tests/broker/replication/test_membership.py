@@ -62,7 +62,7 @@ async def test_a_cluster_grows_from_one_to_five_and_back_and_loses_nothing(tmp_p
         await refused(group.change(Remove(number_of(group.running[places[4]]))), ChangeReason.LAST_VOTER)
 
 
-async def test_a_turn_of_a_removed_member_fails_the_batched_commands_at_once(tmp_path: Path) -> None:
+async def test_removed_member_fails_its_batched_commands_immediately(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         await group.formed()
         root = await Root.create(await group.leader())
@@ -82,7 +82,7 @@ async def test_a_turn_of_a_removed_member_fails_the_batched_commands_at_once(tmp
             replies[0].result()
 
 
-async def test_the_view_is_the_leaders_on_every_member(tmp_path: Path) -> None:
+async def test_every_member_returns_the_leaders_view(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         formed = await group.formed()
@@ -108,7 +108,7 @@ async def test_the_view_is_the_leaders_on_every_member(tmp_path: Path) -> None:
         assert {e.heard_age_s for e in own.members if e.info.id != own.member} == {math.inf}
 
 
-async def test_what_makes_no_sense_or_would_stop_the_cluster_is_refused(tmp_path: Path) -> None:
+async def test_invalid_or_unsafe_changes_are_rejected(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         formed = await group.formed()
         first, second = await group.followers()
@@ -154,7 +154,7 @@ async def test_without_a_leader_nothing_is_changed(tmp_path: Path) -> None:
             await left.change_members(Remove(1), expected_version=formed.version, deadline_s=0.2)
 
 
-async def test_a_member_that_waits_to_be_added_does_nothing_by_itself(tmp_path: Path) -> None:
+async def test_joining_member_stays_passive_until_added(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         leader = await group.leader()
         place = group.add_place()
@@ -176,7 +176,7 @@ async def test_a_member_that_waits_to_be_added_does_nothing_by_itself(tmp_path: 
 
 
 # --- lost disks and strangers ---
-async def test_a_first_member_that_lost_its_disk_never_votes_as_the_old_member(tmp_path: Path) -> None:
+async def test_initial_member_that_lost_its_disk_never_votes_under_its_old_id(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         root = await Root.create(await group.leader())
         await group.formed()
@@ -204,7 +204,7 @@ async def test_a_first_member_that_lost_its_disk_never_votes_as_the_old_member(t
         assert len((await group.formed()).voters) == 3
 
 
-async def test_two_clusters_of_one_name_refuse_each_other(tmp_path: Path) -> None:
+async def test_two_clusters_of_one_name_reject_each_other(tmp_path: Path) -> None:
     async with running(Group(tmp_path / "a")) as ours, running(Group(tmp_path / "b")) as theirs:
         await ours.formed()
         await theirs.formed()
@@ -224,7 +224,7 @@ async def test_two_clusters_of_one_name_refuse_each_other(tmp_path: Path) -> Non
             await stranger.stop()
 
 
-async def test_a_member_at_an_address_is_asked_for_its_identity(tmp_path: Path) -> None:
+async def test_member_is_identified_by_its_address(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         formed = await group.formed()
         one = group.running[1]

@@ -13,13 +13,13 @@ def three() -> Pressure:
 
 
 # --- marks ---
-def test_the_disk_mark_is_five_percent_or_one_gibibyte_whichever_is_smaller() -> None:
+def test_disk_watermark_is_the_smaller_of_five_percent_and_one_gibibyte() -> None:
     assert Watermarks().disk_low_mark_bytes(100 * GIB) == GIB
     assert Watermarks().disk_low_mark_bytes(10 * GIB) == GIB // 2
     assert Watermarks(disk_low_bytes=9 * GIB, disk_low_ratio=0.5).disk_low_mark_bytes(20 * GIB) == 9 * GIB
 
 
-def test_a_disk_recovers_only_well_above_the_mark() -> None:
+def test_disk_alarm_clears_with_hysteresis() -> None:
     def is_low(free_bytes: int, *, was_low: bool) -> bool:
         return Watermarks().is_disk_low(free_bytes=free_bytes, total_bytes=100 * GIB, was_low=was_low)
 
@@ -29,7 +29,7 @@ def test_a_disk_recovers_only_well_above_the_mark() -> None:
     assert not is_low(2 * GIB, was_low=True)
 
 
-def test_memory_recovers_only_well_below_the_mark() -> None:
+def test_memory_alarm_clears_with_hysteresis() -> None:
     marks = Watermarks(memory_high_bytes=1_000)
     assert not marks.is_memory_high(1_000, was_high=False)
     assert marks.is_memory_high(1_001, was_high=False)
@@ -39,7 +39,7 @@ def test_memory_recovers_only_well_below_the_mark() -> None:
 
 
 # --- what follows ---
-def test_a_leader_that_is_short_blocks_publishes() -> None:
+def test_resource_alarm_on_the_leader_blocks_publishes() -> None:
     pressure = three()
     pressure.reported(2, MEMORY)
     assert pressure.resource_alarm(leader=2) == ResourceAlarm(2, Resource.MEMORY)
@@ -47,7 +47,7 @@ def test_a_leader_that_is_short_blocks_publishes() -> None:
     assert pressure.resource_alarm(leader=None) is None
 
 
-def test_a_majority_that_cannot_take_more_blocks_publishes_whatever_each_lacks() -> None:
+def test_any_mix_of_alarms_on_a_majority_blocks_publishes() -> None:
     pressure = three()
     pressure.reported(2, MEMORY)
     pressure.reported(3, DISK)
@@ -56,14 +56,14 @@ def test_a_majority_that_cannot_take_more_blocks_publishes_whatever_each_lacks()
     assert pressure.resource_alarm(leader=1) is None
 
 
-def test_a_member_that_lacks_both_is_named_for_its_disk() -> None:
+def test_disk_alarm_is_reported_before_a_memory_alarm() -> None:
     pressure = three()
     pressure.reported(1, MEMORY | DISK)
     assert pressure.resource_alarm(leader=1) == ResourceAlarm(1, Resource.DISK)
     assert pressure.alarms_of(1) == MEMORY | DISK
 
 
-def test_strangers_have_no_say() -> None:
+def test_alarms_of_non_members_are_ignored() -> None:
     pressure = three()
     pressure.reported(8, DISK)
     pressure.reported(9, DISK)
@@ -72,7 +72,7 @@ def test_strangers_have_no_say() -> None:
 
 
 # --- headroom ---
-def test_the_headroom_is_that_of_the_leader_or_of_the_best_quorum() -> None:
+def test_headroom_is_limited_by_the_leader_and_the_best_quorum() -> None:
     pressure = three()
     assert pressure.disk_headroom(1) == float("inf")
     for member, headroom in ((1, 9.0), (2, 2.0), (3, 5.0), (4, 1.0)):

@@ -80,14 +80,14 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
     return Bench(machine)
 
 
-async def test_a_member_with_enough_of_everything_says_nothing_and_tells_so(bench: Bench) -> None:
+async def test_healthy_member_reports_no_alarm_and_logs_nothing(bench: Bench) -> None:
     assert await bench.events() == []
     assert bench.told == [set()]
     assert bench.watch.use == ResourceUse(500, 100, 500, 1_000, frozenset())
     assert bench.machine.trims == 0
 
 
-async def test_the_heap_gives_memory_back_after_a_burst_and_not_while_it_lasts(bench: Bench) -> None:
+async def test_heap_is_trimmed_only_after_a_burst(bench: Bench) -> None:
     bench.watch.set_watermarks(replace(MARKS, memory_high_bytes=100 * BURST_BYTES))
     trims = []
     for used in (1, 2, 4, 4, 3, 3, 3, 5, 5, 5):  # in bursts
@@ -97,7 +97,7 @@ async def test_the_heap_gives_memory_back_after_a_burst_and_not_while_it_lasts(b
     assert trims == [0, 0, 0, 1, 1, 1, 1, 1, 2, 2]
 
 
-async def test_a_disk_that_hangs_counts_as_full_until_it_answers(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_hanging_disk_counts_as_full_until_it_responds(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     answers = threading.Event()
     measured = bench.machine.disk_usage
 
@@ -114,7 +114,7 @@ async def test_a_disk_that_hangs_counts_as_full_until_it_answers(bench: Bench, m
     assert await bench.events() == [("resource_recovered", "disk")]
 
 
-async def test_a_full_disk_is_logged_when_it_begins_and_when_it_ends(bench: Bench) -> None:
+async def test_disk_alarm_is_logged_when_raised_and_cleared(bench: Bench) -> None:
     bench.machine.free_bytes = 99
     assert await bench.events() == [("resource_short", "disk")]
     assert await bench.events() == []
@@ -127,20 +127,20 @@ async def test_a_full_disk_is_logged_when_it_begins_and_when_it_ends(bench: Benc
     assert bench.pressure.resource_alarm(MEMBER) is None
 
 
-async def test_a_log_without_a_reserve_counts_as_a_full_disk_whatever_is_free(bench: Bench) -> None:
+async def test_log_without_reserved_space_raises_the_disk_alarm(bench: Bench) -> None:
     bench.machine.log_is_full = True
     assert await bench.events() == [("resource_short", "disk")]
     assert bench.watch.use.alarms == {"disk"}
 
 
-async def test_a_disk_that_cannot_be_asked_counts_as_full(bench: Bench) -> None:
+async def test_failed_free_space_check_raises_the_disk_alarm(bench: Bench) -> None:
     bench.machine.free_bytes = OSError("no such disk")
     events = [("resource_not_measured", "disk"), ("resource_short", "disk")]
     assert await bench.events() == events
     assert await bench.events() == []
 
 
-async def test_memory_above_its_mark_is_reported_and_what_was_freed_is_given_back(bench: Bench) -> None:
+async def test_memory_above_the_watermark_raises_an_alarm_and_trims_the_heap(bench: Bench) -> None:
     bench.machine.resident_bytes = 1_001
     assert await bench.events() == [("resource_short", "memory")]
     assert bench.told[-1] == {Resource.MEMORY}
@@ -153,7 +153,7 @@ async def test_memory_above_its_mark_is_reported_and_what_was_freed_is_given_bac
     assert bench.told[-1] == set()
 
 
-async def test_few_files_left_are_warned_about_and_refuse_nothing(bench: Bench) -> None:
+async def test_low_file_descriptors_warn_without_rejecting(bench: Bench) -> None:
     bench.machine.open_files = 91
     assert await bench.events() == [("resource_short", OPEN_FILES)]
     assert bench.watch.use.alarms == {OPEN_FILES}
@@ -164,7 +164,7 @@ async def test_few_files_left_are_warned_about_and_refuse_nothing(bench: Bench) 
     assert await bench.events() == [("resource_recovered", OPEN_FILES)]
 
 
-async def test_other_marks_count_from_the_next_look_on(bench: Bench) -> None:
+async def test_changed_watermarks_apply_at_the_next_check(bench: Bench) -> None:
     await bench.watch.measure()
     bench.watch.set_watermarks(Watermarks(disk_low_bytes=600, disk_low_ratio=0.9, memory_high_bytes=400))
     assert sorted(await bench.events()) == [("resource_short", "disk"), ("resource_short", "memory")]

@@ -101,7 +101,7 @@ async def test_until_its_snapshot_a_diverged_member_serves_no_client_but_counts_
     assert messages(victim) == 4
 
 
-async def test_without_a_majority_members_only_alert_for_as_long_as_they_differ(group: Group, root: Root) -> None:
+async def test_divergence_without_a_majority_only_raises_an_alert(group: Group, root: Root) -> None:
     await group.stop(number_of((await group.followers())[0]))
     await pass_rounds(leader := await group.leader())
     checks = [engine_of(each).state_check for each in group.running.values()]
@@ -114,7 +114,7 @@ async def test_without_a_majority_members_only_alert_for_as_long_as_they_differ(
 
 
 @pytest.mark.parametrize("cause", ["release", "state version"])
-async def test_during_an_upgrade_members_only_alert(
+async def test_divergence_during_an_upgrade_only_raises_an_alert(
     group: Group, root: Root, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
     victim = (await group.followers())[0]
@@ -135,7 +135,7 @@ async def test_during_an_upgrade_members_only_alert(
 
 
 @pytest.mark.parametrize("error", [DataDamaged(), OverflowError()])
-async def test_a_member_that_cannot_read_a_slice_skips_the_round(
+async def test_member_that_cannot_read_its_state_skips_the_comparison(
     group: Group, root: Root, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     def fail(_start: object) -> None:

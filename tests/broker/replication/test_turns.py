@@ -11,9 +11,7 @@ from tests.support.manual_clock import ManualClock
 
 
 @pytest.mark.parametrize(("wait_s", "is_timer"), [(0.0, False), (0.0003, True)])
-def test_a_short_wait_is_left_to_a_timer_and_only_work_that_is_due_goes_on_at_once(
-    wait_s: float, is_timer: bool
-) -> None:
+def test_due_work_runs_immediately_and_short_waits_use_a_timer(wait_s: float, is_timer: bool) -> None:
     async def wait_once() -> asyncio.Handle | None:
         has_run = asyncio.Event()
 

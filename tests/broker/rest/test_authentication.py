@@ -33,7 +33,7 @@ async def test_get_login_checks_the_token(site: Site) -> None:
     assert (await site.ask("GET", "/login")).status == 401
 
 
-async def test_many_requests_with_a_password_cost_one_hash_and_no_session(
+async def test_basic_auth_requests_share_one_hash_and_create_no_session(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify, hashes = site.api.hasher.verify, []
@@ -49,7 +49,7 @@ async def test_many_requests_with_a_password_cost_one_hash_and_no_session(
     assert (len(hashes), [each for each in site.api.log.proposed if isinstance(each, OpenSession)]) == (1, [])
 
 
-async def test_a_message_is_acked_with_the_password_through_any_member_but_not_by_another_user(site: Site) -> None:
+async def test_basic_auth_user_can_ack_at_any_member_but_another_user_cannot(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", "x")
     await site.api.add_user("ann", "ROOT")
@@ -65,7 +65,7 @@ async def test_a_message_is_acked_with_the_password_through_any_member_but_not_b
 
 
 @pytest.mark.parametrize("is_by_id", [True, False])
-async def test_ending_its_session_requeues_the_messages_and_the_password_goes_on_working(
+async def test_ending_its_session_requeues_the_messages_and_the_password_continues_working(
     site: Site, *, is_by_id: bool
 ) -> None:
     await site.create_queue("orders")
@@ -78,7 +78,7 @@ async def test_ending_its_session_requeues_the_messages_and_the_password_goes_on
         assert await site.counts("orders") == (1, 0)
 
 
-async def test_a_remembered_password_stops_working_when_it_is_changed_or_its_user_is_deleted(site: Site) -> None:
+async def test_cached_password_is_invalidated_by_a_change_or_user_deletion(site: Site) -> None:
     await site.api.add_user("ann", "ROOT")
     change = {"username": "ann", "oldPassword": "ann", "newPassword": "new"}
     assert (await site.ask("PUT", "/accounts/password", change, **basic("ann", "ann"))).status == 200
@@ -87,7 +87,7 @@ async def test_a_remembered_password_stops_working_when_it_is_changed_or_its_use
     assert (await who_am_i(site, "ann", "new")).status == 401
 
 
-async def test_guesses_are_throttled_even_against_a_remembered_password(site: Site) -> None:
+async def test_guesses_against_a_cached_password_are_throttled(site: Site) -> None:
     assert (await who_am_i(site, ADMIN, ADMIN_PASSWORD)).status == 200
     wrong = await who_am_i(site, ADMIN, "guess")
     assert (wrong.status, wrong.data["detail"]) == (401, "the user name or the password is wrong")
@@ -112,7 +112,7 @@ async def test_expired_tokens_do_not_count_as_guesses(site: Site) -> None:
     await site.log_in()
 
 
-async def test_a_web_page_cannot_use_a_password_and_a_browser_is_not_asked_for_one(site: Site) -> None:
+async def test_basic_auth_is_rejected_from_web_pages_and_browsers_get_no_challenge(site: Site) -> None:
     forged = await who_am_i(site, ADMIN, ADMIN_PASSWORD, Origin="https://other.test")
     site.headers = {}
     opened, by_tool = await site.ask("GET", "/login", None, Accept="text/html"), await site.ask("GET", "/login")
@@ -120,7 +120,7 @@ async def test_a_web_page_cannot_use_a_password_and_a_browser_is_not_asked_for_o
     assert challenges == [(401, "Bearer"), (401, "Bearer"), (401, "Basic")]
 
 
-async def test_an_image_on_another_site_cannot_fetch_with_a_password_that_the_browser_remembers(site: Site) -> None:
+async def test_cross_site_image_request_cannot_use_cached_basic_auth(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", "x")
     as_image = {"Sec-Fetch-Site": "cross-site", "Accept": "image/*"}
@@ -155,19 +155,19 @@ async def test_a_cached_password_of_a_disabled_user_has_no_permissions(site: Sit
 
 
 @pytest.mark.parametrize("path", ["/logout", "/Accounts/RenewSession"])
-async def test_methods_about_the_token_need_one(site: Site, path: str) -> None:
+async def test_token_methods_require_a_token(site: Site, path: str) -> None:
     response = await site.ask("POST", path, None, **basic())
     assert (response.status, response.data["reason"]) == (409, "TOKEN_REQUIRED")
 
 
-async def test_a_password_has_the_permissions_of_its_user(site: Site) -> None:
+async def test_basic_auth_has_the_permissions_of_its_user(site: Site) -> None:
     await site.api.add_user("ann", "PRODUCER")
     await site.api.add_user("bob", "ROOT")
     statuses = [(await site.ask("GET", "/members", None, **basic(user, user))).status for user in ("ann", "bob")]
     assert statuses == [403, 200]
 
 
-async def test_during_a_rotation_both_passwords_are_the_same_consumer(site: Site) -> None:
+async def test_old_and_new_password_share_a_consumer_during_rotation(site: Site) -> None:
     async def rotate(password: str) -> None:
         user = {"username": "ann", "owner": {"name": "test"}, "password_version": "1", "grace_ms": 5_000}
         assert (await site.ask("POST", "/Accounts/ApplyUser", {**user, "password": password})).status == 200

@@ -15,13 +15,13 @@ from tests.broker.rest.rest_site import Site
         *((f"delete=1&{more}", b'{"queues": {}}') for more in ("dry-run=1", "dry_run", "dry_run=1&dry_run=0")),
     ],
 )
-async def test_an_unclear_request_deletes_nothing(site: Site, query: str, body: bytes | None) -> None:
+async def test_ambiguous_request_deletes_nothing(site: Site, query: str, body: bytes | None) -> None:
     await site.create_queue("orders")
     assert (await site.ask("POST", f"/definitions?{query}", body)).status == 400
     assert site.api.log.machine.vhost(0).queue_names() == ["orders"]
 
 
-async def test_only_the_sections_of_the_body_are_deleted_from(site: Site) -> None:
+async def test_deletion_affects_only_sections_present_in_the_body(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", "one")
     await site.api.add_user("ann")
@@ -32,9 +32,7 @@ async def test_only_the_sections_of_the_body_are_deleted_from(site: Site) -> Non
 
 
 @pytest.mark.parametrize(("length", "attempts"), [("messages", "deliveries"), ("max_messages", "max_attempts")])
-async def test_a_script_reads_edits_and_applies_the_names_of_its_release(
-    site: Site, length: str, attempts: str
-) -> None:
+async def test_export_edit_and_apply_work_with_released_field_names(site: Site, length: str, attempts: str) -> None:
     await site.ask("POST", "/definitions", {"queues": {"q": {length: 5, attempts: 3}}})
     file = (await site.ask("GET", "/definitions")).data
     queue = file["queues"]["q"]
@@ -49,7 +47,7 @@ async def test_a_script_reads_edits_and_applies_the_names_of_its_release(
     assert (found, after["settings"][f"queues.{length}"]) == ({"q": (10, None), "copy": (5, 4)}, 77)
 
 
-async def test_a_file_may_drop_all_old_names_but_not_contradict_itself(site: Site) -> None:
+async def test_old_field_names_may_be_omitted_but_must_not_conflict(site: Site) -> None:
     await site.ask("POST", "/definitions", {"queues": {"q": {"max_messages": "no limit", "max_attempts": 3}}})
     queue = (await site.ask("GET", "/definitions")).data["queues"]["q"]
     for edit in ({"messages": 6, "max_messages": 7}, {"exported_limits": "5"}):

@@ -84,14 +84,14 @@ async def test_a_message_whose_caller_leaves_just_before_the_response_is_requeue
     await wait_until_requeued(site)
 
 
-async def test_a_caller_that_leaves_in_the_middle_of_its_body_is_no_bug(site: Site) -> None:
+async def test_disconnect_during_upload_is_not_an_internal_error(site: Site) -> None:
     async with dialled(site.port) as (_, writer):
         writer.write(generic_long_poll(site, "orders")[:-5])
     await wait_for(lambda: any(path.endswith("GetMessages") for path, _ in site.api.metrics.handled), what="its end")
     assert site.api.metrics.panics == 0
 
 
-async def test_head_leases_nothing(site: Site) -> None:
+async def test_head_request_leases_no_message(site: Site) -> None:
     await site.create_queue("orders")
     await site.publish("orders", "x")
     for path in ("/queue/fetch", "/queue/fetch/"):

@@ -141,6 +141,6 @@ async def test_rest_has_a_port_of_its_own_and_can_leave_the_metrics_port_without
 
 
 @pytest.mark.parametrize("path", ["/", "/api/v1", "/api/v1/"])
-async def test_the_root_says_where_the_api_is(site: Site, path: str) -> None:
+async def test_root_path_points_to_the_api(site: Site, path: str) -> None:
     links = (await request(site.port, "GET", path)).data
     assert [(await request(site.port, "GET", links[name])).status for name in ("try", "openapi")] == [200, 200]

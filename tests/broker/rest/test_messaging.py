@@ -63,7 +63,7 @@ async def test_each_message_of_a_batch_is_fetched_with_its_body_and_id(site: Sit
     assert await site.counts("orders") == (0, 0)
 
 
-async def test_a_rejection_has_its_status_and_a_skip_names_its_queue(site: Site) -> None:
+async def test_rejected_publish_has_an_error_status_and_skipped_queues_are_listed(site: Site) -> None:
     declare(site, "orders", size=2)
     declare(site, "audit", size=1, overflow="skip", single_active_consumer=True)
     assert [(await publish(site)).data["skipped_queues"] for _ in range(2)] == [[], ["audit"]]

@@ -20,7 +20,7 @@ SEED = 21  # of schemathesis
 
 
 # --- the original's routes ---
-async def test_a_program_of_the_original_publishes_fetches_acks_and_nacks(site: Site) -> None:
+async def test_legacy_routes_publish_fetch_ack_and_nack(site: Site) -> None:
     queue = {"routingKey": "k", "name": "q", "size": 10, "retryLimit": 3, "hasDLQueue": True}
     assert (await site.ask("POST", "/queue/create", queue)).status == 201
     for body in ({"routingKey": "k", "data": "grüße"}, {"routingKey": "k", "data": "AP8=", "encoding": "base64"}):
@@ -50,7 +50,7 @@ async def test_a_batch_is_published_acked_and_nacked_in_one_call_each(site: Site
         assert (await site.ask("PUT", f"/queue/{path}", body)).status == 400
 
 
-async def test_the_console_of_the_original_finds_what_it_shows(site: Site) -> None:
+async def test_legacy_console_routes_return_their_data(site: Site) -> None:
     await site.ask("POST", "/queue/create", {"routingKey": "k", "name": "q", "size": 10, "hasDLQueue": True})
     await site.ask("POST", "/accounts/", {"username": "ann", "password": "secret"})
     assert (await site.ask("PUT", "/accounts/roles/ann/PRODUCER")).status == 201
@@ -82,18 +82,18 @@ async def test_the_console_of_the_original_finds_what_it_shows(site: Site) -> No
         ("Basic " + base64.b64encode(b"ann:x").decode(), "Unauthorized, no consumer token found"),
     ],
 )
-async def test_each_way_to_show_no_session_has_the_originals_text(site: Site, shown: str, message: str) -> None:
+async def test_missing_or_invalid_sessions_get_the_legacy_error_text(site: Site, shown: str, message: str) -> None:
     site.headers = {"Authorization": shown} if shown else {}
     refused = await site.ask("GET", "/info/queues")
     assert (refused.status, refused.data["message"]) == (401, message)
 
 
-async def test_a_wrong_password_is_reported_in_the_originals_words(site: Site) -> None:
+async def test_wrong_password_gets_the_legacy_error_text(site: Site) -> None:
     refused = await site.ask("POST", "/login", {"username": ADMIN, "password": "wrong"})
     assert (refused.status, refused.data) == (401, {"message": "invalid credentials provided"})
 
 
-async def test_what_is_shown_during_writes_is_whole(site: Site) -> None:
+async def test_listings_are_consistent_during_writes(site: Site) -> None:
     async def create(number: int) -> None:
         queue = {"routingKey": f"key-{number}", "name": f"queue-{number}", "size": 10}
         assert (await site.ask("POST", "/queue/create", queue)).status == 201
@@ -108,7 +108,7 @@ async def test_what_is_shown_during_writes_is_whole(site: Site) -> None:
         assert all(row["queues"] == [row["key"].replace("key", "queue")] for row in answer.data)
 
 
-async def test_an_id_that_is_none_is_a_wrong_request_and_names_in_paths_are_decoded(site: Site) -> None:
+async def test_invalid_id_is_a_bad_request_and_path_names_are_decoded(site: Site) -> None:
     await site.ask("POST", "/queue/create", {"routingKey": "a/b%c", "name": "q", "size": 10})
     refused = await site.ask("PUT", "/queue/ack", {"id": "x", "queue": "q"})
     assert (refused.status, refused.data["field"]) == (400, "id")
@@ -131,14 +131,14 @@ async def test_a_path_with_the_word_metrics_needs_a_session_too(site: Site) -> N
 
 
 # --- every method ---
-async def test_a_method_of_grpc_takes_and_gives_json(site: Site) -> None:
+async def test_grpc_methods_accept_and_return_json(site: Site) -> None:
     created = await site.ask("POST", "/Queues/CreateQueue", {"name": "orders", "limits": {"messages": "7"}})
     assert (created.status, created.data["queue"]["limits"]["messages"]) == (200, "7")
     listed = (await site.ask("POST", "/Queues/ListQueues")).data
     assert [queue["name"] for queue in listed["queues"]] == ["orders"]
 
 
-async def test_a_path_may_name_what_a_method_is_about(site: Site) -> None:
+async def test_path_parameters_fill_request_fields(site: Site) -> None:
     name = "a/b%c d"
     quoted = quote(name, safe="")
     await site.ask("POST", "/Queues/CreateQueue", {"name": name, "dead_letters": True})
@@ -154,7 +154,7 @@ async def test_a_path_may_name_what_a_method_is_about(site: Site) -> None:
     assert (await site.ask("DELETE", "/queue/a/b")).status == 404, "two names where the route has one"
 
 
-async def test_accounts_and_members_have_paths_too(site: Site) -> None:
+async def test_accounts_and_members_have_rest_routes(site: Site) -> None:
     await site.api.add_user("ann", "PRODUCER")
     await site.ask("POST", "/Accounts/PutRole", {"name": "clerk", "rights": [{"action": "Ack", "allow": ["*"]}]})
     assert (await site.ask("DELETE", "/roles/clerk")).status == 200
@@ -190,7 +190,7 @@ async def test_definitions_are_exported_and_applied_as_json(site: Site) -> None:
         ({"settings": {"queues.lease_s": 0}}, 400, "allowed: seconds from 0.1"),
     ],
 )
-async def test_wrong_definitions_change_nothing(site: Site, sent: object, status: int, text: str) -> None:
+async def test_invalid_definitions_change_nothing(site: Site, sent: object, status: int, text: str) -> None:
     before = await site.ask("GET", "/definitions")
     refused = await site.ask("POST", "/definitions", sent)
     assert (refused.status, text in refused.data["message"]) == (status, True), refused.text
@@ -221,7 +221,7 @@ async def test_wrong_definitions_change_nothing(site: Site, sent: object, status
         ("/Queues/GetQueu", {}, 404, "Not Found"),
     ],
 )
-async def test_what_is_wrong_with_a_request_is_named(
+async def test_invalid_request_error_states_the_cause(
     site: Site, path: str, body: object, status: int, text: str
 ) -> None:
     refused = await site.ask("POST", path, body)
@@ -229,33 +229,33 @@ async def test_what_is_wrong_with_a_request_is_named(
     assert text in refused.data["message"]
 
 
-async def test_a_form_is_rejected_by_its_type_and_json_is_taken_with_any(site: Site) -> None:
+async def test_form_data_is_rejected_and_json_is_accepted_with_any_content_type(site: Site) -> None:
     form = {"Content-Type": "application/x-www-form-urlencoded"}  # as `curl -d` says of everything
     refused = await site.ask("POST", "/broker/submit", b"routingKey=k&data=x", **form)
     assert (refused.status, "must be JSON, not" in refused.data["message"]) == (415, True)
     assert (await site.ask("POST", "/Queues/CreateQueue", b' {"name": "q"}', **form)).status == 200
 
 
-async def test_an_amount_of_thousands_of_digits_is_a_wrong_amount(site: Site) -> None:
+async def test_amount_with_thousands_of_digits_is_rejected(site: Site) -> None:
     refused = await site.ask("GET", f"/queue/fetch?queue=orders&amount={'1' * 5_000}")
     assert (refused.status, refused.data["field"]) == (400, "amount")
 
 
-async def test_a_body_may_be_as_large_as_by_grpc(site: Site) -> None:
+async def test_body_limit_matches_grpc(site: Site) -> None:
     await site.ask("POST", "/Queues/CreateQueue", {"name": "orders"})
     body = base64.b64encode(bytes(BODY_BYTES_MAX)).decode()
     sent = await site.ask("POST", "/broker/submit", {"routingKey": "orders", "data": body, "encoding": "base64"})
     assert sent.status == 202, sent.text
 
 
-async def test_permissions_are_those_of_grpc(site: Site) -> None:
+async def test_permissions_match_grpc(site: Site) -> None:
     await site.api.add_user("ann", "PRODUCER")
     await site.log_in("ann", "ann")
     refused = await site.ask("POST", "/Accounts/ListUsers")
     assert (refused.status, refused.data["reason"]) == (403, "FORBIDDEN")
 
 
-async def test_a_page_of_another_origin_may_call_without_cookies(site: Site) -> None:
+async def test_cross_origin_requests_are_allowed_without_cookies(site: Site) -> None:
     asked = {"Origin": "https://console.test", "Access-Control-Request-Method": "PUT"}
     site.headers = {}
     allowed = await site.ask("OPTIONS", "/queue/ack", None, **asked)
@@ -263,7 +263,7 @@ async def test_a_page_of_another_origin_may_call_without_cookies(site: Site) -> 
     assert "access-control-allow-credentials" not in allowed.headers
 
 
-async def test_the_description_names_every_method_and_only_schemas_that_are_there(site: Site) -> None:
+async def test_openapi_document_has_every_method_and_no_dangling_schema(site: Site) -> None:
     described = await site.ask("GET", "/openapi.json")
     paths = described.data["paths"]
     methods = {f"/api/v1/{name}/{method.name}" for name, service in SERVICES.items() for method in service.methods}
@@ -275,9 +275,7 @@ async def test_the_description_names_every_method_and_only_schemas_that_are_ther
 
 
 @pytest.mark.timeout(1_800)  # some 25 s, if the machine has nothing else to do
-async def test_schemathesis_finds_no_undocumented_response_and_no_request_that_breaks_a_member(
-    site: Site,
-) -> None:
+async def test_schemathesis_finds_no_undocumented_response_and_no_request_that_breaks_a_member(site: Site) -> None:
     """`schemathesis.toml` says what it tries. The names are those of the examples in the description."""
     site.api.log.listeners["orders-3.orders:1111"] = MemberIdentity(JOINER, "orders-3", 0, versions.KNOWN)
     await site.ask("POST", "/Accounts/CreateUser", {"username": "shop", "password": "battery staple"})

@@ -26,7 +26,7 @@ async def list_operations(site: Site) -> list[tuple[str, str, bool]]:
 
 
 @pytest.mark.slow
-async def test_every_route_rejects_what_it_does_not_read(site: Site) -> None:
+async def test_every_route_rejects_unknown_input(site: Site) -> None:
     operations = await list_operations(site)
     assert len(operations) > 90
     proposed = len(site.api.log.proposed)
@@ -63,7 +63,7 @@ async def test_every_route_rejects_what_it_does_not_read(site: Site) -> None:
         ("POST", "/Queues/GetQueue", b'{"name": "' + b"a" * 100 + b'", name}', "line 1, column 114"),
     ],
 )
-async def test_the_error_names_what_is_wrong(site: Site, method: str, path: str, body: object, text: str) -> None:
+async def test_error_states_the_cause(site: Site, method: str, path: str, body: object, text: str) -> None:
     response = await site.ask(method, path, body)
     assert (response.status, text in response.data["message"]) == (400, True), response.text
 
@@ -84,7 +84,7 @@ async def test_an_empty_body_is_accepted_where_none_is_read(site: Site, body: by
     "text",
     ['{"id": 17}', "Köln", "hello world!", "hello", "message", "aGk==", "=", "aGk=aGk=", "a+b_", "aGVs\nbG8=", 5],
 )
-def test_text_is_not_taken_for_base64_in_any_position(text: object) -> None:
+def test_text_is_not_mistaken_for_base64_in_any_position(text: object) -> None:
     for message, given, field in (
         (mq_pb2.MessageInfo(), {"data": text}, "data"),
         (mq_pb2.BatchMessages(), {"messages": [{}, {"data": text}]}, "messages[1].data"),
@@ -158,7 +158,7 @@ async def test_a_login_reads_only_a_small_body(site: Site) -> None:
     assert (await site.ask("POST", "/login", b"[" + b"{}," * 40_000)).status == 413
 
 
-async def test_the_description_says_which_bodies_are_required(site: Site) -> None:
+async def test_openapi_document_marks_required_bodies(site: Site) -> None:
     paths = (await site.ask("GET", "/openapi.json")).data["paths"]
     required = ("Queues/CreateQueue", "queue/{name}/purge", "broker/submit", "login", "members")
     for path in (*required, "Queues/ListQueues", "logout"):

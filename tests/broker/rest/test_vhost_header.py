@@ -23,7 +23,7 @@ async def test_an_unknown_virtual_host_is_not_found(site: Site) -> None:
     assert (response.status, response.data["reason"]) == (404, "VHOST_NOT_FOUND")
 
 
-async def test_the_description_has_the_header_on_each_route_that_needs_a_login(site: Site) -> None:
+async def test_openapi_document_has_the_vhost_header_on_authenticated_routes(site: Site) -> None:
     description = (await site.ask("GET", "/openapi.json")).data
     assert description["components"]["parameters"]["vhost"]["name"] == "syb-vhost"
     without = {

@@ -44,7 +44,7 @@ def assert_is_a_text(text: str) -> None:
 
 @pytest.mark.slow
 @given(st.lists(values, max_size=30), st.sampled_from(["{}", "no {} ", "'{}', ", "transport: {}"]))
-def test_no_text_has_a_reserved_part_a_second_line_or_more_than_a_kibibyte(chosen: list[str | int], piece: str) -> None:
+def test_error_text_is_one_short_line_without_reserved_phrases(chosen: list[str | int], piece: str) -> None:
     assert_is_a_text(build_text("queue " + piece * len(chosen), *chosen))
 
 
@@ -59,20 +59,20 @@ def test_a_quoted_name_is_one_line_of_at_most_64_characters(name: str) -> None:
 
 @pytest.mark.slow
 @given(names)
-def test_error_metadata_follows_the_same_rules(name: str) -> None:
+def test_error_metadata_is_sanitized_like_the_text(name: str) -> None:
     error = call_error("NOT_FOUND", "nothing", reason="R", metadata={"name": name, "count": 3})
     assert_is_a_text(error.metadata["name"])
     assert error.metadata["count"] == "3"
 
 
 @pytest.mark.parametrize("reserved", RESERVED_TEXTS)
-def test_a_name_with_a_reserved_text_is_withheld(reserved: str) -> None:
+def test_name_with_a_reserved_phrase_is_redacted(reserved: str) -> None:
     assert quote(reserved) == f"'{WITHHELD}'"
     assert quote(f"a {reserved.upper()} b") == f"'{WITHHELD}'"
     assert build_text("queue does not exist: {}", reserved) == f"queue does not exist: '{WITHHELD}'"
 
 
-def test_a_reserved_text_put_together_from_parts_is_not_sent() -> None:
+def test_reserved_phrase_formed_by_concatenation_is_not_sent() -> None:
     parts = (Word("no valid auth"), Word("token provided"))
     assert build_text("{} {}", *parts) == "the request was refused"
 
@@ -85,13 +85,13 @@ def test_a_harmless_name_stays_as_it_is() -> None:
     assert quote("x" * 65) == f"'{'x' * 63}…'"
 
 
-def test_a_long_text_is_cut_at_a_whole_character() -> None:
+def test_long_text_is_truncated_at_a_character_boundary() -> None:
     text = build_text(", ".join(["{}"] * 40), *["ü" * 40] * 40)
     assert len(text.encode()) <= 1024
     assert text.endswith("…")
 
 
-def test_the_two_texts_old_clients_act_on_are_exactly_theirs() -> None:
+def test_error_texts_that_legacy_clients_parse_are_unchanged() -> None:
     assert (no_session().code, no_session().text) == ("UNAUTHENTICATED", NO_SESSION_TEXT)
     assert (no_leader().code, no_leader().text) == ("UNAVAILABLE", NO_LEADER_TEXT)
     assert NO_SESSION_TEXT == "no valid auth token provided"

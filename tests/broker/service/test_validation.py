@@ -158,7 +158,7 @@ REFUSED: list[tuple[Callable[[Any], None], Any, str, str]] = [
 
 
 @pytest.mark.parametrize(("check", "request_", "field", "text"), REFUSED)
-def test_a_field_out_of_shape_is_named_with_the_known_text(
+def test_invalid_field_gets_the_legacy_error_text(
     check: Callable[[Any], None], request_: Any, field: str, text: str
 ) -> None:
     with pytest.raises(CallError) as info:
@@ -186,7 +186,7 @@ def test_a_field_out_of_shape_is_named_with_the_known_text(
         (validation.check_batch_count, limits.BATCH_MESSAGES_MAX),
     ],
 )
-def test_what_the_contract_allows_passes(check: Callable[[Any], None], request_: Any) -> None:
+def test_valid_requests_pass(check: Callable[[Any], None], request_: Any) -> None:
     check(request_)
 
 
@@ -197,7 +197,7 @@ def test_what_the_contract_allows_passes(check: Callable[[Any], None], request_:
         ("a\x85b", r"must not contain control characters: 'a\x85b'"),
     ],
 )
-def test_a_name_that_is_not_allowed_says_why(name: str, text: str) -> None:
+def test_invalid_name_error_states_the_reason(name: str, text: str) -> None:
     for check, what in ((validation.check_queue_name, "queue name"), (validation.check_routing_key, "routingKey")):
         with pytest.raises(CallError) as info:
             check(name)
@@ -206,7 +206,7 @@ def test_a_name_that_is_not_allowed_says_why(name: str, text: str) -> None:
 
 @pytest.mark.slow
 @given(st.text(min_size=1, max_size=260))
-def test_a_name_passes_exactly_when_the_rule_says_so(name: str) -> None:
+def test_name_validation_matches_the_specification(name: str) -> None:
     is_allowed = len(name.encode()) <= 255 and not any(ord(c) < 0x20 or 0x7F <= ord(c) <= 0x9F for c in name)
     for check in (validation.check_queue_name, validation.check_routing_key):
         if is_allowed:
@@ -218,7 +218,7 @@ def test_a_name_passes_exactly_when_the_rule_says_so(name: str) -> None:
 
 @pytest.mark.slow
 @given(st.text(min_size=1, max_size=130))
-def test_a_user_name_passes_exactly_when_the_rule_says_so(name: str) -> None:
+def test_user_name_validation_matches_the_specification(name: str) -> None:
     is_allowed = len(name) <= 128 and all("!" <= c <= "~" and c not in ":/%," for c in name)
     if is_allowed:
         validation.check_user_name(name)
@@ -232,7 +232,7 @@ def check_ids(ids: list[bytes]) -> None:
     validation.check_ids("q", ids, field="ids")
 
 
-def test_a_list_of_ids_is_checked_to_the_last() -> None:
+def test_every_id_in_a_list_is_validated() -> None:
     check_ids([ID] * limits.BATCH_IDS_MAX)
     with pytest.raises(CallError) as info:
         check_ids([ID, ID, b"abc"])
@@ -240,7 +240,7 @@ def test_a_list_of_ids_is_checked_to_the_last() -> None:
     assert info.value.field == "ids[2]"
 
 
-def test_a_million_ids_are_rejected_by_a_named_limit() -> None:
+def test_error_for_too_many_ids_states_the_limit() -> None:
     with pytest.raises(CallError, match="number of ids 1000000 exceeds the limit of 10000"):
         check_ids([ID] * 1_000_000)
 

@@ -64,7 +64,7 @@ def count_overflow(machine: StateMachine) -> int:
 
 @pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 13))])
 @pytest.mark.usefixtures("separate_runs")
-def test_a_batch_has_the_effect_and_the_replies_of_its_commands_one_by_one(seed: int) -> None:
+def test_batch_is_equivalent_to_its_commands_in_sequence(seed: int) -> None:
     batched, single = StateMachine(), StateMachine()
     for numbered, command in build_log(seed, 600):
         meta = replace(numbered, origin=0)
@@ -86,7 +86,7 @@ def test_a_batch_has_the_effect_and_the_replies_of_its_commands_one_by_one(seed:
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 9))])
 @pytest.mark.usefixtures("separate_runs")
-def test_the_fast_paths_have_the_effect_and_the_replies_of_the_general_rules(seed: int) -> None:
+def test_fast_paths_are_equivalent_to_the_general_rules(seed: int) -> None:
     fast, general = StateMachine(), StateMachine()
     for meta, command in build_log(seed, 600):
         with pytest.MonkeyPatch.context() as patch:
@@ -130,7 +130,7 @@ def test_a_rejected_publish_fails_no_other_one_of_its_batch(replicas: Replicas) 
     assert replicas.fetch(root, "q") == [first, first + 4, first + 10]
 
 
-def test_a_batch_whose_runs_do_not_describe_its_bodies_stores_nothing(replicas: Replicas) -> None:
+def test_batch_with_runs_inconsistent_with_its_bodies_stores_nothing(replicas: Replicas) -> None:
     good = batch(replicas.root, ("q", b"1"))
     reply = replicas.apply(EnqueueBatch((good, replace(good, runs=(EnqueueRun(0, 2, 1),)))))
     assert (reply, replicas.stats("q").ready) == (Rejected(Reason.INTERNAL, "ValueError"), 0)
@@ -174,7 +174,7 @@ def test_commands_in_a_batch_have_no_field_of_a_later_version_than_the_batch() -
 
 
 # --- sessions of streams ---
-def test_a_stream_gets_its_session_with_its_first_message(replicas: Replicas) -> None:
+def test_consume_rpc_opens_its_session_with_the_first_delivery(replicas: Replicas) -> None:
     stream, before = stream_of(replicas.root, "one"), replicas.machine.session_count()
     assert positions_of(replicas.apply(first_lease(stream, replicas.root))) == []
     assert replicas.machine.session_count() == before
@@ -186,14 +186,14 @@ def test_a_stream_gets_its_session_with_its_first_message(replicas: Replicas) ->
     assert replicas.counts("q")[:2] == (2, 0)
 
 
-def test_a_stream_gets_no_session_once_its_login_has_ended(replicas: Replicas) -> None:
+def test_consume_rpc_opens_no_session_after_logout(replicas: Replicas) -> None:
     replicas.publish("q")
     login = replicas.session("pod")
     replicas.logout(login)
     assert replicas.apply(first_lease(stream_of(login, "one"), login)) == Rejected(Reason.UNAUTHENTICATED)
 
 
-def test_a_stream_gets_no_session_on_the_login_of_another_user(replicas: Replicas) -> None:
+def test_consume_rpc_cannot_use_another_users_login(replicas: Replicas) -> None:
     replicas.publish("q")
     ann = replicas.user("ann", "CONSUMER")
     assert replicas.apply(first_lease(stream_of(replicas.root, "one"), ann)) == Rejected(Reason.UNAUTHENTICATED)
@@ -211,7 +211,7 @@ def test_a_consumer_cannot_ack_the_message_of_another_one_in_its_batch(replicas:
     )
 
 
-def test_the_ack_of_a_stream_makes_room_for_a_parked_dead_letter(replicas: Replicas) -> None:
+def test_batched_ack_frees_space_for_a_parked_dead_letter(replicas: Replicas) -> None:
     root, letters = replicas.root, "small" + limits.DEAD_LETTER_SUFFIX
     replicas.declare("small", size=1, dead_letter=True)
     for _ in range(2):
@@ -232,7 +232,7 @@ def test_a_broken_stream_fails_only_its_own_message(replicas: Replicas) -> None:
     assert [each.failures for each in replicas.machine.peek("q", 0)] == [1, 0]
 
 
-def test_one_command_renews_the_leases_of_one_process_between_two_ids(replicas: Replicas) -> None:
+def test_one_command_renews_a_process_leases_by_id_range(replicas: Replicas) -> None:
     root = replicas.root
     replicas.publish("q", 4)
     streams = [stream_of(root, "a"), stream_of(root, "b"), stream_of(root, "b", b"process2"), stream_of(root, "c")]
@@ -259,7 +259,7 @@ def test_renewed_leases_need_no_tick(replicas: Replicas) -> None:
 
 @pytest.mark.parametrize(("version", "evicted"), [(2, 1), (3, 2)])
 @pytest.mark.slow
-def test_a_login_at_the_limit_evicts_a_hundredth_of_the_sessions(
+def test_login_at_the_limit_evicts_one_percent_of_the_sessions(
     monkeypatch: pytest.MonkeyPatch, version: int, evicted: int
 ) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 200)

@@ -46,23 +46,23 @@ def grown(load, version=None):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("load", heavy_loads.BOUNDED)
-def test_ten_times_the_load_takes_no_more_work_for_each_entry(load):
+def test_work_per_entry_is_independent_of_the_load(load):
     assert grown(load) == {}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("load", heavy_loads.PROPORTIONAL)
-def test_an_atomic_command_takes_a_fixed_amount_of_work_for_each_thing_that_it_names(load):
+def test_atomic_command_does_constant_work_per_item(load):
     for size in (LARGE // 100, LARGE // 10):
         assert max(count_calls(load, size).values()) <= CALLS_PER_ITEM_MAX * size
 
 
 @pytest.mark.slow
-def test_the_count_finds_the_unbounded_work_of_version_3():
+def test_work_counter_detects_the_unbounded_work_of_version_3():
     assert set(grown(heavy_loads.large_message_replaces_small_ones, version=3)) == {"Enqueue"}
 
 
-def test_every_command_is_counted():
+def test_work_measurements_cover_every_command():
     counted = {
         name
         for load in (

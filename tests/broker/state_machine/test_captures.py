@@ -60,7 +60,7 @@ def capture_whole(machine: StateMachine, disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("seed", range(1, 7))
-def test_the_pages_of_every_index_lead_to_the_state_of_that_index(seed: int) -> None:
+def test_checkpoint_at_any_index_restores_the_state_at_that_index(seed: int) -> None:
     machine, disk = StateMachine(), Disk()
     for meta, command in build_log(seed, LENGTH):
         machine.apply(meta, command)
@@ -73,7 +73,7 @@ def test_the_pages_of_every_index_lead_to_the_state_of_that_index(seed: int) -> 
 
 @given(seed=st.integers(0, 1 << 32))
 @settings(max_examples=30, deadline=None)
-def test_a_capture_is_of_its_moment_while_commands_go_on(seed: int) -> None:
+def test_checkpoint_capture_is_isolated_from_later_commands(seed: int) -> None:
     log, choices = build_log(seed, LENGTH), random.Random(seed)
     machine, disk = StateMachine(), Disk()
     at = 0
@@ -103,7 +103,7 @@ def run(machine: StateMachine, log: Log, at: int, count: int) -> int:
     return min(at + count, len(log))
 
 
-def test_what_did_not_change_is_not_written_again() -> None:
+def test_unchanged_pages_are_not_rewritten() -> None:
     machine, disk = StateMachine(), Disk()
     for meta, command in build_log(3, LENGTH):
         machine.apply(meta, command)
@@ -117,7 +117,7 @@ def test_what_did_not_change_is_not_written_again() -> None:
     assert disk.written == 0
 
 
-def test_pages_that_were_not_kept_are_all_written_again() -> None:
+def test_discarded_pages_are_rewritten() -> None:
     machine, disk = StateMachine(), Disk()
     for meta, command in build_log(3, LENGTH):
         machine.apply(meta, command)

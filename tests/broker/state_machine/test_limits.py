@@ -13,7 +13,7 @@ def replicas() -> Replicas:
     return Replicas()
 
 
-def test_queues_are_counted_with_their_dead_letter_queues(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dead_letter_queues_count_toward_the_queue_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 3)
     replicas.declare("a", dead_letter=True)
     refused = Rejected(Reason.LIMIT, "queues", (3,))
@@ -24,7 +24,7 @@ def test_queues_are_counted_with_their_dead_letter_queues(replicas: Replicas, mo
     assert replicas.declare("b") == Done(changed=False)
 
 
-def test_bindings_have_a_limit_in_all_and_for_one_key(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bindings_are_limited_in_total_and_per_key(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BINDINGS_MAX", 4)
     monkeypatch.setattr(limits, "QUEUES_PER_KEY_MAX", 2)
     replicas.declare("a", key="k")
@@ -41,7 +41,7 @@ def test_bindings_have_a_limit_in_all_and_for_one_key(replicas: Replicas, monkey
     assert replicas.apply(Bind(replicas.root, "c", "k2")) == Done(changed=False)
 
 
-def test_a_consumer_leases_no_more_than_its_limit_and_goes_on_after_an_ack(
+def test_a_consumer_leases_no_more_than_its_limit_and_continues_after_an_ack(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LEASED_PER_CONSUMER_MAX", 3)
@@ -56,7 +56,7 @@ def test_a_consumer_leases_no_more_than_its_limit_and_goes_on_after_an_ack(
     assert replicas.fetch(replicas.root, "q") == sent[3:]
 
 
-def test_consumers_of_a_queue_have_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_consumers_per_queue_are_limited(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CONSUMERS_PER_QUEUE_MAX", 1)
     replicas.declare("q")
     sent = replicas.publish("q", 2)

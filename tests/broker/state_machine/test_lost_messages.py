@@ -32,7 +32,7 @@ def test_a_stream_keeps_the_offsets_of_discarded_messages_and_counts_them_once()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
-def test_after_any_history_only_the_discarded_bodies_are_no_longer_needed(seed):
+def test_discard_releases_only_the_discarded_bodies(seed):
     machine, rng = StateMachine(), random.Random(seed)
     for meta, command in CommandLog(seed).write(600):
         machine.apply(meta, command)

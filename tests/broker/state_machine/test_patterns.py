@@ -37,7 +37,7 @@ SEED = 1
         ("^{user}$", "{user}", "user"),
     ],
 )
-def test_an_expression_means_what_it_does_in_rabbitmq(expression: str, matching: str, other: str) -> None:
+def test_expressions_match_as_in_rabbitmq(expression: str, matching: str, other: str) -> None:
     assert list(filter(compile_pattern(expression).matches, (matching, other))) == [matching]
 
 
@@ -66,7 +66,7 @@ def test_an_unusable_expression_is_rejected_with_its_cause(expression: str, caus
 
 
 @pytest.mark.parametrize("expression", ["^(a+)+b", "^(a|aa)*b", "^((aa)*b|a)*c", "^((?=(a|b)*$)a)*b", "^(a?){99}b"])
-def test_the_work_of_a_search_is_bounded_by_its_weight(expression: str) -> None:
+def test_search_cost_is_bounded_by_the_pattern_weight(expression: str) -> None:
     pattern, name, events = compile_pattern(expression), "a" * limits.QUEUE_NAME_BYTES_MAX, []
     sys.setprofile(lambda _frame, event, _argument: events.append(event))
     try:
@@ -77,7 +77,7 @@ def test_the_work_of_a_search_is_bounded_by_its_weight(expression: str) -> None:
 
 
 @pytest.mark.slow
-def test_any_number_of_costly_patterns_takes_bounded_memory() -> None:
+def test_any_number_of_expensive_patterns_takes_bounded_memory() -> None:
     tracemalloc.start()
     try:
         patterns = [compile_pattern(f"{number}|[ab]{{16000}}") for number in range(16)]

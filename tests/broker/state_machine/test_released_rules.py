@@ -6,7 +6,7 @@ from tests.support.released_logs import RANDOM, replay, replay_pinned, write_log
 from tests.support.releases import FIFTH, FOURTH, THIRD
 
 
-def test_the_pinned_log_with_policies_and_permissions_leads_to_the_replies_and_states_of_the_fourth_release():
+def test_golden_log_reproduces_the_replies_and_states_of_release_0_4():
     machine = replay_pinned()
     machine.check_invariants()
     assert machine.version == 4
@@ -15,5 +15,5 @@ def test_the_pinned_log_with_policies_and_permissions_leads_to_the_replies_and_s
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 5))
 @pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4), (FIFTH, 5)])
-def test_random_logs_of_a_release_lead_to_its_replies_and_its_states(commit, version, seed):
+def test_random_logs_reproduce_the_replies_and_states_of_each_release(commit, version, seed):
     assert replay(write_log(commit, RANDOM.format(seed=seed, length=1_500))).version == version

@@ -35,7 +35,7 @@ def digest(seed: int, length: int) -> str:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_checkpoint_at_any_index_and_the_rest_of_the_log_lead_to_the_same_bytes(seed: int) -> None:
+def test_replay_from_any_checkpoint_gives_an_identical_state(seed: int) -> None:
     log = build_log(seed, LENGTH)
     machine = StateMachine()
     states, checkpoints, replies = [machine.dump()], [Checkpoint(machine)], []
@@ -53,7 +53,7 @@ def test_a_checkpoint_at_any_index_and_the_rest_of_the_log_lead_to_the_same_byte
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_commands_that_went_through_the_codec_lead_to_the_same_bytes(seed: int) -> None:
+def test_encoded_and_decoded_commands_give_an_identical_state(seed: int) -> None:
     log = build_log(seed, LONG)
     straight, decoded = StateMachine(), StateMachine()
     replies = replay(straight, log)
@@ -68,7 +68,7 @@ def test_commands_that_went_through_the_codec_lead_to_the_same_bytes(seed: int) 
     assert decoded.dump() == straight.dump()
 
 
-def test_the_logs_of_these_tests_do_enough() -> None:
+def test_generated_logs_have_enough_coverage() -> None:
     machine, log = StateMachine(), build_log(1, LONG)
     replies = replay(machine, log)
     replayed = {type(command) for seed in SEEDS for _, command in build_log(seed, LONG)}

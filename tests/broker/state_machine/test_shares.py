@@ -13,7 +13,7 @@ BOTH_VERSIONS = pytest.mark.parametrize("version", [versions.SHARES - 1, version
 
 
 @BOTH_VERSIONS
-def test_the_reserve_opens_with_its_version(monkeypatch: pytest.MonkeyPatch, version: int) -> None:
+def test_tenant_reserve_is_available_only_from_its_state_version(monkeypatch: pytest.MonkeyPatch, version: int) -> None:
     monkeypatch.setattr(limits, "QUEUES_MAX", 4)
     replicas = Replicas(version=version)
     replicas.apply(c.PutVhost(replicas.root, "shop", c.VhostSettings()))
@@ -35,7 +35,7 @@ def test_expired_idempotency_keys_free_their_share(monkeypatch: pytest.MonkeyPat
 
 
 @BOTH_VERSIONS
-def test_headers_count_through_a_delay_and_until_the_ack(version: int) -> None:
+def test_header_bytes_count_toward_the_quota_until_the_ack(version: int) -> None:
     replicas, headers = Replicas(version=version), header_set({"note": "x" * 2_000})
     root, each_bytes = replicas.root, 1 + len(headers) * (version >= versions.COUNTED_HEADERS)
     replicas.apply(c.PutVhost(root, "", c.VhostSettings(max_bytes=10_000)))

@@ -55,7 +55,7 @@ def digest(seed: int) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 4))
-def test_restarts_do_not_change_the_slices_of_a_random_log(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restarts_do_not_change_state_digests(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rows, "WINDOW_ROWS", 3)
     monkeypatch.setattr(rows, "LARGE_ROWS", 3)
     monkeypatch.setattr(slices, "SLICE_BYTES", 2_000)
@@ -71,7 +71,7 @@ def test_restarts_do_not_change_the_slices_of_a_random_log(seed: int, monkeypatc
 
 @pytest.mark.slow
 @pytest.mark.parametrize("commit", [THIRD, FOURTH, FIFTH])
-def test_the_checkpoint_of_a_release_gives_the_same_slices_as_its_log(commit: str) -> None:
+def test_released_checkpoint_and_its_log_give_the_same_digests(commit: str) -> None:
     release, program = installed(commit), RANDOM.format(seed=5, length=1_000)
     command = [release.python, "-c", program + _WRITE_CHECKPOINT]
     root, pages = msgspec.msgpack.decode(subprocess.check_output(command, cwd=release.source, timeout=500))
@@ -80,7 +80,7 @@ def test_the_checkpoint_of_a_release_gives_the_same_slices_as_its_log(commit: st
 
 
 @pytest.mark.slow
-def test_slices_do_not_depend_on_the_hash_seed() -> None:
+def test_digests_do_not_depend_on_the_hash_seed() -> None:
     code = "from tests.broker.state_machine.test_slices import digest; print(digest(3))"
     environment = {"PYTHONHASHSEED": "4242", "PYTHONPATH": str(ROOT)}
     printed = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, env=environment, text=True, timeout=500)
@@ -96,21 +96,21 @@ def with_backlog(runs: int) -> StateMachine:
 
 
 @pytest.mark.parametrize("row", [0, 1_023, 1_024, 2_499])
-def test_a_wrong_row_anywhere_in_a_backlog_shows_in_one_of_three_passes(row: int) -> None:
+def test_corrupt_backlog_row_is_detected_within_three_passes(row: int) -> None:
     sound = with_backlog(2_500)
     wrong = restarted(sound)
     wrong._state.numbers[1].fresh._chunks[row // 1_024].sizes[row % 1_024] ^= 1
     assert sum(read_passes(sound, first=turn) != read_passes(wrong, first=turn) for turn in (7, 8, 9)) == 1
 
 
-def test_an_option_that_equals_its_default_is_the_same_as_the_default() -> None:
+def test_explicit_default_option_does_not_change_the_digest() -> None:
     one, other = with_backlog(0), with_backlog(0)
     one._state.numbers[1].set_options(QueueFeatures(retry_delay_ms=1))
     other._state.numbers[1].set_options(QueueFeatures(retry_delay_ms=1, retry_delay_max_ms=int("3600000")))
     assert read_passes(one) == read_passes(other)
 
 
-def test_only_the_options_of_queues_omit_their_defaults() -> None:
+def test_only_queue_options_omit_defaults_from_the_digest() -> None:
     """The bytes of such a structure depend on object identity. In the row of a table, it would cause false alarms."""
     sources = (ROOT / "broker/src/sybline/state_machine").rglob("*.py")
     assert {each.name for each in sources if "omit_defaults" in each.read_text()} == {
@@ -119,14 +119,14 @@ def test_only_the_options_of_queues_omit_their_defaults() -> None:
     }
 
 
-def test_small_slices_together_have_every_part_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slices_cover_the_state_exactly_once(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = with_backlog(10)
     [whole] = read_passes(machine)
     monkeypatch.setattr(slices, "SLICE_BYTES", 1)
     assert read_passes(machine) == [[part] for part in whole]
 
 
-def test_a_pass_reads_one_index_page_of_a_stream() -> None:
+def test_digest_pass_reads_one_index_page_per_stream() -> None:
     machine, read = with_backlog(0), []
     history = machine._state.numbers[1].history = StreamHistory()
     for number in range(1, 101):

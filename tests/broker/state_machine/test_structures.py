@@ -63,7 +63,7 @@ def new_table() -> "Table[int, int]":
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_table_is_an_ordered_dict_also_out_of_its_pages(seed: int) -> None:
+def test_table_behaves_like_an_ordered_dict_across_checkpoints(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
     table, model = new_table(), OrderedDict[int, int]()
     for step in range(300):
@@ -94,7 +94,7 @@ def test_a_table_is_an_ordered_dict_also_out_of_its_pages(seed: int) -> None:
                 table, model = loaded, OrderedDict(expected)
 
 
-def test_a_piece_that_stays_does_not_keep_the_histories_of_those_that_left() -> None:
+def test_remaining_range_does_not_retain_histories_of_removed_ones() -> None:
     held = RangeSet(Paged())
     held.add(MessageRange(0, 1, 10, 0))
     for deadline_ms in range(500):
@@ -106,7 +106,7 @@ def test_a_piece_that_stays_does_not_keep_the_histories_of_those_that_left() -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_pieces_are_a_sorted_list_also_out_of_their_pages(seed: int) -> None:
+def test_ranges_behave_like_a_sorted_list_across_checkpoints(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
     held, model = RangeSet(Paged()), dict[int, MessageRange]()
 
@@ -185,7 +185,7 @@ def encoded(piece: MessageRange) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_newest_ids_that_a_session_answered_are_remembered_and_no_others_are_made_up(
+def test_recent_outcomes_keep_the_newest_ids_without_false_positives(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "RETRY_IDS_MAX", 40)
@@ -207,7 +207,7 @@ def test_the_newest_ids_that_a_session_answered_are_remembered_and_no_others_are
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_records_of_moved_messages_lead_both_ways_also_out_of_their_pages(seed: int) -> None:
+def test_move_records_map_both_ways_across_checkpoints(seed: int) -> None:
     rng, pages = random.Random(seed), Pages()
     records, model = MoveRecords(Paged()), dict[int, tuple[int, DeadLetterInfo | None]]()
     free = rng.sample(range(10_000), 500)
@@ -257,7 +257,7 @@ def test_pairs_are_found_by_number_and_by_range(seed: int) -> None:
         assert list(pairs.between(start, end)) == sorted(n for n in model if start <= n < end)
 
 
-def test_a_slice_ends_after_so_many_bytes_or_small_pages() -> None:
+def test_capture_slice_is_bounded_by_bytes_and_page_count() -> None:
     table: Table[int, int] = Table(1, encode_rows)
     for key in range(100):
         table.put(key, key)
@@ -272,7 +272,7 @@ def test_a_slice_ends_after_so_many_bytes_or_small_pages() -> None:
     assert len(capture.collect(40_960)) == 3
 
 
-def test_pieces_that_come_with_falling_keys_fill_chunks_as_those_with_rising_ones() -> None:
+def test_descending_inserts_fill_chunks_as_densely_as_ascending_ones() -> None:
     """As messages do that a client returns from the last to the first."""
     held = RangeSet(Paged())
     for key in (*range(4), *reversed(range(4, 100))):

@@ -40,7 +40,7 @@ def failing_change(error: BaseException) -> Any:
     return decide
 
 
-def test_a_poison_command_is_the_reply_internal_on_every_member_and_changes_nothing(
+def test_poison_command_returns_internal_on_every_member_and_changes_nothing(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_decision(Defect("met at last")))
@@ -53,9 +53,7 @@ def test_a_poison_command_is_the_reply_internal_on_every_member_and_changes_noth
     assert replicas.apply(Purge(replicas.root, "q")) == Moved(3)
 
 
-def test_the_reply_internal_of_a_numbered_request_is_its_first_reply(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_retry_of_an_internal_error_gets_the_stored_reply(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_decision(Defect()))
     command = Bind(replicas.root, "q", "poison")
     first = replicas.apply(command, origin=9, sequence=1, answered_below=1)
@@ -64,14 +62,14 @@ def test_the_reply_internal_of_a_numbered_request_is_its_first_reply(
     assert replicas.machine.vhost(0).queues_of("poison") is None
 
 
-def test_an_exception_while_changing_is_not_swallowed(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exception_during_mutation_propagates(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_change(Defect()))
     with pytest.raises(Defect):
         replicas.apply(Bind(replicas.root, "q", "poison"))
 
 
 @pytest.mark.parametrize("error", [MemoryError(), RecursionError()])
-def test_what_depends_on_the_member_and_not_on_the_command_is_never_a_reply(
+def test_member_local_errors_propagate_instead_of_becoming_replies(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch, error: BaseException
 ) -> None:
     monkeypatch.setitem(module._HANDLERS, Bind, failing_decision(error))

@@ -44,7 +44,7 @@ def entry(command: Command) -> bytes:
     return codec.encode_request(0, 0, 0, command)
 
 
-def test_a_log_of_the_first_release_leads_to_the_state_that_it_had_there() -> None:
+def test_log_of_release_0_1_replays_to_the_same_state() -> None:
     state = build_state()
     log = msgspec.msgpack.decode(lzma.decompress(first_release.LOG.read_bytes()), type=list[tuple[int, int, bytes]])
     for index, term, payload in log:
@@ -55,7 +55,7 @@ def test_a_log_of_the_first_release_leads_to_the_state_that_it_had_there() -> No
 
 
 @pytest.mark.slow
-def test_a_data_directory_of_the_first_release_opens_with_the_state_that_it_had_there(tmp_path: Path) -> None:
+def test_data_directory_of_release_0_1_opens_with_the_same_state(tmp_path: Path) -> None:
     found = stored_state(THIS, first_release.unpack_member(tmp_path), cluster_id=first_release.CLUSTER_ID)
     assert {"last": found.last, "digest": found.digest} == first_release.expected()["member"]
     assert found.version == versions.FIRST
@@ -78,28 +78,28 @@ def test_fields_that_are_not_used_are_not_written_and_need_no_version(
     assert versions.needed_by(command) == needed
 
 
-def test_a_field_that_this_program_does_not_know_stops_the_member() -> None:
+def test_unknown_field_stops_the_member() -> None:
     payload = entry(Tick())
     grown = payload[:33] + msgspec.msgpack.encode([*msgspec.msgpack.decode(payload[33:]), "new"])
     with pytest.raises(FailStop, match="entry 1 cannot be read by this version"):
         build_state().apply(1, 1, grown)
 
 
-def test_a_version_that_this_program_does_not_know_stops_the_member_and_names_the_versions() -> None:
+def test_unknown_state_version_stops_the_member_and_is_reported() -> None:
     with pytest.raises(
         FailStop, match=f"of version {AFTER_ALL}, and this program knows versions up to {versions.KNOWN}"
     ):
         build_state().apply(1, 1, entry(RaiseVersion(AFTER_ALL)))
 
 
-def test_a_checkpoint_of_a_later_version_is_refused_with_the_versions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checkpoint_of_a_later_version_is_rejected_naming_both_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = StateMachine()
     machine.apply(Meta(1, 1, 1), RaiseVersion(AFTER_ALL))
     with pytest.raises(UnknownCheckpoint, match=f"of version {AFTER_ALL}, and this program knows"):
         Checkpoint(machine).load()
 
 
-def test_the_page_on_the_state_machine_names_every_command_and_field_of_a_later_version() -> None:
+def test_every_versioned_command_and_field_is_documented() -> None:
     page = PAGE.read_text(encoding="utf-8").partition("## Versions")[2].partition("## Changing it")[0]
     waiting, names = [versions.Stored], set[str]()
     while waiting:
@@ -112,7 +112,7 @@ def test_the_page_on_the_state_machine_names_every_command_and_field_of_a_later_
     assert {name for name in names if f"`{name}`" not in page} == set()
 
 
-def test_the_version_only_rises_and_wants_a_checkpoint_that_earlier_programs_refuse() -> None:
+def test_version_only_increases_and_triggers_a_checkpoint_that_older_releases_reject() -> None:
     state = build_state()
     assert not state.wants_checkpoint
     state.apply(1, 1, entry(RaiseVersion(2)))

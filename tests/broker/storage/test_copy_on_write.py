@@ -22,9 +22,7 @@ async def warned_file_systems(directory: Path) -> list[str]:
 
 
 @pytest.mark.slow
-async def test_on_btrfs_a_new_directory_is_overwritten_in_place_and_a_copy_of_it_causes_a_warning(
-    tmp_path: Path,
-) -> None:
+async def test_btrfs_directory_disables_copy_on_write_and_a_copied_one_warns(tmp_path: Path) -> None:
     with SmallDisks(tmp_path, 1, disk_bytes=128 * MIB, file_system="btrfs") as disks:
         directory = disks.data_dir(1)
         assert await warned_file_systems(directory) == []
@@ -38,7 +36,7 @@ async def test_on_btrfs_a_new_directory_is_overwritten_in_place_and_a_copy_of_it
         assert await warned_file_systems(directory) == ["btrfs"]
 
 
-async def test_where_copying_cannot_be_switched_off_each_start_warns(
+async def test_startup_warns_if_copy_on_write_cannot_be_disabled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert await warned_file_systems(tmp_path) == []

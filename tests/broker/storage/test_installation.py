@@ -77,14 +77,14 @@ def test_a_sync_that_fails_while_the_last_chunk_arrives_rejects_the_snapshot(pai
         installation.run_verify()
 
 
-def test_any_other_disk_error_fails_the_job(pair: JournalPair) -> None:
+def test_other_disk_errors_fail_the_install_job(pair: JournalPair) -> None:
     installation = receive(pair, share=0.5, runs_jobs=False)
     pair.disks[2].faults.sync_error = 1.0
     with pytest.raises(OSError, match="input/output error"):
         installation.next_work().run()
 
 
-def test_one_job_runs_at_a_time_and_leaves_an_abandoned_snapshot_alone(pair: JournalPair) -> None:
+def test_install_jobs_run_one_at_a_time_and_skip_an_abandoned_snapshot(pair: JournalPair) -> None:
     installation = receive(pair, share=0.5, runs_jobs=False)
     work = installation.next_work()
     assert installation.next_work() is None

@@ -62,7 +62,7 @@ def recover(model: JournalModel) -> None:
 
 @pytest.mark.parametrize("power", [False, True], ids=["process crash", "power loss"])
 @pytest.mark.parametrize("seed", range(3))
-def test_a_crash_at_any_file_operation_loses_nothing_promised(seed: int, power: bool) -> None:
+def test_crash_at_any_file_operation_loses_no_synced_data(seed: int, power: bool) -> None:
     source = leader_with_image(120, seed)
     source_steps = source.disk.steps
     steps = run_scenario(seed, None, source, power=power)
@@ -73,7 +73,7 @@ def test_a_crash_at_any_file_operation_loses_nothing_promised(seed: int, power: 
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_a_crash_while_recovering_from_a_crash_loses_nothing_promised(seed: int) -> None:
+def test_crash_during_crash_recovery_loses_no_synced_data(seed: int) -> None:
     for first in range(40, 240, 23):
         for second in range(1, 15):
             disk = SimulatedDisk(random.Random(seed * 1000 + first), crash_at=first)

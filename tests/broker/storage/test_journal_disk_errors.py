@@ -42,7 +42,7 @@ def go_on(model: JournalModel, steps: int) -> None:
 
 
 @pytest.mark.parametrize("operation", ["append", "vote"])
-def test_after_a_failed_sync_everything_refuses_and_nothing_is_synced_again(operation: str) -> None:
+def test_failed_fsync_fails_all_later_operations_and_is_never_retried(operation: str) -> None:
     disk = SimulatedDisk(random.Random(1))
     journal = opened(disk)
     add(journal)
@@ -64,7 +64,7 @@ def test_after_a_failed_sync_everything_refuses_and_nothing_is_synced_again(oper
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
-def test_what_a_failed_sync_left_in_the_page_cache_is_made_durable_or_dropped_at_start(seed: int) -> None:
+def test_unsynced_page_cache_data_is_synced_or_dropped_at_startup(seed: int) -> None:
     disk = SimulatedDisk(random.Random(seed))
     model = JournalModel(disk, random.Random(seed))
     model.open()
@@ -93,7 +93,7 @@ def test_a_disk_that_fills_up_at_any_write_loses_nothing(seed: int) -> None:
     model.restart(power=True)
 
 
-def test_a_full_disk_is_known_before_it_is_needed_and_voting_goes_on() -> None:
+def test_full_disk_is_detected_early_and_voting_still_works() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     fill(journal, disk)
@@ -108,7 +108,7 @@ def test_a_full_disk_is_known_before_it_is_needed_and_voting_goes_on() -> None:
     assert (journal.current_term, journal.voted_for) == (19, 2)
 
 
-def test_a_member_starts_on_a_full_disk_and_says_that_it_is_full() -> None:
+def test_a_member_starts_on_a_full_disk_and_reports_that_it_is_full() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     fill(journal, disk)
@@ -155,7 +155,7 @@ def test_a_member_starts_without_a_free_byte_after_a_crash_at_any_file_operation
         crash_on_a_full_disk(seed, crash_at, power=power)
 
 
-def test_the_reserve_becomes_a_segment_on_a_disk_without_a_free_byte() -> None:
+def test_reserve_file_becomes_a_segment_on_a_full_disk() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     disk.capacity = disk.used()
@@ -172,7 +172,7 @@ def test_the_reserve_becomes_a_segment_on_a_disk_without_a_free_byte() -> None:
     assert entries_of(journal_on(disk)) == held
 
 
-def test_a_member_stops_and_starts_when_not_even_the_mark_of_a_clean_stop_fits() -> None:
+def test_member_restarts_without_space_for_the_clean_shutdown_marker() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     fill(journal, disk)
@@ -201,7 +201,7 @@ def test_a_member_stops_and_starts_when_not_even_the_mark_of_a_clean_stop_fits()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
-def test_a_sync_that_fails_while_the_log_is_opened_revives_nothing_and_loses_nothing(seed: int) -> None:
+def test_failed_fsync_during_open_neither_revives_nor_loses_entries(seed: int) -> None:
     disk = SimulatedDisk(random.Random(seed))
     model = JournalModel(disk, random.Random(seed))
     model.open()
@@ -223,7 +223,7 @@ def test_a_sync_that_fails_while_the_log_is_opened_revives_nothing_and_loses_not
 
 @pytest.mark.parametrize("wipe_fails", [False, True], ids=["wiped at once", "after a failed sync"])
 @pytest.mark.parametrize("seed", range(20))
-def test_a_whole_record_behind_a_torn_tail_never_comes_back(seed: int, wipe_fails: bool) -> None:
+def test_record_after_a_torn_write_is_never_revived(seed: int, wipe_fails: bool) -> None:
     disk = SimulatedDisk(random.Random(seed))
     journal = opened(disk)
     add(journal)
@@ -253,7 +253,7 @@ def fail_sync_of(disk: SimulatedDisk, path: Path, what: str) -> None:
     disk.faults = Faults(sync_error=float(what == f"sync {path}"))
 
 
-def test_a_record_that_leaves_the_page_cache_while_the_log_is_opened_is_never_promised() -> None:
+def test_record_evicted_from_the_page_cache_during_open_is_not_reported_durable() -> None:
     disk = SimulatedDisk(random.Random(4))
     journal = opened(disk)
     add(journal)
@@ -280,7 +280,7 @@ def test_a_record_that_leaves_the_page_cache_while_the_log_is_opened_is_never_pr
     assert entries_of(journal_on(disk)) == held
 
 
-def test_a_full_disk_is_no_longer_full_once_space_is_freed() -> None:
+def test_disk_full_state_clears_once_space_is_freed() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     fill(journal, disk)
@@ -290,7 +290,7 @@ def test_a_full_disk_is_no_longer_full_once_space_is_freed() -> None:
     assert not journal.is_full
 
 
-def test_a_checkpoint_that_finds_the_disk_full_is_given_up_and_frees_what_it_took() -> None:
+def test_checkpoint_on_a_full_disk_is_aborted_and_frees_its_space() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     fill(journal, disk)
@@ -317,7 +317,7 @@ def test_a_checkpoint_makes_room_on_a_full_disk() -> None:
     assert journal.retry_reserve()
 
 
-def test_a_checkpoint_whose_sync_fails_ends_the_journal_and_keeps_the_one_before() -> None:
+def test_failed_checkpoint_fsync_stops_the_journal_and_keeps_the_previous_checkpoint() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = opened(disk)
     for _ in range(10):
@@ -334,7 +334,7 @@ def test_a_checkpoint_whose_sync_fails_ends_the_journal_and_keeps_the_one_before
     assert (journal.checkpoint_index, read_state(journal.load_checkpoint())) == (4, b"four")
 
 
-def test_an_image_that_finds_the_disk_full_can_be_given_up() -> None:
+def test_snapshot_on_a_full_disk_can_be_aborted() -> None:
     source = opened(SimulatedDisk(random.Random(1)))
     for _ in range(40):
         add(source)
@@ -378,7 +378,7 @@ def test_a_read_error_is_an_error_and_not_an_empty_log() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("step", range(1, 8))
 @pytest.mark.parametrize("seed", range(30))
-def test_a_vote_whose_sync_failed_and_a_power_loss_in_the_next_start_leave_one_whole_vote(seed: int, step: int) -> None:
+def test_failed_vote_fsync_followed_by_power_loss_leaves_one_intact_vote(seed: int, step: int) -> None:
     disk = SimulatedDisk(random.Random(seed))
     journal = opened(disk)
     disk.faults = Faults(sync_error=1.0)

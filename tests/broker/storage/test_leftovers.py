@@ -73,7 +73,7 @@ def removals(disk: SimulatedDisk) -> list[str]:
     return found
 
 
-def test_neither_taking_over_an_image_nor_giving_one_up_removes_files_on_the_loop(
+def test_installing_or_aborting_a_snapshot_deletes_no_files_on_the_event_loop(
     source: Journal, target: Journal, disk: SimulatedDisk
 ) -> None:
     removed = removals(disk)
@@ -103,7 +103,7 @@ def test_a_member_can_write_at_once_although_old_and_new_data_fill_its_disk(
 @pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True], ids=["killed", "power-loss"])
 @pytest.mark.parametrize("pieces", range(0, 30, 3))
-def test_a_crash_while_leftovers_are_removed_leaves_the_generation_in_use_alone(
+def test_crash_during_cleanup_keeps_the_current_generation(
     source: Journal, target: Journal, disk: SimulatedDisk, pieces: int, power: bool
 ) -> None:
     send_image(source, target, 100).abandon()
@@ -119,7 +119,7 @@ def test_a_crash_while_leftovers_are_removed_leaves_the_generation_in_use_alone(
     assert finish_install(send_image(newer(source), target, 100)) == b"sixty"
 
 
-def test_a_removal_whose_end_was_not_heard_is_no_error(source: Journal, target: Journal, disk: SimulatedDisk) -> None:
+def test_cleanup_tolerates_a_missed_completion_callback(source: Journal, target: Journal, disk: SimulatedDisk) -> None:
     """`removed` is not called when another generation takes over in between."""
     send_image(source, target, 100).abandon()
     while len(generations(disk)) > 1:

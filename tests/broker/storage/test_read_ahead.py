@@ -26,7 +26,7 @@ async def with_bodies_on_disk(member: Member, count: int) -> tuple[Root, list[in
     return root, indexes
 
 
-async def test_the_loop_goes_on_while_a_slow_disk_is_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_disk_read_does_not_block_the_event_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(Group(tmp_path, size=1)) as group:
         member = group.running[1]
         root, indexes = await with_bodies_on_disk(member, 3)
@@ -67,7 +67,7 @@ async def test_a_disk_that_hangs_blocks_two_threads_and_nothing_else(
         await asyncio.gather(*reading)
 
 
-def test_a_file_closes_once_and_not_the_next_one_with_its_number(tmp_path: Path) -> None:
+def test_double_close_does_not_close_a_reused_file_descriptor(tmp_path: Path) -> None:
     closed = RealFiles().create(tmp_path / "one")
     closed.close()
     other = RealFiles().create(tmp_path / "two")
@@ -76,7 +76,7 @@ def test_a_file_closes_once_and_not_the_next_one_with_its_number(tmp_path: Path)
     other.close()
 
 
-async def test_one_call_reads_a_bounded_piece_and_at_least_one_entry(
+async def test_read_returns_a_bounded_batch_of_at_least_one_entry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(Group(tmp_path, size=1)) as group:
@@ -88,13 +88,13 @@ async def test_one_call_reads_a_bounded_piece_and_at_least_one_entry(
         assert await member.read_ahead(indexes) == 1
 
 
-def test_adjacent_entries_are_read_in_one_piece() -> None:
+def test_adjacent_entries_share_one_read() -> None:
     one, two = Path("one"), Path("two")
     spans = [Span(two, 0, 9), Span(one, 10, 20), Span(one, 0, 10), Span(one, 21 + GAP_BYTES, 99_999)]
     assert joined(spans) == [Span(one, 0, 20), Span(one, 21 + GAP_BYTES, 99_999), Span(two, 0, 9)]
 
 
-def test_a_small_gap_that_is_read_too_counts_like_the_entries() -> None:
+def test_gaps_between_entries_count_toward_the_read_limit() -> None:
     one, two = Path("one"), Path("two")
     assert cost_bytes(Span(one, 500, 600), after=None) == 100
     assert cost_bytes(Span(one, 500, 600), after=Span(one, 0, 200)) == 400
@@ -102,5 +102,5 @@ def test_a_small_gap_that_is_read_too_counts_like_the_entries() -> None:
     assert cost_bytes(Span(one, 2 * GAP_BYTES, 2 * GAP_BYTES + 100), after=Span(one, 0, 200)) == 100
 
 
-def test_a_file_that_was_removed_meanwhile_is_no_error(tmp_path: Path) -> None:
+def test_a_file_that_was_removed_meanwhile_is_not_an_error(tmp_path: Path) -> None:
     read_through(RealFiles(), [Span(tmp_path / "gone", 0, 100)])

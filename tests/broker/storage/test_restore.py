@@ -73,15 +73,13 @@ def test_every_kind_of_file_is_restored(source: Source, tmp_path: Path, cluster_
 
 
 @pytest.mark.parametrize("offset", [12, -9], ids=["header", "content"])
-def test_new_headers_hide_no_damage(source: Source, tmp_path: Path, offset: int) -> None:
+def test_rewriting_file_headers_does_not_mask_damage(source: Source, tmp_path: Path, offset: int) -> None:
     for name in (name for name in source.snapshot.sizes if not name.endswith(".index")):
         with pytest.raises(CorruptData), staging(FILES, tmp_path) as staged:
             source.stage(staged, "another", damaged=name, offset=offset)
 
 
-def test_a_restore_that_ended_within_its_commit_is_repeated_but_a_members_log_is_never_removed(
-    source: Source, tmp_path: Path
-) -> None:
+def test_interrupted_restore_is_redone_but_never_deletes_a_members_log(source: Source, tmp_path: Path) -> None:
     with staging(FILES, tmp_path) as staged:
         source.stage(staged, "test")
         (staged.root / "group-0").rename(tmp_path / "group-0")

@@ -50,18 +50,18 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Log]:
     log.journal.close()
 
 
-def test_small_writes_take_zeros_along_whenever_they_have_filled_the_last_ones(log: Log) -> None:
+def test_small_writes_prefill_zeros_when_the_last_prefill_is_used_up(log: Log) -> None:
     assert log.store(SMALL) == [ZEROS_AHEAD_BYTES]
     assert log.store(*[SMALL] * (ZEROS_AHEAD_BYTES // len(SMALL))) == []
     assert log.store(SMALL) == [ZEROS_AHEAD_BYTES]
 
 
-def test_no_zeros_are_written_while_large_writes_come(log: Log) -> None:
+def test_large_writes_skip_zero_prefill(log: Log) -> None:
     assert log.store(*[LARGE, SMALL] * 5) == []
     assert log.store(*[SMALL] * 10) == [ZEROS_AHEAD_BYTES]
 
 
-def test_zeros_fill_each_segment_make_none_longer_and_cover_no_entry(log: Log, tmp_path: Path) -> None:
+def test_zero_prefill_stays_within_the_segment_and_overwrites_no_entry(log: Log, tmp_path: Path) -> None:
     payloads = [bytes([number]) * len(SMALL) for number in range(1, 250)]
     assert sum(log.store(*payloads)) > 2 * SEGMENT_BYTES
     assert max(path.stat().st_size for path in tmp_path.rglob("*")) == SEGMENT_BYTES

@@ -14,7 +14,7 @@ def samples(text: str) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
     }
 
 
-def test_a_family_is_read_back() -> None:
+def test_metric_family_round_trips() -> None:
     family = Family("x_total", "counter", "Things.")
     text = write_family(family, [("", 7), (label_text(a="b", n=3), 0.25)])
     assert samples(text) == {("x_total", ()): 7, ("x_total", (("a", "b"), ("n", "3"))): 0.25}
@@ -23,12 +23,12 @@ def test_a_family_is_read_back() -> None:
 
 
 @pytest.mark.parametrize("value", ['a"b', "a\\b", "a\\nb", "a\nb", "a,b}", "ü€", ""])
-def test_any_label_value_is_read_back(value: str) -> None:
+def test_any_label_value_round_trips(value: str) -> None:
     text = write_family(Family("x", "gauge", "Things."), [(label_text(queue=value), 1)])
     assert samples(text) == {("x", (("queue", value),)): 1}
 
 
-def test_durations_fall_into_the_bucket_that_ends_at_or_above_them() -> None:
+def test_histogram_bucket_upper_bounds_are_inclusive() -> None:
     durations = Durations((0.1, 1.0))
     for seconds in (0.05, 0.1, 0.5, 2.0):
         durations.observe(seconds)
@@ -43,7 +43,7 @@ def test_durations_fall_into_the_bucket_that_ends_at_or_above_them() -> None:
     assert durations.count == 4
 
 
-def test_histograms_of_one_family_are_told_apart_by_their_labels() -> None:
+def test_histograms_of_one_family_are_distinguished_by_their_labels() -> None:
     first, second = Durations((1.0,)), Durations((1.0,))
     second.observe(3.0)
     text = write_histograms(

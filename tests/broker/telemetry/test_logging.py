@@ -45,7 +45,7 @@ def lines() -> Iterator[Lines]:
     structlog.reset_defaults()
 
 
-def test_an_event_is_one_line_with_its_name_its_fields_and_where_it_is_from(lines: Lines) -> None:
+def test_event_is_one_line_with_name_fields_and_source(lines: Lines) -> None:
     structlog.get_logger("sybline.replication.engine").info("leader_changed", leader=3, term=7)
     line = lines.last()
     assert list(line)[:4] == ["timestamp", "level", "event", "member"], "a reader finds them"
@@ -60,7 +60,7 @@ def test_an_event_is_one_line_with_its_name_its_fields_and_where_it_is_from(line
     }
 
 
-def test_what_is_below_the_level_is_not_logged(lines: Lines) -> None:
+def test_events_below_the_level_are_not_logged(lines: Lines) -> None:
     structlog.get_logger("x").debug("peer_unreachable")
     logging.getLogger("x").debug("detail")
     logging.getLogger("asyncio").info("its own doings")
@@ -68,7 +68,7 @@ def test_what_is_below_the_level_is_not_logged(lines: Lines) -> None:
     assert lines.all() == []
 
 
-def test_the_level_can_be_lowered_and_the_last_configuration_counts(lines: Lines) -> None:
+def test_reconfiguring_changes_the_level(lines: Lines) -> None:
     second = Lines()
     configure_logging(level="DEBUG", member=None, stream=second)
     structlog.get_logger("x").debug("peer_unreachable")
@@ -77,21 +77,21 @@ def test_the_level_can_be_lowered_and_the_last_configuration_counts(lines: Lines
     assert "member" not in second.last()
 
 
-def test_libraries_log_in_the_same_form(lines: Lines) -> None:
+def test_library_logs_use_the_same_format(lines: Lines) -> None:
     logging.getLogger("uvicorn.error").warning("Invalid %s request\nreceived.", "HTTP")
     assert lines.last()["event"] == "Invalid HTTP request\nreceived."
     assert (lines.last()["logger"], lines.last()["level"]) == ("uvicorn.error", "warning")
     assert lines.last()["member"] == 2
 
 
-def test_nothing_breaks_a_line(lines: Lines) -> None:
+def test_line_breaks_in_values_are_escaped(lines: Lines) -> None:
     for text in ("a\nb", "a\r\nb", "a\u2028b", 'a"}\n{"event": "forged"', "\x00", "\udc80"):
         structlog.get_logger("x").info("peer_refused", reason=text)
         assert lines.last()["reason"] == text
     assert len(lines.getvalue().splitlines()) == 6
 
 
-def test_an_error_brings_its_traceback_in_one_field(lines: Lines) -> None:
+def test_traceback_is_logged_in_one_field(lines: Lines) -> None:
     for log in (structlog.get_logger("x"), logging.getLogger("y")):
         try:
             raise ValueError("no such thing")
@@ -108,23 +108,21 @@ def test_an_error_brings_its_traceback_in_one_field(lines: Lines) -> None:
     [[("username", "sybline"), ("syb-token", "t0ken\udcff")], [("authorization", "Bearer t0ken\udcff")]],
     ids=["pair", "bearer"],
 )
-async def test_a_token_that_is_not_text_is_rejected_without_a_line(
-    lines: Lines, headers: list[tuple[str, str]]
-) -> None:
+async def test_non_text_token_is_rejected_without_being_logged(lines: Lines, headers: list[tuple[str, str]]) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/CreateQueue", b"", headers)
     assert "no valid auth token provided" in answer.headers["grpc-message"]
     assert lines.all() == []
 
 
-async def test_a_password_that_is_not_text_is_rejected_without_a_line(lines: Lines) -> None:
+async def test_non_text_password_is_rejected_without_being_logged(lines: Lines) -> None:
     async with serving_api() as api:
         answer = await raw_unary(api.address, "/MQ.MQEndpoints/Login", b"\x0a\x07sybline\x12\x02a\xff", [])
     assert "request is malformed" in answer.headers["grpc-message"]
     assert lines.all() == []
 
 
-def test_warnings_are_events(lines: Lines) -> None:
+def test_python_warnings_are_logged_as_events(lines: Lines) -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("always")
         logging.captureWarnings(True)
@@ -150,7 +148,7 @@ def test_warnings_are_events(lines: Lines) -> None:
         "data",
     ],
 )
-def test_a_field_named_like_a_secret_or_a_body_is_withheld(lines: Lines, name: str) -> None:
+def test_secret_and_body_fields_are_redacted(lines: Lines, name: str) -> None:
     for value in ("hunter2", b"hunter2", ["hunter2"], ("hunter2",)):
         structlog.get_logger("x").info("event", **{name: value})
         assert "hunter2" not in lines.getvalue()
@@ -159,7 +157,7 @@ def test_a_field_named_like_a_secret_or_a_body_is_withheld(lines: Lines, name: s
     assert "hunter2" not in lines.getvalue()
 
 
-def test_sizes_times_and_places_are_no_secrets(lines: Lines) -> None:
+def test_sizes_times_and_paths_are_not_redacted(lines: Lines) -> None:
     structlog.get_logger("x").info(
         "event", token_ms=1800, password_file=Path("/run/admin"), data_dir="/data", body_bytes=7
     )
@@ -169,7 +167,7 @@ def test_sizes_times_and_places_are_no_secrets(lines: Lines) -> None:
     assert lines.last()["body_bytes"] == 7
 
 
-def test_objects_are_named_and_not_shown(lines: Lines) -> None:
+def test_objects_are_logged_by_type_without_their_contents(lines: Lines) -> None:
     class Command:
         def __repr__(self) -> str:
             return "Command(password='hunter2')"
@@ -179,7 +177,7 @@ def test_objects_are_named_and_not_shown(lines: Lines) -> None:
     assert (line["one"], line["two"], line["three"]) == ("<Command>", "<7 bytes>", "full")
 
 
-def test_the_real_stream_is_written_at_once(capfd: pytest.CaptureFixture[str], lines: Lines) -> None:
+def test_output_stream_is_flushed_immediately(capfd: pytest.CaptureFixture[str], lines: Lines) -> None:
     configure_logging(level="info", member=1, stream=sys.stderr)
     structlog.get_logger("x").info("member_started")
     assert json.loads(capfd.readouterr().err)["event"] == "member_started"

@@ -8,7 +8,7 @@ from sybline.telemetry import losses as losses_module
 from sybline.telemetry.losses import LOSS_LINES_MAX, log_losses, write_losses
 
 
-def test_a_failed_message_is_a_warning_and_names_its_queue_the_reason_and_where_it_is_now() -> None:
+def test_failed_message_logs_a_warning_with_queue_reason_and_destination() -> None:
     with capture_logs() as lines:
         write_losses({Loss("orders", "delivery_limit", "orders-dlq"): 3, Loss("orders", "purged"): 2}, {})
     event = {"event": "messages_left_without_ack", "queue": "orders"}
@@ -18,13 +18,13 @@ def test_a_failed_message_is_a_warning_and_names_its_queue_the_reason_and_where_
     ]
 
 
-def test_a_loss_outside_the_default_virtual_host_names_its_own() -> None:
+def test_loss_in_another_virtual_host_logs_that_virtual_host() -> None:
     with capture_logs() as lines:
         write_losses({Loss("orders", "purged", vhost=number): 9 - number for number in range(3)}, {0: "", 1: "shop"})
     assert [line.get("vhost") for line in lines] == [None, "shop", "(deleted)"]
 
 
-def test_many_queues_that_lose_messages_at_once_share_a_line() -> None:
+def test_simultaneous_losses_in_many_queues_share_a_log_line() -> None:
     losses = {Loss(f"q{number}", "delivery_limit"): number + 1 for number in range(LOSS_LINES_MAX + 5)}
     with capture_logs() as lines:
         write_losses(losses, {})
@@ -33,7 +33,7 @@ def test_many_queues_that_lose_messages_at_once_share_a_line() -> None:
     assert sum(line["messages"] for line in lines) == sum(losses.values())
 
 
-async def test_expiry_and_overflow_are_added_up_while_failures_are_logged_at_once(
+async def test_expiry_and_overflow_are_aggregated_and_failures_are_logged_immediately(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(losses_module, "LOSS_LOG_S", 0.001)
@@ -44,7 +44,7 @@ async def test_expiry_and_overflow_are_added_up_while_failures_are_logged_at_onc
     assert [(line["reason"], line["messages"]) for line in lines] == [*[("delivery_limit", 1)] * 3, ("expired", 6)]
 
 
-def test_an_unroutable_dead_letter_is_a_warning() -> None:
+def test_unroutable_dead_letter_logs_a_warning() -> None:
     with capture_logs() as lines:
         write_losses({Loss("retries", "unroutable"): 1}, {})
     assert [(line["log_level"], line["reason"]) for line in lines] == [("warning", "unroutable")]

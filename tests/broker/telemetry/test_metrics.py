@@ -159,14 +159,14 @@ def page(metrics: Metrics) -> dict[str, float]:
     return parse_metrics(metrics.render().decode())
 
 
-def test_every_name_of_the_contract_is_on_the_page(metrics: Metrics) -> None:
+def test_every_documented_metric_is_exported(metrics: Metrics) -> None:
     metrics.watch(Member(Machine(queue("q"))))
     lines = metrics.render().decode().splitlines()
     names = {line.split()[2] for line in lines if line.startswith("# TYPE ")}
     assert [name for name in NAMES_OF_THE_CONTRACT.split() if name not in names] == []
 
 
-def test_the_page_is_one_that_prometheus_reads(metrics: Metrics) -> None:
+def test_metrics_page_is_valid_prometheus_text(metrics: Metrics) -> None:
     metrics.watch(Member(Machine(queue('odd "name"\\', ready=3), queue("other"))))
     metrics.grpc_started("/MQ.MQEndpoints/Login")
     metrics.grpc_handled("/MQ.MQEndpoints/Login", "OK", 0.1)
@@ -178,7 +178,7 @@ def test_the_page_is_one_that_prometheus_reads(metrics: Metrics) -> None:
         seen.add(family.name)
 
 
-def test_a_page_before_there_is_a_member_has_the_process(metrics: Metrics) -> None:
+def test_process_metrics_are_exported_before_the_member_starts(metrics: Metrics) -> None:
     values = page(metrics)
     assert values["process_resident_memory_bytes"] > 0
     assert "sybline_raft_term" not in values
@@ -203,7 +203,7 @@ def test_calls_are_counted_by_method_and_code_as_the_earlier_server_did(metrics:
     assert values[f'grpc_server_handling_seconds_bucket{{{labels},le="0.005"}}'] == 3
 
 
-def test_all_methods_of_all_services_are_there_from_the_start(metrics: Metrics) -> None:
+def test_every_method_has_series_from_startup(metrics: Metrics) -> None:
     started = [name for name in page(metrics) if name.startswith("grpc_server_started_total")]
     contracts = [import_module(f"sybline.v1.{path.stem}") for path in Path(v1.__path__[0]).glob("*_pb2.py")]
     services = [service for each in contracts for service in each.DESCRIPTOR.services_by_name.values()]
@@ -212,7 +212,7 @@ def test_all_methods_of_all_services_are_there_from_the_start(metrics: Metrics) 
     assert len([name for name in started if 'grpc_type="bidi_stream"' in name]) == 3
 
 
-def test_bugs_and_failed_logins_are_counted(metrics: Metrics) -> None:
+def test_internal_errors_and_failed_logins_are_counted(metrics: Metrics) -> None:
     metrics.grpc_panicked()
     metrics.login_failed()
     metrics.login_failed()
@@ -234,7 +234,7 @@ def test_http_requests_are_counted_by_route(metrics: Metrics, clock: ManualClock
     assert values['http_requests_in_progress_total{service="sybline",method="GET"}'] == 0
 
 
-def test_made_up_http_methods_make_no_series(metrics: Metrics) -> None:
+def test_unknown_http_methods_create_no_series(metrics: Metrics) -> None:
     for number in range(5):
         method = f"BREW{number}"
         metrics.http_ended(method, "/", 405, started_s=metrics.http_started(method))
@@ -254,7 +254,7 @@ def test_durations_of_replication_are_observed(metrics: Metrics) -> None:
     assert values["sybline_checkpoint_seconds_sum"] == 2
 
 
-def test_the_members_own_view_is_shown(metrics: Metrics) -> None:
+def test_local_raft_state_is_exported(metrics: Metrics) -> None:
     member = Member(Machine(queue("a", consumers=2), queue("b", consumers=1), sessions=9, deleted=6))
     member.counters.leader_changes = 3
     member.counters.apply_errors = 1
@@ -324,14 +324,14 @@ def test_membership_storage_and_resource_alarms_are_shown(metrics: Metrics) -> N
 
 
 @pytest.mark.parametrize(("role", "confirmed"), [("leader", False), ("follower", True), ("candidate", False)])
-def test_only_a_leader_that_hears_a_quorum_says_so(metrics: Metrics, role: str, confirmed: bool) -> None:
+def test_leader_metric_requires_contact_with_a_quorum(metrics: Metrics, role: str, confirmed: bool) -> None:
     status = replace(STATUS, role=role, quorum_confirmed=confirmed)
     metrics.watch(Member(Machine(), status))
     assert page(metrics)["sybline_raft_is_leader"] == 0
 
 
 # --- queues ---
-def test_a_queue_is_shown_in_all_its_states(metrics: Metrics) -> None:
+def test_queue_metrics_cover_every_message_state(metrics: Metrics) -> None:
     counters = QueueCounters(
         published=50,
         delivered=40,
@@ -384,7 +384,7 @@ def test_the_clock_skew_is_reported_for_each_peer_that_has_sent_its_time(metrics
     assert skews == {'sybline_peer_clock_skew_seconds{peer="2"}': -1.5}
 
 
-def test_messages_age_while_nothing_is_applied(metrics: Metrics) -> None:
+def test_message_age_grows_without_new_entries(metrics: Metrics) -> None:
     name = 'sybline_queue_oldest_message_age_seconds{queue="q"}'
     member = Member(Machine(queue("q", ready=1, oldest_ms=NOW_MS - 1_000)))
     metrics.watch(member)
@@ -393,7 +393,7 @@ def test_messages_age_while_nothing_is_applied(metrics: Metrics) -> None:
     assert page(metrics)[name] == 31
 
 
-def test_queues_beyond_the_cap_are_added_up(metrics: Metrics, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queues_beyond_the_cap_are_aggregated(metrics: Metrics, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 2)
     counters = QueueCounters(settled=1, removed={"purged": 2, "expired": 1})
     same = {"ready": 3, "bytes": 7, "consumers": 1, "counters": counters}
@@ -420,7 +420,7 @@ def test_queues_beyond_the_cap_are_added_up(metrics: Metrics, monkeypatch: pytes
     assert values["sybline_consumers"] == 4
 
 
-def test_a_queue_that_is_named_like_the_rest_belongs_to_it(metrics: Metrics) -> None:
+def test_queue_named_like_the_aggregate_label_is_aggregated(metrics: Metrics) -> None:
     metrics.watch(Member(Machine(queue("_other", bytes=5), queue("q", bytes=1))))
     lines = metrics.render().decode().splitlines()
     assert [line for line in lines if line.startswith("sybline_queue_bytes")] == [
@@ -429,7 +429,7 @@ def test_a_queue_that_is_named_like_the_rest_belongs_to_it(metrics: Metrics) -> 
     ]
 
 
-def test_no_counter_falls_when_queues_are_deleted_or_made_again(
+def test_counters_never_decrease_when_queues_are_deleted_or_recreated(
     metrics: Metrics, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 1)
@@ -466,9 +466,7 @@ def test_queues_are_shown_once_the_member_has_caught_up(metrics: Metrics) -> Non
     assert page(metrics)['sybline_messages_published_total{queue="q"}'] == 5
 
 
-def test_the_alerts_on_queues_have_their_series_also_beyond_the_cap(
-    metrics: Metrics, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_queue_alerts_have_series_beyond_the_cap(metrics: Metrics, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "QUEUE_METRIC_SERIES_MAX", 1)
     own = queue("q", ready=4, leased=2, bytes=30, max_bytes=100, oldest_unacked_ms=NOW_MS - 70_000)
     full = queue("full", delayed=10, number=1, oldest_unacked_ms=NOW_MS - 9_000)

@@ -24,7 +24,7 @@ def samples(page: str) -> dict[str, float]:
     return {name: float(value) for name, value in (line.rsplit(" ", 1) for line in lines if not line.startswith("#"))}
 
 
-def test_scheduled_messages_fill_a_queue_but_are_no_backlog() -> None:
+def test_scheduled_messages_count_toward_limits_but_not_the_backlog() -> None:
     page = scrape(queue("q", ready=3, blocked=2, scheduled=5))
     assert page['sybline_queue_messages{queue="q",state="scheduled"}'] == 5
     assert page['sybline_queue_blocked_messages{queue="q"}'] == 2
@@ -40,7 +40,7 @@ def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> Non
     assert page['sybline_queue_fill_ratio{queue="q",limit="bytes"}'] == 0.3
 
 
-def test_temporary_queues_share_the_series_of_the_others_without_hiding_one_that_rejects() -> None:
+def test_temporary_queues_are_aggregated_without_hiding_rejections() -> None:
     page = scrape(
         queue("reply", number=1, ready=10, options=QueueFeatures(exclusive=True, overflow="skip")),
         queue("idle", number=2, scheduled=2, options=QueueFeatures(expires_ms=1_000)),
@@ -51,7 +51,7 @@ def test_temporary_queues_share_the_series_of_the_others_without_hiding_one_that
     assert page['sybline_queue_fill_ratio{queue="_other",limit="messages",overflow="skip"}'] == 1
 
 
-def test_a_queue_that_becomes_temporary_brings_only_its_new_counts() -> None:
+def test_queue_that_becomes_temporary_adds_only_new_counts_to_the_aggregate() -> None:
     table = QueueTable()
     scrape(queue("q", counters=QueueCounters(published=5_000)), table=table)
     page = scrape(
@@ -60,7 +60,7 @@ def test_a_queue_that_becomes_temporary_brings_only_its_new_counts() -> None:
     assert page['sybline_messages_published_total{queue="_other"}'] == 7
 
 
-def test_the_reasons_that_options_imply_begin_at_zero() -> None:
+def test_removal_counters_implied_by_options_start_at_zero() -> None:
     page = scrape(
         queue("a", options=QueueFeatures(message_ttl_ms=50, overflow="skip")),
         queue("b", options=QueueFeatures(overflow="drop_oldest"), dead_letters="b-dlq"),
@@ -86,7 +86,7 @@ def test_the_messages_of_a_deleted_queue_are_counted_under_its_name_for_ten_minu
     assert removals(scrape(table=table, now_ms=600_000)) == {}
 
 
-def test_the_messages_of_a_queue_that_was_deleted_and_created_again_are_counted_with_the_others() -> None:
+def test_deleted_messages_of_a_recreated_queue_count_toward_the_aggregate() -> None:
     table = QueueTable()
     scrape(queue("q", number=1, counters=QueueCounters(removed={"purged": 2})), table=table)
     deleted = {1: QueueCounters(removed={"purged": 2, "queue_deleted": 5})}
@@ -94,7 +94,7 @@ def test_the_messages_of_a_queue_that_was_deleted_and_created_again_are_counted_
     assert removals(page) == {'queue="_other",reason="queue_deleted"}': 5}
 
 
-def test_what_temporary_queues_remove_between_two_scrapes_is_counted() -> None:
+def test_removals_of_temporary_queues_between_scrapes_are_counted() -> None:
     replicas, table = Replicas(), QueueTable()
     machine = replicas.machine
 
@@ -117,7 +117,7 @@ def test_what_temporary_queues_remove_between_two_scrapes_is_counted() -> None:
     }
 
 
-def test_equal_names_in_two_virtual_hosts_differ_by_a_label_that_the_default_one_lacks() -> None:
+def test_vhost_label_distinguishes_queues_and_is_omitted_for_the_default() -> None:
     default, shop = replace(queue("q", ready=3), number=1), replace(queue("q", ready=5), number=2, vhost=1)
     page = scrape(default, shop)
     assert page.items() >= scrape(default).items()
@@ -126,7 +126,7 @@ def test_equal_names_in_two_virtual_hosts_differ_by_a_label_that_the_default_one
     assert own == [name for name in scrape(default) if 'queue="q"' in name]
 
 
-def test_the_removals_of_a_deleted_queue_stay_apart_from_its_namesake() -> None:
+def test_removals_of_a_deleted_queue_are_not_merged_with_a_same_named_queue() -> None:
     default, shop, table = replace(queue("q"), number=1), replace(queue("q"), number=2, vhost=1), QueueTable()
     scrape(default, shop, table=table)
     page = scrape(default, table=table, deleted={2: QueueCounters(removed={"queue_deleted": 4})})
@@ -158,7 +158,7 @@ def test_a_virtual_host_has_series_for_its_usage_and_for_the_limits_that_are_set
     }
 
 
-def test_a_virtual_host_with_very_many_queues_leaves_others_their_series() -> None:
+def test_large_virtual_host_does_not_use_up_the_series_cap() -> None:
     leaked = [queue(f"leak-{number}", number=number) for number in range(2, limits.QUEUE_METRIC_SERIES_MAX + 2)]
     page = scrape(*leaked, queue("orders", number=1, vhost=1, ready=3))
     assert page['sybline_queue_backlog{queue="orders",vhost="shop"}'] == 3

@@ -8,7 +8,7 @@ from tests.support.manual_clock import ManualClock
 POLL_S = 0.5
 
 
-def test_a_reason_that_lasts_is_logged_and_logged_again_while_it_lasts() -> None:
+def test_persistent_unready_reason_is_logged_periodically() -> None:
     clock = ManualClock()
     unreadiness = UnreadinessLog(clock)
 

@@ -18,7 +18,7 @@ WAIT_S = 60.0
 
 
 @pytest.mark.slow
-def test_the_test_of_the_documents_passes(tmp_path: Path) -> None:
+def test_documented_example_test_passes(tmp_path: Path) -> None:
     page = (ROOT / "docs/clients.md").read_text(encoding="utf-8")
     program = re.search(r"```python\n(import sybline\.testing\n.*?)```", page, flags=re.DOTALL)
     assert program is not None
@@ -28,7 +28,7 @@ def test_the_test_of_the_documents_passes(tmp_path: Path) -> None:
     assert "1 passed" in ran.stdout, ran.stdout
 
 
-async def test_it_has_the_rules_and_errors_of_members() -> None:
+async def test_in_memory_broker_has_the_rules_and_errors_of_a_real_one() -> None:
     async with asyncio.timeout(WAIT_S), sybline.testing.broker() as broker:
         await broker.create_queue("orders", size=2)
         await broker.publish("orders", b"1", {"type": "new"})
@@ -47,7 +47,7 @@ async def test_it_has_the_rules_and_errors_of_members() -> None:
         assert await broker.purge("orders") == 2
 
 
-async def test_each_is_a_cluster_of_its_own_and_ends_with_its_consumers() -> None:
+async def test_in_memory_brokers_are_isolated_and_close_their_consumers() -> None:
     async with asyncio.timeout(WAIT_S), sybline.testing.broker() as one, sybline.testing.broker() as other:
         await one.create_queue("orders")
         with pytest.raises(sybline.NotStored):
@@ -59,7 +59,7 @@ async def test_each_is_a_cluster_of_its_own_and_ends_with_its_consumers() -> Non
             await waiting
 
 
-async def test_it_supports_keys_stored_acks_and_probes_and_leaves_no_task() -> None:
+async def test_in_memory_broker_supports_idempotency_acks_and_probes_and_leaks_no_task() -> None:
     before = asyncio.all_tasks()
     broker = await sybline.testing.broker()
     await broker.create_queue("orders")

@@ -24,7 +24,7 @@ ODD_IDS = ["orders.", ".a", "a..b", "..", "a" * 64]
 @given(IDS)
 @example("orders.")
 @example("a" * 64)
-def test_the_uri_of_a_cluster_names_no_host_that_go_rejects(cluster_id: str) -> None:
+def test_cluster_uri_is_valid_for_the_go_url_parser(cluster_id: str) -> None:
     """Go's crypto/x509 refuses empty labels; some releases also refuse labels of more than 63 characters."""
     host = urlsplit(peer_identity(cluster_id)).netloc
     assert not host or all(1 <= len(label) <= 63 for label in host.split("."))
@@ -37,7 +37,7 @@ def test_two_clusters_never_share_a_uri(one: str, other: str) -> None:
     assert (one == other) == bool(set(peer_identities(one)) & set(peer_identities(other)))
 
 
-def test_usual_ids_have_the_uri_of_the_first_release() -> None:
+def test_common_cluster_ids_keep_the_uri_of_release_0_1() -> None:
     for cluster_id in ("sybline", "orders-prod", "shop.orders", "my_cluster", "-a"):
         assert peer_identities(cluster_id) == (f"sybline://{cluster_id}/peer",)
 
@@ -51,9 +51,7 @@ def load(directory: Path, cluster_id: str) -> MemberTls:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("cluster_id", ODD_IDS)
-def test_a_member_with_an_odd_cluster_id_takes_new_certificates_and_those_of_the_first_release(
-    tmp_path: Path, cluster_id: str
-) -> None:
+def test_unusual_cluster_id_accepts_new_and_release_0_1_certificates(tmp_path: Path, cluster_id: str) -> None:
     assert main(["tls", "init", str(tmp_path), "--members=1", f"--cluster-id={cluster_id}"]) == 0
     ca = Authority()
     write_material(tmp_path / "old", ca.issue(identity=f"sybline://{cluster_id}/peer"), ca)

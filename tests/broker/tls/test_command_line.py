@@ -22,7 +22,7 @@ def load(directory: Path) -> Certificates | None:
 
 
 @pytest.mark.parametrize("spelling", PEM_SPELLINGS)
-def test_a_command_takes_certificates_however_their_files_spell_them(tmp_path: Path, spelling: str) -> None:
+def test_command_accepts_any_pem_formatting(tmp_path: Path, spelling: str) -> None:
     ca = Authority()
     pair = ca.issue(identity="")
     for name, content in material(pair, ca).items():

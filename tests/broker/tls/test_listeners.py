@@ -179,7 +179,7 @@ async def test_a_member_of_another_ca_or_name_is_not_trusted(tmp_path: Path) -> 
             await site.get("/livez", name="broker-9.example")
 
 
-async def test_without_a_client_certificate_there_is_no_connection_where_it_is_required(tmp_path: Path) -> None:
+async def test_required_client_certificate_is_enforced(tmp_path: Path) -> None:
     async with serving(tmp_path, client_auth="required") as site:
         assert await site.call() == "UNAVAILABLE"
         assert await site.call(pair=site.ca.issue(identity="")) == "OK"
@@ -195,7 +195,7 @@ async def test_without_a_client_certificate_there_is_no_connection_where_it_is_r
         assert (await site.get("/api/v1/info/isLeader", pair=site.ca.issue(identity="")))[0] == 200
 
 
-async def test_metrics_can_be_kept_to_those_with_a_certificate(tmp_path: Path) -> None:
+async def test_metrics_can_require_a_client_certificate(tmp_path: Path) -> None:
     async with serving(tmp_path, client_auth="none", metrics_need_certificate=True) as site:
         assert await site.get("/metrics") == (403, '{"message":"a client certificate is required"}')
         assert (await site.get("/metrics", pair=site.ca.issue(identity="")))[0] == 200
@@ -206,7 +206,7 @@ async def test_metrics_can_be_kept_to_those_with_a_certificate(tmp_path: Path) -
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_1, ssl.TLSVersion.TLSv1_2, None])
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated:DeprecationWarning")
-async def test_tls_11_is_refused_and_tls_12_is_the_least(tmp_path: Path, version: ssl.TLSVersion | None) -> None:
+async def test_minimum_tls_version_is_1_2(tmp_path: Path, version: ssl.TLSVersion | None) -> None:
     async with serving(tmp_path) as site:
         for port in (site.api.server.port, site.http.port):
             context = client_context(tmp_path, site.ca, version=version)
@@ -217,7 +217,7 @@ async def test_tls_11_is_refused_and_tls_12_is_the_least(tmp_path: Path, version
                 assert await asyncio.to_thread(_handshake, port, context)
 
 
-async def test_plain_text_to_a_tls_port_gets_no_answer(tmp_path: Path) -> None:
+async def test_plaintext_to_a_tls_port_gets_no_response(tmp_path: Path) -> None:
     async with serving(tmp_path) as site:
         async with Client(site.api.address) as client:
             with pytest.raises(grpc.aio.AioRpcError) as error:
@@ -230,7 +230,7 @@ async def test_plain_text_to_a_tls_port_gets_no_answer(tmp_path: Path) -> None:
         assert (await site.get("/livez"))[0] == 200
 
 
-async def test_tls_to_a_plain_text_port_gets_no_answer(tmp_path: Path) -> None:
+async def test_tls_to_a_plaintext_port_gets_no_response(tmp_path: Path) -> None:
     ca = Authority()
     async with serving_api() as api:
         async with Client(api.address, trust=Trust(ca.pem)) as client:
@@ -251,7 +251,7 @@ def _ask_plainly(connection: http.client.HTTPConnection) -> None:
         connection.close()
 
 
-async def test_connections_without_a_handshake_do_not_hold_up_probes(
+async def test_connections_without_a_handshake_do_not_block_probes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 3)
@@ -287,7 +287,7 @@ def _ask_without_a_goodbye(port: int, context: ssl.SSLContext) -> socket.socket:
     return raw
 
 
-async def test_connections_whose_end_is_never_answered_count_as_open(
+async def test_connections_with_an_unfinished_tls_shutdown_count_as_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 3)
@@ -331,7 +331,7 @@ async def test_a_rotated_certificate_is_served_and_shown_in_metrics(tmp_path: Pa
             assert f'{name}{{{labels},serial="{ca}"}}' in shown
 
 
-async def test_a_broken_pair_changes_nothing_for_clients_and_is_counted(tmp_path: Path) -> None:
+async def test_invalid_key_pair_is_ignored_and_counted(tmp_path: Path) -> None:
     async with serving(tmp_path) as site:
         first = site.tls.stores[0].material.certificate.serial
         site.volume.update(Authority().issue(), site.ca)
@@ -347,7 +347,7 @@ async def test_a_broken_pair_changes_nothing_for_clients_and_is_counted(tmp_path
     [{"curve": ec.SECP384R1()}, {"curve": ec.SECP521R1()}, {"key_usage": KEY_AGREEMENT}],
     ids=["P-384", "P-521", "key agreement only"],
 )
-async def test_accepted_certificates_are_served_to_grpc_clients_too(tmp_path: Path, wish: dict[str, Any]) -> None:
+async def test_reloaded_certificates_are_served_to_grpc_clients(tmp_path: Path, wish: dict[str, Any]) -> None:
     async with serving(tmp_path) as site:
         site.volume.update(site.ca.issue(**wish), site.ca)
         clients = site.tls.stores[0]
@@ -358,9 +358,7 @@ async def test_accepted_certificates_are_served_to_grpc_clients_too(tmp_path: Pa
 
 
 @pytest.mark.parametrize("spelling", PEM_SPELLINGS)
-async def test_a_certificate_in_force_is_served_on_both_ports_however_its_file_spells_it(
-    tmp_path: Path, spelling: str
-) -> None:
+async def test_certificate_is_served_on_both_ports_with_any_pem_formatting(tmp_path: Path, spelling: str) -> None:
     async with serving(tmp_path, client_auth="required") as site:
         new = site.ca.issue()
         for name, content in material(new, site.ca).items():
@@ -372,7 +370,7 @@ async def test_a_certificate_in_force_is_served_on_both_ports_however_its_file_s
             assert await site.served_serial(port, site.ca) == new.serial
 
 
-async def test_clients_of_a_dropped_ca_are_refused(tmp_path: Path) -> None:
+async def test_clients_of_a_dropped_ca_are_rejected(tmp_path: Path) -> None:
     async with serving(tmp_path, client_auth="required", metrics_need_certificate=True) as site:
         old, new = site.ca, Authority()
         old_client, new_client = old.issue(identity=""), new.issue(identity="")
@@ -392,9 +390,7 @@ async def test_clients_of_a_dropped_ca_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-async def test_a_session_is_not_resumed_past_the_material_it_was_verified_with(
-    tmp_path: Path, version: ssl.TLSVersion
-) -> None:
+async def test_tls_session_is_not_resumed_after_a_certificate_reload(tmp_path: Path, version: ssl.TLSVersion) -> None:
     async with serving(tmp_path) as site:
         context = client_context(tmp_path, site.ca, pair=site.ca.issue(), version=version)
         context.set_alpn_protocols(["h2"])

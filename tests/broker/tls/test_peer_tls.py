@@ -133,7 +133,7 @@ async def talk(one: End, two: End) -> None:
     assert one.inbox.frames[-1] == two.inbox.frames[-1] == body
 
 
-async def test_members_talk_over_tls_13_without_a_secret(pairing: Pairing, ca: Authority) -> None:
+async def test_peers_connect_over_tls_1_3_without_a_secret(pairing: Pairing, ca: Authority) -> None:
     async with pairing.member(1, ca.issue(), ca) as one, pairing.member(2, ca.issue(), ca) as two:
         await talk(one, two)
         raw = one.transport._live[2]._transport
@@ -160,7 +160,7 @@ async def test_a_member_can_be_identified_over_tls(pairing: Pairing, ca: Authori
     ],
 )
 @pytest.mark.parametrize("stranger", [1, 2], ids=["is dialled", "dials"])
-async def test_a_side_without_a_members_certificate_is_refused(
+async def test_peer_without_a_member_certificate_is_rejected(
     pairing: Pairing, ca: Authority, kind: str, told: str, stranger: int
 ) -> None:
     other = Authority()
@@ -180,9 +180,7 @@ async def test_a_side_without_a_members_certificate_is_refused(
     assert any(told in reason for reason in reasons), reasons
 
 
-async def test_a_member_that_answers_under_a_name_its_certificate_lacks_is_refused(
-    pairing: Pairing, ca: Authority
-) -> None:
+async def test_peer_with_a_host_name_mismatch_is_rejected(pairing: Pairing, ca: Authority) -> None:
     elsewhere = ca.issue(hosts=["broker-9.example"])
     with capture_logs() as lines:
         async with pairing.member(1, elsewhere, ca) as one, pairing.member(2, ca.issue(), ca, host="localhost") as two:
@@ -192,7 +190,7 @@ async def test_a_member_that_answers_under_a_name_its_certificate_lacks_is_refus
 
 
 @pytest.mark.parametrize("plain", [1, 2])
-async def test_a_member_with_tls_and_one_without_refuse_each_other(pairing: Pairing, ca: Authority, plain: int) -> None:
+async def test_a_member_with_tls_and_one_without_reject_each_other(pairing: Pairing, ca: Authority, plain: int) -> None:
     one_pair, two_pair = (None if plain == number else ca.issue() for number in (1, 2))
     async with pairing.member(1, one_pair, ca) as one, pairing.member(2, two_pair, ca) as two:
         refused = [one.counters, two.counters]
@@ -202,7 +200,7 @@ async def test_a_member_with_tls_and_one_without_refuse_each_other(pairing: Pair
     assert one.inbox.connections == two.inbox.connections == 0
 
 
-async def test_a_connection_without_a_certificate_is_closed_unheard(
+async def test_connection_without_a_certificate_is_closed_before_any_frame(
     pairing: Pairing, ca: Authority, tmp_path: Path
 ) -> None:
     async with pairing.member(1, ca.issue(), ca) as one:
@@ -217,7 +215,7 @@ async def test_a_connection_without_a_certificate_is_closed_unheard(
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_1, ssl.TLSVersion.TLSv1_2])
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1 is deprecated:DeprecationWarning")
-async def test_less_than_tls_13_is_refused(
+async def test_tls_below_1_3_is_rejected(
     pairing: Pairing, ca: Authority, tmp_path: Path, version: ssl.TLSVersion
 ) -> None:
     context = client_context(tmp_path, ca, pair=ca.issue(), version=version)
@@ -228,7 +226,7 @@ async def test_less_than_tls_13_is_refused(
         await until(lambda: one.counters.handshakes_rejected == 1, "counted")
 
 
-async def test_openings_that_fail_are_forgotten(pairing: Pairing, ca: Authority) -> None:
+async def test_failed_handshakes_leak_no_state(pairing: Pairing, ca: Authority) -> None:
     """Openings are bounded, so those that failed must be forgotten; otherwise members could not connect any more."""
     async with pairing.member(1, ca.issue(), ca) as one:
         for _ in range(transport_module.OPENINGS_MAX + 5):
@@ -244,7 +242,7 @@ async def test_openings_that_fail_are_forgotten(pairing: Pairing, ca: Authority)
             await until(lambda: not two.transport._openings, "nothing is open at the dialler")
 
 
-async def test_a_silent_stranger_is_cut_off_in_time(
+async def test_idle_unauthenticated_peer_times_out(
     pairing: Pairing, ca: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport_module, "TLS_TIMEOUT_S", 0.1)
@@ -257,7 +255,7 @@ async def test_a_silent_stranger_is_cut_off_in_time(
         await until(lambda: not one.transport._openings, "forgotten")
 
 
-async def test_strangers_that_never_begin_tls_do_not_keep_a_member_out(pairing: Pairing, ca: Authority) -> None:
+async def test_connections_that_never_start_tls_do_not_block_a_member(pairing: Pairing, ca: Authority) -> None:
     most = transport_module.OPENINGS_MAX
     async with pairing.member(1, ca.issue(), ca) as one, dialled_often(pairing.ports[1], most) as strangers:
         await until(lambda: len(one.transport._openings) == most, "no room")
@@ -267,7 +265,7 @@ async def test_strangers_that_never_begin_tls_do_not_keep_a_member_out(pairing: 
 
 
 @pytest.mark.slow
-async def test_new_material_counts_from_the_next_connection_on(pairing: Pairing, ca: Authority) -> None:
+async def test_reloaded_certificates_apply_to_new_connections(pairing: Pairing, ca: Authority) -> None:
     """Two phases: trust both CAs, then change certificates, then drop the old CA. Links live through all of it."""
     new = Authority()
     async with pairing.member(1, ca.issue(), ca) as one, pairing.member(2, ca.issue(), ca) as two:

@@ -48,7 +48,7 @@ FORGED = [
 ]
 
 
-def test_each_row_of_the_readme_has_an_assertion_and_a_forged_violation() -> None:
+def test_each_readme_guarantee_has_an_assertion_and_an_injected_violation() -> None:
     table = (ROOT / "README.md").read_text(encoding="utf-8").split("## Guarantees")[1].split("\n## ")[0]
     rows = re.findall(r"^\| (\w[^|]*) \|", table, re.MULTILINE)[1:]
     assert set(rows) == set(GUARANTEES) == {name for name, _ in FORGED}
@@ -59,5 +59,5 @@ def test_redeliveries_and_missing_unconfirmed_messages_violate_nothing() -> None
 
 
 @pytest.mark.parametrize(("guarantee", "changes"), FORGED)
-def test_a_forged_violation_is_found(guarantee: str, changes: dict) -> None:
+def test_injected_violation_is_detected(guarantee: str, changes: dict) -> None:
     assert guarantee in find_violations(replace(CLEAN, **changes))

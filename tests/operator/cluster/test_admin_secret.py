@@ -6,7 +6,7 @@ from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.observe import read_credentials
 
 
-def test_line_breaks_in_the_secret_are_no_part_of_name_and_password() -> None:
+def test_line_breaks_are_stripped_from_username_and_password() -> None:
     data = {
         key: base64.b64encode(text).decode() for key, text in {"username": b"shop\n", "password": b"s3cret\n"}.items()
     }

@@ -61,7 +61,7 @@ def keep(server: Any, **console: Any) -> Any:
     return reconcile_console(server, wanted(console=console), NOW)
 
 
-def test_the_objects_come_and_go_with_the_spec() -> None:
+def test_console_objects_are_created_and_deleted_with_the_spec() -> None:
     server = Server()
     assert keep(server, **HOST).reason == "ConsoleStarting"
     assert server.objects.keys() == {"Deployment", "Service", "Ingress"}
@@ -71,7 +71,7 @@ def test_the_objects_come_and_go_with_the_spec() -> None:
     assert server.objects == {}
 
 
-def test_members_let_the_console_in_and_do_not_take_it_for_a_member() -> None:
+def test_console_pods_can_reach_members_but_are_not_selected_as_members() -> None:
     there = wanted(console={"enabled": True}, networkPolicy={"clients": []})
     labels = deployment(there)["spec"]["template"]["metadata"]["labels"]
     assert not NAMES.selector.items() & labels.items()  # users select members by one of these labels alone
@@ -90,14 +90,14 @@ def test_a_deployment_with_the_selector_of_release_0_2_0_is_replaced() -> None:
     assert server.objects["Deployment"]["spec"]["selector"] == {"matchLabels": NAMES.console_selector}
 
 
-def test_a_refusal_is_a_condition_and_an_operator_without_the_right_is_quiet_until_asked() -> None:
+def test_rejection_sets_a_condition_only_if_the_console_is_enabled() -> None:
     refused = keep(Server(403), enabled=True)
     assert refused.reason in REFUSALS
     assert [shown["type"] for shown in merge_conditions([refused], [], generation=1, now="now")] == ["Console"]
     assert keep(Server(403)).reason == "NotAsked"
 
 
-def test_members_that_want_certificates_need_one_for_the_console() -> None:
+def test_mutual_tls_requires_a_console_certificate() -> None:
     with pytest.raises(SpecError, match=r"spec\.console\.secretName"):
         wanted(console={"enabled": True}, tls={"clientAuth": "Required"})
 
@@ -106,7 +106,7 @@ def test_members_that_want_certificates_need_one_for_the_console() -> None:
     ("more", "path", "is_https"),
     [({}, "/", False), ({"tlsSecretName": "tls"}, "/", True), ({"https": True, "path": "/a/b/"}, "/a/b", True)],
 )
-def test_the_ingress_has_the_path_and_the_console_knows_of_https(more: Json, path: str, is_https: bool) -> None:
+def test_ingress_path_and_https_setting_reach_the_console(more: Json, path: str, is_https: bool) -> None:
     there = wanted(console={"enabled": True, "ingress": {"host": "console.test", **more}})
     assert ingress(there)["spec"]["rules"][0]["http"]["paths"][0]["path"] == path
     assert ("--https" in deployment(there)["spec"]["template"]["spec"]["containers"][0]["args"]) is is_https
@@ -132,7 +132,7 @@ NO_IMAGE = pod(state={"waiting": {"reason": "ErrImagePull"}})
         ({"readyReplicas": 1, "updatedReplicas": 1, "replicas": 2}, [NO_IMAGE], True, "ConsoleUpdating", "x:1"),
     ],
 )
-def test_the_condition_reports_what_runs(
+def test_condition_reflects_the_deployment_status(
     status: Json, pods: list[Json], is_true: bool, reason: str, words: str
 ) -> None:
     server = Server()
@@ -143,7 +143,7 @@ def test_the_condition_reports_what_runs(
     assert words in found.message
 
 
-def test_an_image_that_a_webhook_rewrites_is_not_applied_again_but_one_that_a_user_edits_is() -> None:
+def test_manual_image_edit_is_reverted_but_a_webhook_rewrite_is_not() -> None:
     def mirror(body: Json) -> Json:
         if body["kind"] == "Deployment":
             body["spec"]["template"]["spec"]["containers"][0]["image"] = "mirror.test/sybline:1"

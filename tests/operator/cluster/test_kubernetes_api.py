@@ -38,11 +38,11 @@ def api(stub: ApiStub, answers: list[tuple[str, int]]) -> KubernetesApi:
         ("SyblineCluster", "syblineclusters"),
     ],
 )
-def test_kinds_are_found_under_their_plural(kind: str, word: str) -> None:
+def test_resource_paths_use_the_plural_of_the_kind(kind: str, word: str) -> None:
     assert plural(kind) == word
 
 
-def test_a_missing_object_is_none_and_a_rejection_is_an_error(stub: ApiStub, api: KubernetesApi) -> None:
+def test_missing_object_returns_none_and_a_rejection_raises(stub: ApiStub, api: KubernetesApi) -> None:
     assert api.get("v1", "ConfigMap", "here", "settings") is None
     stub.instead = lambda *_: (403, {"message": "you may not"})
     with pytest.raises(ApiError, match="you may not") as refused:
@@ -50,18 +50,18 @@ def test_a_missing_object_is_none_and_a_rejection_is_an_error(stub: ApiStub, api
     assert refused.value.status == 403
 
 
-def test_making_an_object_twice_makes_it_once(stub: ApiStub, api: KubernetesApi) -> None:
+def test_create_is_idempotent(stub: ApiStub, api: KubernetesApi) -> None:
     assert api.create(SETTINGS)
     assert not api.create(SETTINGS)
     assert list(stub.objects) == ["/api/v1/namespaces/here/configmaps/settings"]
 
 
-def test_a_kind_without_namespace_is_reached_without_one(stub: ApiStub, api: KubernetesApi) -> None:
+def test_cluster_scoped_kind_has_no_namespace_in_its_path(stub: ApiStub, api: KubernetesApi) -> None:
     api.get("storage.k8s.io/v1", "StorageClass", "", "fast")
     assert stub.asked == [("GET", "/apis/storage.k8s.io/v1/storageclasses/fast")]
 
 
-def test_deleting_what_is_gone_or_another_one_of_that_name_does_no_harm(stub: ApiStub, api: KubernetesApi) -> None:
+def test_delete_ignores_a_missing_or_recreated_object(stub: ApiStub, api: KubernetesApi) -> None:
     assert not api.delete("v1", "Pod", "here", "orders-0")
     stub.instead = lambda *_: (409, {"message": "the UID in the precondition does not match"})
     assert not api.delete("v1", "Pod", "here", "orders-0", uid="old")
@@ -80,7 +80,7 @@ def test_a_write_that_is_forbidden_is_not_sent(stub: ApiStub) -> None:
     assert [method for method, _ in stub.asked] == ["GET"]
 
 
-def test_no_server_listens(stub: ApiStub, answers: list[tuple[str, int]]) -> None:
+def test_unreachable_api_server_raises(stub: ApiStub, answers: list[tuple[str, int]]) -> None:
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))  # and does not listen; nothing else can
         stub.url = f"http://127.0.0.1:{unused.getsockname()[1]}"
@@ -108,7 +108,7 @@ def test_the_api_server_gets_a_shorter_timeout_so_that_it_reports_a_hanging_webh
     assert parse_qs(urlsplit(asked[0]).query)["timeout"] == ["48000ms"]  # of 60,000
 
 
-def test_the_same_trouble_is_reported_in_the_same_words(stub: ApiStub, api: KubernetesApi) -> None:
+def test_same_failure_gives_the_same_error_text(stub: ApiStub, api: KubernetesApi) -> None:
     """Otherwise each reconcile would write another status, which starts the next one."""
     answers = iter(
         f"failed calling webhook: Post https://hook:443/?timeout={left}s: {why}"
@@ -134,7 +134,7 @@ def test_a_response_that_is_not_json_is_an_error(stub: ApiStub, api: KubernetesA
         api.get("v1", "Pod", "here", "orders-0")
 
 
-def test_no_request_is_sent_a_second_time_behind_our_back(stub: ApiStub, api: KubernetesApi) -> None:
+def test_requests_are_never_retried_implicitly(stub: ApiStub, api: KubernetesApi) -> None:
     stub.instead = lambda *_: (503, {"message": "etcd is away"})
     with pytest.raises(ApiError, match="etcd is away"):
         api.list("v1", "Pod", "here", {})

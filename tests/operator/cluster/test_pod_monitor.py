@@ -49,30 +49,30 @@ def keep(server: Any, *members: Json, asked: bool = True, running_s: float = 600
     return reconcile_pod_monitor(server, wanted(monitoring={"podMonitor": asked, "interval": interval}), seen)
 
 
-def test_a_missing_definition_is_a_condition_and_an_event_and_no_crash() -> None:
+def test_missing_crd_gives_a_condition_and_an_event() -> None:
     fact = keep(Server(404))
     assert not fact.is_true
     assert fact.reason in REFUSALS, "so that it is told as an event"
     assert "podmonitors.monitoring.coreos.com" in fact.message
 
 
-def test_a_missing_right_is_reported_in_the_servers_words() -> None:
+def test_missing_permission_is_reported_with_the_server_message() -> None:
     assert "403" in keep(Server(403)).message
 
 
-def test_a_webhook_that_is_down_is_reported_in_the_servers_words() -> None:
+def test_unavailable_webhook_is_reported_with_the_server_message() -> None:
     fact = keep(Server(500))
     assert fact.reason in REFUSALS
     assert "500" in fact.message
 
 
 @pytest.mark.parametrize("status", [0, 429])
-def test_an_api_server_that_does_not_answer_or_is_overloaded_ends_the_reconcile(status: int) -> None:
+def test_unresponsive_or_overloaded_api_server_aborts_the_reconcile(status: int) -> None:
     with pytest.raises(ApiError):
         keep(Server(status))
 
 
-def test_it_is_applied_once_and_told() -> None:
+def test_pod_monitor_is_applied_once_and_reported() -> None:
     server = Server(200)
     assert keep(server, SCRAPED).is_true
     server.status = 500  # a second write would be refused
@@ -88,19 +88,19 @@ def test_it_is_applied_once_and_told() -> None:
         ([{"scrapes": 5, "last_scrape_age_s": 151.0}, SCRAPED], "orders-0"),
     ],
 )
-def test_a_pod_monitor_alone_is_not_enough(members: list[Json], who: str) -> None:
+def test_condition_requires_actual_scrapes(members: list[Json], who: str) -> None:
     fact = keep(Server(200), *members)
     assert (fact.is_true, fact.reason) == (False, "NotScraped")
     assert f"has not scraped {who} recently" in fact.message
 
 
-def test_a_restart_or_a_long_interval_is_no_outage() -> None:
+def test_restart_or_long_scrape_interval_is_not_reported_as_an_outage() -> None:
     assert keep(Server(200), SCRAPED, NEVER, running_s=20.0).is_true
     assert not keep(Server(200), NEVER, NEVER, running_s=20.0).is_true
     assert keep(Server(200), {"scrapes": 5, "last_scrape_age_s": 290.0}, interval="5m").is_true
 
 
-def test_members_of_older_releases_are_not_called_unscraped() -> None:
+def test_older_members_are_not_reported_as_unscraped() -> None:
     assert keep(Server(200), {}, {}).is_true
     assert keep(Server(200), {}, SCRAPED).is_true
 

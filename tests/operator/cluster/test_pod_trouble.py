@@ -29,17 +29,17 @@ def waiting(reason: str, message: str, **more: Any) -> Json:
         ),
     ],
 )
-def test_states_that_take_turns_are_reported_in_the_same_words(one: Json, other: Json) -> None:
+def test_alternating_container_states_give_a_stable_message(one: Json, other: Json) -> None:
     assert _trouble({}, one) == _trouble({}, other) != ""
 
 
 @pytest.mark.parametrize(("reason", "text"), [("Unschedulable", "0/3 nodes"), ("SchedulerError", "")])
-def test_only_a_pod_that_fits_nowhere_is_in_trouble_with_the_scheduler(reason: str, text: str) -> None:
+def test_only_an_unschedulable_pod_has_a_scheduling_problem(reason: str, text: str) -> None:
     condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": "0/3 nodes"}
     assert _trouble({"conditions": [condition]}, {}) == text
 
 
-def test_a_container_that_is_being_made_is_in_no_trouble() -> None:
+def test_container_creation_is_not_a_problem() -> None:
     assert _trouble({}, waiting("ContainerCreating", "")) == ""
 
 
@@ -51,9 +51,7 @@ def test_a_container_that_is_being_made_is_in_no_trouble() -> None:
         ("2026-01-01T08:00:00Z", False, ""),  # it served for hours, and catches up again
     ],
 )
-def test_a_container_that_ends_again_and_again_is_in_trouble_while_it_runs_for_a_moment_too(
-    ended_at: str, is_ready: bool, text: str
-) -> None:
+def test_crash_loop_is_reported_even_while_the_container_briefly_runs(ended_at: str, is_ready: bool, text: str) -> None:
     before = {"exitCode": 1, "startedAt": "2026-01-01T00:00:00Z", "finishedAt": ended_at}
     container = {"state": {"running": {}}, "ready": is_ready, "lastState": {"terminated": before}}
     assert _trouble({}, container) == text

@@ -39,7 +39,7 @@ def seen_in(body: dict[str, object] | None, status: dict[str, object]) -> Recove
     return read_recovery(OneConfigMap(body), NAMES, status, NOW)
 
 
-def test_a_record_is_read_as_it_was_written_and_its_order_is_told_apart() -> None:
+def test_recovery_record_round_trips_with_and_without_the_recovery_file() -> None:
     body = config_map(wanted(), RECORD)
     assert seen_in(body, {}) == RecoverySeen(RECORD)
     ordered = {**body, "data": {**body["data"], **order_patch(RECORD)["data"]}}
@@ -49,7 +49,7 @@ def test_a_record_is_read_as_it_was_written_and_its_order_is_told_apart() -> Non
 
 
 @pytest.mark.parametrize("data", [None, {}, {"record": "{}"}, {"record": "x"}, {"record": "[]"}, {ORDER_KEY: "{}"}])
-def test_what_is_no_record_stops_everything_and_is_reported(data: dict[str, str] | None) -> None:
+def test_invalid_record_is_reported_and_stops_the_reconcile(data: dict[str, str] | None) -> None:
     seen = seen_in({"data": data}, {})
     assert seen.is_unreadable
     assert seen.record is None
@@ -59,7 +59,7 @@ def test_what_is_no_record_stops_everything_and_is_reported(data: dict[str, str]
     assert recovery.next_step(request_of(world), observed) is None
 
 
-def test_how_long_there_was_no_quorum_is_read_from_the_condition() -> None:
+def test_quorum_loss_duration_is_read_from_the_condition() -> None:
     condition = {"type": "QuorumHealthy", "status": "False", "lastTransitionTime": "2026-01-01T00:00:00Z"}
     assert seen_in(None, {"conditions": [condition]}).without_quorum_s == 300.0
     assert seen_in(None, {"conditions": [{**condition, "status": "True"}]}).without_quorum_s == 0.0

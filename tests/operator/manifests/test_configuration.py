@@ -25,7 +25,7 @@ def written(wanted: Wanted, before: Wanted | None = None, present: str = "") -> 
     return tree
 
 
-def test_all_that_the_broker_would_refuse_is_reported_at_once_and_by_key() -> None:
+def test_all_invalid_settings_are_reported_together_by_key() -> None:
     with pytest.raises(SpecError) as refused:
         parse_spec(
             {
@@ -49,12 +49,12 @@ def test_all_that_the_broker_would_refuse_is_reported_at_once_and_by_key() -> No
 
 
 @pytest.mark.parametrize(("key", "value"), [("member.bootstrap", True), ("tls.enabled", False)])
-def test_no_key_gets_past_the_operator_by_being_written_as_one_word(key: str, value: Any) -> None:
+def test_dotted_keys_do_not_bypass_validation(key: str, value: Any) -> None:
     with pytest.raises(SpecError, match="is set by the operator"):
         parse_spec({"config": {key: value}})
 
 
-def test_keys_in_one_word_are_those_of_their_sections() -> None:
+def test_dotted_keys_equal_nested_keys() -> None:
     config = {"log.level": "debug", "raft": {"heartbeat_s": 0.2}, "raft.election_timeout_s": 2}
     spelled = {"log": {"level": "debug"}, "raft": {"heartbeat_s": 0.2, "election_timeout_s": 2}}
     assert wanted(**config) == wanted(**spelled)
@@ -64,7 +64,7 @@ def test_keys_in_one_word_are_those_of_their_sections() -> None:
         parse_spec({"config": {"log": "loud", "log.level": "debug"}})
 
 
-def test_a_section_whose_keys_are_all_commented_out_says_nothing() -> None:
+def test_empty_section_is_ignored() -> None:
     assert wanted(log=None) == wanted()
     written_once = {**restart_settings(wanted()), "log": None}
     file = settings_file(wanted(log={"level": "debug"}), starting_with=written_once, present="")
@@ -72,17 +72,17 @@ def test_a_section_whose_keys_are_all_commented_out_says_nothing() -> None:
 
 
 @pytest.mark.parametrize("name", ["mq.test:2221", "10.0.0.7:2221", "a..b", "-a", "fe80:::1"])
-def test_a_name_that_no_client_could_check_gets_into_no_certificate(name: str) -> None:
+def test_invalid_name_is_not_put_in_certificates(name: str) -> None:
     with pytest.raises(SpecError, match="neither a host name in ASCII nor an address"):
         parse_spec({"tls": {"extraNames": [name]}})
 
 
-def test_names_and_addresses_of_all_kinds_get_into_certificates() -> None:
+def test_dns_names_and_ip_addresses_are_put_in_certificates() -> None:
     names = ["mq", "*.shop.test", "10.0.0.7", "fd00::7", "a_b.test"]
     assert parse_spec({"tls": {"extraNames": names}}).tls.extra_names == names
 
 
-def test_a_request_above_its_limit_is_refused_before_any_pod_goes_for_it() -> None:
+def test_resource_request_above_its_limit_is_rejected_before_any_restart() -> None:
     resources = {"requests": {"cpu": 2, "memory": "1Gi"}, "limits": {"cpu": "1500m", "memory": "1G"}}
     audit = {"name": "audit", "image": "a", "resources": resources}
     with pytest.raises(SpecError) as refused:
@@ -96,13 +96,13 @@ def test_a_request_above_its_limit_is_refused_before_any_pod_goes_for_it() -> No
 
 
 @pytest.mark.parametrize("zone", ["Europe/Nowhere", "Europe"])
-def test_an_unknown_time_zone_is_refused(zone: str) -> None:
+def test_an_unknown_time_zone_is_rejected(zone: str) -> None:
     windows = [{"start": "02:00", "hours": 2, "timeZone": zone}]
     with pytest.raises(SpecError, match=r"windows\.0\.timeZone: .*not a time zone"):
         parse_spec({"restarts": {"windows": windows}})
 
 
-def test_a_pepper_comes_from_a_secret_and_never_stands_in_the_file() -> None:
+def test_pepper_comes_from_a_secret_and_is_not_in_the_config_file() -> None:
     with pytest.raises(SpecError, match=r"config\.passwords .* spec\.pepperSecretRef"):
         parse_spec({"config": {"passwords": {"pepper": "of old"}}})
     peppered = desired.wanted(pepperSecretRef={"name": "of-old", "key": "SALT"})
@@ -111,13 +111,13 @@ def test_a_pepper_comes_from_a_secret_and_never_stands_in_the_file() -> None:
     assert {"name": "SYBLINE_PASSWORDS__PEPPER", "valueFrom": source} in broker["env"]
 
 
-def test_members_read_the_spec_and_what_the_operator_sets() -> None:
+def test_config_file_combines_spec_and_operator_settings() -> None:
     tree = written(wanted(queues={"lease_s": 5}, raft={"heartbeat_s": 0.2}))
     assert (tree["queues"], tree["raft"]) == ({"lease_s": 5}, {"heartbeat_s": 0.2})
     assert tree["member"]["cluster_id"] == "shop.orders"
 
 
-def test_white_space_around_a_value_of_the_spec_does_not_reach_the_members() -> None:
+def test_whitespace_around_a_value_of_the_spec_does_not_reach_the_members() -> None:
     """Members of release 0.1.0 would refuse the file."""
     tree = written(wanted(log={"level": "debug\n"}, limits={"body_bytes_max": " 1MiB"}, queues={"lease_s": 5}))
     assert (tree["log"], tree["limits"], tree["queues"]) == (
@@ -127,7 +127,7 @@ def test_white_space_around_a_value_of_the_spec_does_not_reach_the_members() -> 
     )
 
 
-def test_a_live_key_reaches_the_file_at_once_and_one_that_needs_a_restart_with_the_restart() -> None:
+def test_reloadable_keys_are_written_immediately_and_others_at_the_restart() -> None:
     before = wanted(raft={"heartbeat_s": 0.1}, limits={"disk_low_mark_ratio": 0.1})
     after = wanted(raft={"heartbeat_s": 0.2}, queues={"lease_s": 5}, limits={"body_bytes_max": 5_000})
     tree = written(after, before)
@@ -137,7 +137,7 @@ def test_a_live_key_reaches_the_file_at_once_and_one_that_needs_a_restart_with_t
     assert written(after, after)["limits"] == {"body_bytes_max": 5_000}
 
 
-def test_a_live_key_that_does_not_fit_what_members_start_with_waits_for_the_restart() -> None:
+def test_reloadable_key_waits_for_a_restart_if_it_depends_on_a_pending_key() -> None:
     before = wanted(limits={"body_bytes_max": "32MiB"}, queues={"lease_s": 7})
     after = wanted(limits={"memory_high_mark_bytes": "256MiB"}, queues={"lease_s": 5})
     present = settings_file(before, starting_with=None, present="")
@@ -146,11 +146,11 @@ def test_a_live_key_that_does_not_fit_what_members_start_with_waits_for_the_rest
     assert written(after, after)["queues"] == {"lease_s": 5}
 
 
-def test_the_file_is_what_the_config_map_holds() -> None:
+def test_config_map_contains_the_config_file() -> None:
     assert config_map(wanted(queues={"lease_s": 5}), "text")["data"][CONFIG_KEY] == "text"
 
 
-def test_a_hold_restarts_no_member_and_stops_none_of_an_earlier_release() -> None:
+def test_version_hold_causes_no_restart_and_works_with_older_members() -> None:
     held = desired.wanted(maxStateVersion=5)
     assert (workload.pod_template(held), written(held)) == (workload.pod_template(wanted()), written(wanted()))
     assert yaml.safe_load(config_map(held, "")["data"][f"{CONFIG_KEY}.optional"])["member"] == {"max_state_version": 5}

@@ -4,7 +4,7 @@ from sybline_operator.manifests import backup, console, workload
 from tests.operator import desired
 
 
-def test_no_kind_of_pod_names_a_user_or_a_group() -> None:
+def test_no_pod_sets_a_user_or_group_id() -> None:
     schedules = {
         "s3": {"url": "s3://backups/orders", "secretName": "s3"},
         "schedule": "@daily",

@@ -52,7 +52,7 @@ def test_only_clients_reach_the_rest_port() -> None:
     assert [rule.get("from") for rule in rules if {"protocol": "TCP", "port": REST_PORT} in rule["ports"]] == [[SHOP]]
 
 
-def test_the_policy_restarts_no_member_and_adds_no_key_that_an_older_release_rejects() -> None:
+def test_network_policy_causes_no_restart_and_works_with_older_releases() -> None:
     closed = wanted(networkPolicy={"clients": [SHOP]})
     assert workload.pod_template(closed) == workload.pod_template(wanted())
     assert not {"listen", "rest"} & yaml.safe_load(settings_file(closed, starting_with=None, present="")).keys()
@@ -71,7 +71,7 @@ def test_rest_is_exposed_outside_kubernetes_only_on_request(service: dict[str, A
     assert [port["port"] for port in network.client_service(wanted(service=service))["spec"]["ports"]] == ports
 
 
-def test_a_side_container_keeps_the_port_that_it_had_first() -> None:
+def test_sidecar_keeps_its_existing_port() -> None:
     side = {"name": "side", "image": "side:1", "ports": [{"containerPort": REST_PORT}]}
     desired = wanted(podTemplate={"containers": [side]})
     _, rest = network.client_service(desired)["spec"]["ports"]

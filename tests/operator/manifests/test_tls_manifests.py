@@ -16,7 +16,7 @@ def container(desired: Wanted) -> Json:
     return found
 
 
-def test_pods_mount_one_secret_as_a_directory_which_is_followed() -> None:
+def test_tls_secret_is_mounted_as_a_directory_so_updates_propagate() -> None:
     pod = workload.pod_template(wanted())["spec"]
     [volume] = [each for each in pod["volumes"] if each["name"] == "tls"]
     [mount] = [each for each in container(wanted())["volumeMounts"] if each["name"] == "tls"]
@@ -41,7 +41,7 @@ def test_no_pod_mounts_the_key_of_the_ca() -> None:
         {"duration": "24h", "renewBefore": "8h"},
     ],
 )
-def test_nothing_about_certificates_restarts_a_pod(change: dict[str, Any]) -> None:
+def test_certificate_changes_restart_no_pod(change: dict[str, Any]) -> None:
     before = workload.template_hash(workload.pod_template(wanted()))
     assert workload.template_hash(workload.pod_template(wanted(tls=change))) == before
 
@@ -55,7 +55,7 @@ def test_the_broker_finds_the_files_where_they_are_mounted() -> None:
     assert settings["client_auth"] == "required"
 
 
-def test_probes_and_gateways_speak_what_the_members_speak() -> None:
+def test_probes_and_gateways_use_the_members_protocol() -> None:
     for desired, scheme, protocol in (
         (wanted(), "HTTPS", "tls"),
         (wanted(tls={"mode": "Disabled"}), "HTTP", "kubernetes.io/h2c"),
@@ -68,7 +68,7 @@ def test_probes_and_gateways_speak_what_the_members_speak() -> None:
         assert port["appProtocol"] == protocol
 
 
-def test_without_tls_nothing_of_it_is_in_a_pod() -> None:
+def test_pod_has_no_tls_configuration_when_tls_is_off() -> None:
     desired = wanted(tls={"mode": "Disabled"})
     pod = workload.pod_template(desired)["spec"]
     assert "tls" not in {volume["name"] for volume in pod["volumes"]}
@@ -87,7 +87,7 @@ def test_only_the_ca_outlives_the_resource() -> None:
     assert all(body["metadata"]["ownerReferences"] for body in goes)
 
 
-def test_what_cert_manager_issues_is_found_by_the_label_of_the_cluster() -> None:
+def test_cert_manager_secret_has_the_cluster_label() -> None:
     """It has no owner, and stays until a user deletes it."""
     order = certificates.certificate(wanted(tls={"mode": "CertManager", "issuerRef": {"name": "ca"}}))
     assert order["spec"]["secretTemplate"]["labels"].items() >= NAMES.selector.items()

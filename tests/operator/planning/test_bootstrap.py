@@ -29,11 +29,11 @@ def with_claims_deleted(seen: Observed) -> Observed:
     return replace(seen, claims=going)
 
 
-def test_a_cluster_that_is_there_to_stay_is_recorded(made_again: Observed) -> None:
+def test_bootstrapped_cluster_is_recorded_in_the_status(made_again: Observed) -> None:
     assert make_plan(GOAL, made_again).step == RecordFounding(77)
 
 
-def test_the_disk_of_a_removed_member_does_not_tie_the_resource_to_its_old_cluster(made_again: Observed) -> None:
+def test_volume_of_a_removed_member_does_not_set_the_cluster_uid(made_again: Observed) -> None:
     """After scaling down, disks stay. The other disks may be deleted before the resource is made again."""
     no_leader = replace(made_again, membership=None)
     assert make_plan(GOAL, no_leader).step == RecordFounding(77)
@@ -44,7 +44,7 @@ def test_the_disk_of_a_removed_member_does_not_tie_the_resource_to_its_old_clust
         assert "delete the claims that are not needed" in plan.waiting
 
 
-def test_there_is_no_advice_to_delete_disks_before_their_members_could_answer(made_again: Observed) -> None:
+def test_volume_deletion_is_not_advised_before_members_can_respond(made_again: Observed) -> None:
     """When the resource was deleted, these disks were kept because of their messages."""
     starting = tuple(replace(pod, ready=False, unready_s=5.0) for pod in made_again.pods)
     silent = replace(made_again, membership=None, statuses={}, identities={}, pods=starting)
@@ -54,7 +54,7 @@ def test_there_is_no_advice_to_delete_disks_before_their_members_could_answer(ma
     assert "delete the claims" in make_plan(GOAL, replace(silent, pods=late)).waiting
 
 
-def test_a_cluster_that_serves_while_its_disks_are_deleted_is_not_recorded(made_again: Observed) -> None:
+def test_cluster_with_terminating_volumes_is_not_recorded(made_again: Observed) -> None:
     assert made_again.workload is not None
     leaving = replace(made_again, workload=replace(made_again.workload, deleting=True))
     for seen in (
@@ -70,7 +70,7 @@ def test_a_cluster_that_serves_while_its_disks_are_deleted_is_not_recorded(made_
     assert make_plan(GOAL, gone).step == PermitFounding()
 
 
-def test_an_empty_disk_that_is_deleted_is_let_go_by_its_pod() -> None:
+def test_pod_is_restarted_to_release_an_empty_terminating_volume() -> None:
     """The operator may crash between the two halves of a renewal. The claim stays as long as the pod does."""
     world = World("a")
     for _ in range(3):
@@ -83,7 +83,7 @@ def test_an_empty_disk_that_is_deleted_is_let_go_by_its_pod() -> None:
 
 
 @pytest.mark.parametrize("is_ours", [True, False])
-def test_a_disk_that_was_here_before_the_cluster_is_deleted_only_if_it_was_a_members(is_ours: bool) -> None:
+def test_preexisting_volume_is_deleted_only_if_a_member_used_it(is_ours: bool) -> None:
     """A member knows only its own directory. Another program may have stored files beside it."""
     world = World("a", claims={0: Claim(1, 10, 10)})
     steps: list[Step | None] = []

@@ -58,7 +58,7 @@ def evictable(seen: Observed, needed: int) -> int:
         (members(3, committed=False), 0),
     ],
 )
-def test_as_many_may_go_as_the_voters_that_are_fit_can_spare(seen: Observed, away: int) -> None:
+def test_budget_allows_as_many_evictions_as_healthy_voters_can_spare(seen: Observed, away: int) -> None:
     needed = pods_needed(3, seen)
     assert needed is not None
     assert evictable(seen, needed) == away
@@ -72,7 +72,7 @@ def test_a_member_that_is_down_may_be_evicted_while_the_others_are_a_quorum() ->
     assert sum(pod.ready for pod in seen.pods) >= needed
 
 
-def test_a_learner_keeps_nodes_from_being_drained_only_while_it_may_still_come() -> None:
+def test_learner_blocks_drains_only_while_it_can_still_join() -> None:
     seen = members(3, learners=1)
     assert seen.membership is not None
     silent = replace(seen.membership.members[3], healthy=False, caught_up=False)
@@ -93,7 +93,7 @@ def test_a_pod_whose_member_has_left_does_not_count_for_the_quorum() -> None:
 
 
 @pytest.mark.parametrize(("is_fit", "away"), [(True, 1), (False, 0)])
-def test_a_member_outside_of_the_statefulset_is_no_pod_and_counts_as_a_voter(is_fit: bool, away: int) -> None:
+def test_external_member_counts_as_a_voter_but_not_as_a_pod(is_fit: bool, away: int) -> None:
     seen = members(3)
     assert seen.membership is not None
     guest = replace(seen.membership.members[2], id=99, name="vm-1", healthy=is_fit)
@@ -104,18 +104,18 @@ def test_a_member_outside_of_the_statefulset_is_no_pod_and_counts_as_a_voter(is_
     assert evictable(with_guest, needed) == away
 
 
-def test_a_member_alone_has_no_budget() -> None:
+def test_single_member_has_no_disruption_budget() -> None:
     assert pods_needed(1, members(1)) is None
     assert pods_needed(1, replace(members(1), membership=None)) is None
 
 
-def test_of_two_one_may_go_at_a_time_for_a_drain_would_never_end() -> None:
+def test_two_member_cluster_allows_one_eviction() -> None:
     assert evictable(members(2), pods_needed(2, members(2)) or 0) == 1
     one_is_away = members(2, down=1)
     assert evictable(one_is_away, pods_needed(2, one_is_away) or 0) == 0
 
 
-def test_a_member_that_waits_for_others_to_join_has_none_either() -> None:
+def test_single_member_awaiting_peers_has_no_disruption_budget() -> None:
     assert pods_needed(3, members(1)) is None
 
 
@@ -125,7 +125,7 @@ def test_without_a_confirmed_view_no_pod_may_be_evicted() -> None:
 
 
 @pytest.mark.parametrize("voters", [2, 3, 5])
-def test_while_members_serve_and_refuse_the_password_one_may_go_at_a_time(voters: int) -> None:
+def test_one_eviction_is_allowed_while_ready_members_reject_the_password(voters: int) -> None:
     workload = WorkloadSeen(voters, {}, "a", "10Gi")
     seen = replace(members(voters), membership=None, workload=workload, locked_out="no entry")
     wanted = 7  # no member joins meanwhile
@@ -137,7 +137,7 @@ def test_while_members_serve_and_refuse_the_password_one_may_go_at_a_time(voters
 
 
 @pytest.mark.parametrize("voters", [1, 2])
-def test_no_drain_takes_a_disk_along_that_is_being_deleted_and_is_needed(voters: int) -> None:
+def test_drain_cannot_evict_a_pod_with_a_needed_terminating_volume(voters: int) -> None:
     seen = members(voters)
     claims = {NAMES.claim(0): ClaimSeen(NAMES.claim(0), "1", 1, 1, bound=True, deleting=True)}
     needed = pods_needed(voters, replace(seen, claims=claims))

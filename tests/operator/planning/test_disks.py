@@ -28,47 +28,47 @@ def seen(*claims: ClaimSeen, template: str = "1Gi", replicas: int = 3) -> Observ
     )
 
 
-def test_each_disk_asks_for_more_then_the_statefulset_is_made_again() -> None:
+def test_claims_are_expanded_before_the_statefulset_is_recreated() -> None:
     found = seen(claim(0, 2), claim(1, 1), claim(2, 1))
     assert disks.next_step("2Gi", found) == ExpandClaim(NAMES.claim(1), "uid-1", "2Gi")
     found = seen(claim(0, 2), claim(1, 2), claim(2, 2))
     assert disks.next_step("2Gi", found) == ReplaceWorkload("first", "2Gi")
 
 
-def test_at_the_wanted_size_nothing_is_done_whatever_the_unit() -> None:
+def test_equal_size_in_another_unit_changes_nothing() -> None:
     found = seen(claim(0, 1), claim(1, 1), claim(2, 1), template="1024Mi")
     assert disks.next_step("1Gi", found) is None
     assert not disks.waited_for("1Gi", found)
     assert not disks.expansion_blocker("1Gi", found)
 
 
-def test_if_one_disk_may_not_grow_none_does() -> None:
+def test_no_volume_is_expanded_if_one_cannot_be() -> None:
     barred = replace(claim(2, 1), refused="the class does not allow it")
     found = seen(claim(0, 1), claim(1, 1), barred)
     assert disks.next_step("2Gi", found) is None
     assert "data-orders-2 cannot grow to 2Gi: the class" in disks.expansion_blocker("2Gi", found)
 
 
-def test_the_statefulset_waits_for_the_provisioner_whose_words_are_reported() -> None:
+def test_statefulset_waits_for_the_provisioner_and_reports_its_message() -> None:
     slow = replace(claim(1, 2, has=1), resizing="ControllerResizeError: no space")
     found = seen(claim(0, 2), slow, claim(2, 2))
     assert disks.next_step("2Gi", found) is None
     assert disks.waited_for("2Gi", found) == ("data-orders-1 grows to 2Gi, ControllerResizeError: no space")
 
 
-def test_a_claim_that_waits_for_a_disk_or_is_going_holds_nothing_up() -> None:
+def test_pending_or_terminating_claim_does_not_block_expansion() -> None:
     pending = replace(claim(1, 1), bound=False)
     going = replace(claim(2, 1), deleting=True)
     found = seen(claim(0, 2), pending, going)
     assert disks.next_step("2Gi", found) == ReplaceWorkload("first", "2Gi")
 
 
-def test_disks_that_scaling_down_left_stay_as_they_are() -> None:
+def test_volumes_left_by_a_scale_down_are_not_expanded() -> None:
     found = seen(claim(0, 2), claim(1, 1), template="2Gi", replicas=1)
     assert disks.next_step("2Gi", found) is None
 
 
-def test_a_statefulset_in_force_keeps_its_template_and_a_new_one_has_what_the_disks_asked_for() -> None:
+def test_only_a_new_statefulset_gets_the_expanded_claim_template() -> None:
     found = seen(claim(0, 2), claim(1, 1), claim(2, 1))
     assert disks.template_size("2Gi", found) == "1Gi"
     pods = tuple(pod(ordinal) for ordinal in range(2))
@@ -78,7 +78,7 @@ def test_a_statefulset_in_force_keeps_its_template_and_a_new_one_has_what_the_di
     assert disks.template_size("2Gi", grown) == "2Gi"
 
 
-def test_a_new_statefulset_does_not_promise_a_size_that_disks_only_asked_for() -> None:
+def test_new_statefulset_ignores_an_unfulfilled_size_request() -> None:
     """The status has the real size, with or without pods of the last StatefulSet, and the spec may return to it."""
     asked = replace(seen(claim(0, 9, has=1), claim(1, 9, has=2)), workload=None)
     for pods in ((), (pod(0), pod(1))):
@@ -90,7 +90,7 @@ def pod(ordinal: int) -> PodSeen:
     return PodSeen(NAMES.pod(ordinal), ordinal, f"pod-{ordinal}", "10.0.0.1", "node1", True, False, True, "a")
 
 
-def test_disks_grow_and_no_pod_is_touched() -> None:
+def test_volume_expansion_restarts_no_pod() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     pods = {ordinal: each.uid for ordinal, each in world.pods.items()}
@@ -100,7 +100,7 @@ def test_disks_grow_and_no_pod_is_touched() -> None:
     assert {ordinal: each.uid for ordinal, each in world.pods.items()} == pods
 
 
-def test_the_pod_template_in_force_outlives_the_statefulset() -> None:
+def test_recreated_statefulset_keeps_the_applied_pod_template() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     goal = Goal(3, "b", may_restart=False, storage_size="20Gi")
@@ -112,7 +112,7 @@ def test_the_pod_template_in_force_outlives_the_statefulset() -> None:
     assert world.template == "a"
 
 
-def test_disks_grow_without_a_quorum_for_a_full_one_may_be_the_reason() -> None:
+def test_volumes_are_expanded_without_a_quorum() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.kill(0)
@@ -121,7 +121,7 @@ def test_disks_grow_without_a_quorum_for_a_full_one_may_be_the_reason() -> None:
     assert isinstance(plan.step, ExpandClaim)
 
 
-def test_without_a_quorum_too_it_is_reported_that_a_disk_may_not_grow() -> None:
+def test_blocked_expansion_is_reported_without_a_quorum() -> None:
     world = World("a", may_grow=False)
     settle(world, Goal(3, "a"))
     world.kill(0)
@@ -130,7 +130,7 @@ def test_without_a_quorum_too_it_is_reported_that_a_disk_may_not_grow() -> None:
     assert plan.refusal is Refusal.DISK_CANNOT_GROW
 
 
-def test_a_disk_that_may_not_grow_is_reported_and_stops_nothing_else() -> None:
+def test_blocked_expansion_is_reported_and_blocks_nothing_else() -> None:
     world = World("a", may_grow=False)
     settle(world, Goal(3, "a"))
     goal = Goal(5, "b", storage_size="20Gi")
@@ -141,7 +141,7 @@ def test_a_disk_that_may_not_grow_is_reported_and_stops_nothing_else() -> None:
     assert {each.asked_gib for each in world.claims.values()} == {10}
 
 
-def test_a_size_that_disks_did_not_get_can_be_taken_back() -> None:
+def test_failed_expansion_can_be_reverted() -> None:
     """The resource definition allows the size that the status has."""
     world, before, mistyped = World("a"), Goal(3, "a"), Goal(3, "a", storage_size="100Gi")
     settle(world, before)
@@ -159,7 +159,7 @@ def test_a_size_that_disks_did_not_get_can_be_taken_back() -> None:
         assert make_plan(before, found) == Plan()
 
 
-def test_a_statefulset_that_is_gone_is_made_large_enough_for_all_that_were_members() -> None:
+def test_deleted_statefulset_is_recreated_with_replicas_for_all_members() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     world.lose_workload(with_pods=True)

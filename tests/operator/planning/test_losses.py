@@ -54,7 +54,7 @@ def founded_alone() -> World:
     return world
 
 
-def test_a_new_cluster_is_neither_available_nor_healthy_on_one_disk() -> None:
+def test_new_cluster_with_one_voter_is_neither_available_nor_healthy() -> None:
     seen = replace(founded_alone().observe(), is_open=False, was_open=False)
     told = facts(seen)
     for kind in ("Available", "QuorumHealthy"):
@@ -62,7 +62,7 @@ def test_a_new_cluster_is_neither_available_nor_healthy_on_one_disk() -> None:
         assert "when 2 of 3 members vote, now 1 does" in told[kind].message
 
 
-def test_clients_are_let_in_when_a_majority_of_the_wanted_members_votes() -> None:
+def test_clients_are_admitted_once_a_majority_of_the_replicas_are_voters() -> None:
     world = founded_alone()
     assert not may_take_clients(3, replace(world.observe(), was_open=False))
     assert may_take_clients(1, replace(world.observe(), was_open=False)), "one is all that is wanted"
@@ -73,7 +73,7 @@ def test_clients_are_let_in_when_a_majority_of_the_wanted_members_votes() -> Non
     assert may_take_clients(3, replace(world.observe(), was_open=False))
 
 
-def test_a_new_cluster_that_is_to_be_smaller_takes_messages_with_the_voters_that_it_has() -> None:
+def test_new_cluster_that_is_scaled_down_accepts_messages_with_fewer_voters() -> None:
     seen = replace(founded_alone().observe(), was_open=False)
     assert seen.membership is not None
     waits = replace(seen, membership=replace(seen.membership, voters_awaited=2))
@@ -83,9 +83,7 @@ def test_a_new_cluster_that_is_to_be_smaller_takes_messages_with_the_voters_that
 
 
 @pytest.mark.slow
-def test_the_service_leads_to_no_member_before_a_majority_votes_and_always_afterwards(
-    kube: Kube, see: Callable[[Observed], None]
-) -> None:
+def test_service_selects_members_only_after_a_majority_first_votes(kube: Kube, see: Callable[[Observed], None]) -> None:
     alone, whole = founded_alone(), World("a")
     run(whole, GOAL)
     see(alone.observe())
@@ -103,9 +101,7 @@ def test_the_service_leads_to_no_member_before_a_majority_votes_and_always_after
     assert kube.objects[SERVICE]["spec"]["selector"] == NAMES.selector
 
 
-def test_a_cluster_of_an_earlier_operator_stays_open_during_the_upgrade(
-    kube: Kube, see: Callable[[Observed], None]
-) -> None:
+def test_cluster_stays_reachable_during_an_operator_upgrade(kube: Kube, see: Callable[[Observed], None]) -> None:
     told = {"type": "Available", "status": "True", "reason": "Serving", "lastTransitionTime": "2026-01-01T00:00:00Z"}
     kube.objects[CLUSTER]["status"] = {"clusterUid": "77", "conditions": [told]}
     see(replace(founded_alone().observe(), membership=None))
@@ -114,7 +110,7 @@ def test_a_cluster_of_an_earlier_operator_stays_open_during_the_upgrade(
 
 
 # --- what the status says ---
-def test_the_status_tells_the_version_of_the_state_and_what_holds_it_back() -> None:
+def test_status_reports_the_state_version_and_what_blocks_its_upgrade() -> None:
     seen = members(3)
     assert seen.membership is not None
     because = "orders-2 knows only version 1"
@@ -147,7 +143,7 @@ def placed(*nodes: int, down: int = 0) -> Observed:
         (replace(placed(1, 2, 3), membership=None), 0, 0),
     ],
 )
-def test_the_status_tells_how_many_nodes_and_disks_may_be_lost_now(seen: Observed, nodes: int, disks: int) -> None:
+def test_status_reports_tolerated_node_and_disk_failures(seen: Observed, nodes: int, disks: int) -> None:
     status, _ = describe(seen, Plan(), GOAL, generation=1)
     assert (status["tolerates"]["nodes"], status["tolerates"]["disks"]) == (nodes, disks)
 
@@ -159,9 +155,7 @@ def test_the_status_tells_how_many_nodes_and_disks_may_be_lost_now(seen: Observe
     st.integers(0, 7),
     st.sets(st.integers(0, 6)),
 )
-def test_whichever_losses_are_tolerated_a_quorum_is_left(
-    nodes: list[int], down: int, lagging: int, lost: set[int]
-) -> None:
+def test_any_tolerated_failures_leave_a_quorum(nodes: list[int], down: int, lagging: int, lost: set[int]) -> None:
     down = min(down, len(nodes))
     seen = members(len(nodes), down=down, lagging=min(lagging, len(nodes) - down))
     pods = tuple(replace(pod, node=f"node{node}") for pod, node in zip(seen.pods, nodes, strict=True))
@@ -178,7 +172,7 @@ def test_whichever_losses_are_tolerated_a_quorum_is_left(
         assert borne == Tolerance(0, 0)
 
 
-def test_members_that_share_a_node_are_reported_with_the_way_out() -> None:
+def test_members_sharing_a_node_are_reported_with_a_remedy() -> None:
     told = facts(placed(1, 2, 1))["Degraded"]
     assert (told.is_true, told.reason) == (True, Refusal.NODE_SHARED)
     assert told.message == (
@@ -190,7 +184,7 @@ def test_members_that_share_a_node_are_reported_with_the_way_out() -> None:
     assert not facts(placed(1, 2, 1), replace(GOAL, may_share_nodes=True))["Degraded"].is_true
 
 
-def test_a_cluster_that_survives_fewer_losses_than_promised_is_degraded_whatever_the_reason() -> None:
+def test_reduced_fault_tolerance_marks_the_cluster_degraded() -> None:
     for seen in (members(3, down=1), members(3, lagging=1), members(1, learners=2), placed(1, 1, 2)):
         told = facts(seen)["Degraded"]
         assert told.is_true, seen

@@ -39,13 +39,13 @@ def test_no_member_is_restarted_while_a_secret_that_pods_mount_is_missing() -> N
         world.execute_step(plan.step)
 
 
-def test_no_member_is_fenced_while_the_survivor_could_not_start_again(settled: Observed) -> None:
+def test_no_member_is_fenced_while_the_survivor_cannot_restart(settled: Observed) -> None:
     begins = Plan(BeginRecovery(RecoveryRecord("r", "orders-0", "p", 1, 1, 77, 4, 100, ())))
     assert await_secrets(begins, ["the Secret orders-peer is gone"], settled).step is None
     assert await_secrets(begins, [], settled) == begins
 
 
-def test_the_secret_of_members_is_made_again_once_the_only_pod_that_runs_is_deleted(settled: Observed) -> None:
+def test_peer_secret_is_regenerated_once_the_last_running_pod_is_deleted(settled: Observed) -> None:
     alone = replace(settled, pods=settled.pods[:1])
     advice = "delete the pod orders-0"
     assert advice in describe_lost_secret(NAMES.peer_secret, alone)

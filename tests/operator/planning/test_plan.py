@@ -76,9 +76,7 @@ def _never_shrinking(goals: list[Goal]) -> list[Goal]:
         max_size=4,
     ).map(_never_shrinking),
 )
-def test_whatever_is_killed_stale_or_interrupted_it_converges_and_breaks_no_quorum(
-    rounds: list[Round], goals: list[Goal]
-) -> None:
+def test_planner_converges_and_keeps_quorum_under_random_faults(rounds: list[Round], goals: list[Goal]) -> None:
     world = World("a")
     stale: Observed = world.observe()
     for at, turn in enumerate(rounds):

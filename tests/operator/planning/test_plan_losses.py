@@ -24,7 +24,7 @@ def test_a_member_that_lost_its_disk_is_replaced_by_a_new_one() -> None:
     assert lost not in {member.id for member in world.members}
 
 
-def test_a_member_whose_address_was_changed_gets_its_own_again() -> None:
+def test_changed_member_address_is_restored() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.lead_astray(1)
@@ -32,7 +32,7 @@ def test_a_member_whose_address_was_changed_gets_its_own_again() -> None:
     assert step == UpdateMember(world.disks[1], NAMES.pod(1), world.version - 1)
 
 
-def test_a_member_gets_its_address_again_once_no_other_one_has_it() -> None:
+def test_member_address_is_restored_once_it_is_free() -> None:
     world, goal = World("a"), Goal(5, "a")
     settle(world, goal)
     world.lead_astray(1)
@@ -42,7 +42,7 @@ def test_a_member_gets_its_address_again_once_no_other_one_has_it() -> None:
     assert [s.pod for s in steps if isinstance(s, UpdateMember)] == [NAMES.pod(2), NAMES.pod(1)]
 
 
-def test_a_disk_restored_from_a_copy_counts_for_nothing_until_it_has_everything_again() -> None:
+def test_member_on_a_restored_volume_does_not_count_until_resynced() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     copied = world.disks[1]
@@ -55,7 +55,7 @@ def test_a_disk_restored_from_a_copy_counts_for_nothing_until_it_has_everything_
     assert copied in {member.id for member in world.members}
 
 
-def test_a_learner_on_a_copy_begins_again_before_it_gets_a_vote() -> None:
+def test_learner_on_a_restored_volume_is_reset_before_promotion() -> None:
     """Otherwise it would be removed as a voter, and one of two members would be left alone."""
     world, goal = World("a"), Goal(2, "a")
     while [member.voter for member in world.members] != [True, False]:
@@ -67,7 +67,7 @@ def test_a_learner_on_a_copy_begins_again_before_it_gets_a_vote() -> None:
 
 
 @pytest.mark.parametrize("replicas", [3, 5])
-def test_when_all_disks_are_copies_their_members_are_replaced_one_at_a_time(replicas: int) -> None:
+def test_members_on_restored_volumes_are_replaced_one_at_a_time(replicas: int) -> None:
     """This happens when every disk is moved to another storage class."""
     world, goal = World("a"), Goal(replicas, "a")
     settle(world, goal)
@@ -81,7 +81,7 @@ def test_when_all_disks_are_copies_their_members_are_replaced_one_at_a_time(repl
     settle(world, goal)
 
 
-def test_no_copy_is_replaced_while_the_member_before_it_does_not_come_back() -> None:
+def test_restored_volume_is_not_replaced_until_the_previous_member_returns() -> None:
     world, goal = World("a"), Goal(3, "a")
     settle(world, goal)
     for ordinal in range(3):
@@ -97,7 +97,7 @@ def test_no_copy_is_replaced_while_the_member_before_it_does_not_come_back() -> 
     assert f"{last} starts" in plan.waiting
 
 
-def test_the_disk_of_a_member_alone_is_what_it_has() -> None:
+def test_single_member_keeps_its_restored_volume() -> None:
     world = World("a")
     settle(world, Goal(1, "a"))
     world.copy_disk(0)
@@ -106,7 +106,7 @@ def test_the_disk_of_a_member_alone_is_what_it_has() -> None:
 
 @pytest.mark.parametrize("replicas", [1, 2])
 @pytest.mark.parametrize("template", ["b", "bad"])
-def test_the_only_copy_is_not_destroyed_by_a_restart_after_its_claim_was_deleted(replicas: int, template: str) -> None:
+def test_restart_does_not_destroy_the_only_volume_after_its_claim_was_deleted(replicas: int, template: str) -> None:
     world = World("a")
     settle(world, Goal(replicas, "a"))
     world.delete_claim(0)
@@ -115,7 +115,7 @@ def test_the_only_copy_is_not_destroyed_by_a_restart_after_its_claim_was_deleted
     assert plan.refusal in (Refusal.NOT_SAFE_TO_STOP, Refusal.NO_QUORUM, Refusal.POD_CANNOT_START)
 
 
-def test_no_member_leaves_while_one_that_stays_has_no_copy() -> None:
+def test_no_member_is_removed_while_a_remaining_one_lacks_the_data() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.lose_disk(0)
@@ -130,7 +130,7 @@ def test_no_member_leaves_while_one_that_stays_has_no_copy() -> None:
 
 
 @pytest.mark.parametrize("template", ["b", "bad"])
-def test_a_needed_disk_whose_claim_was_deleted_is_kept_also_when_the_status_is_lost(template: str) -> None:
+def test_needed_terminating_volume_is_kept_even_if_the_status_is_lost(template: str) -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.delete_claim(1)
@@ -140,7 +140,7 @@ def test_a_needed_disk_whose_claim_was_deleted_is_kept_also_when_the_status_is_l
     assert 1 in world.disks
 
 
-def test_a_cluster_that_never_ran_begins_although_its_claims_were_deleted_meanwhile() -> None:
+def test_new_cluster_bootstraps_even_if_its_claims_were_deleted() -> None:
     world = World("bad")
     strive(world, Goal(3, "bad"))
     for ordinal in list(world.claims):
@@ -158,7 +158,7 @@ def test_a_cluster_is_recorded_although_one_of_its_disks_was_deleted() -> None:
     assert len(world.voters()) == 3  # so that the deleted one may be removed
 
 
-def test_no_member_leaves_while_another_ones_disk_is_being_deleted() -> None:
+def test_no_member_is_removed_while_another_volume_is_terminating() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.delete_claim(0)
@@ -179,7 +179,7 @@ def test_without_a_quorum_nothing_is_done() -> None:
     assert "quorum" in plan.waiting
 
 
-def test_a_founded_cluster_is_never_founded_again_even_when_everything_is_gone() -> None:
+def test_cluster_is_never_bootstrapped_twice_even_after_total_loss() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     for ordinal in range(3):
@@ -204,7 +204,7 @@ def test_other_members_join_although_a_learners_node_is_lost() -> None:
     settle(world, Goal(5, "a"))
 
 
-def test_no_copy_is_replaced_while_the_learner_before_it_is_lost() -> None:
+def test_restored_volume_is_not_replaced_while_the_previous_learner_is_lost() -> None:
     """Otherwise only one full copy would be left."""
     world, goal = World("a"), Goal(3, "a")
     settle(world, goal)
@@ -229,7 +229,7 @@ def test_a_disk_copied_from_another_member_is_reported_and_others_do_not_wait() 
     assert len(world.voters()) == 4
 
 
-def test_a_disk_that_was_restored_under_another_name_is_not_told_to_be_deleted() -> None:
+def test_deletion_is_not_advised_for_a_volume_restored_under_another_name() -> None:
     """It may be the only disk with the messages."""
     world = World("a")
     settle(world, Goal(2, "a"))

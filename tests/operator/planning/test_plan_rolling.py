@@ -14,7 +14,7 @@ from tests.operator.planner_loop import settle, strive
 from tests.operator.world import CUT_OFF, NAMES, World
 
 
-def test_a_roll_restarts_one_after_the_other_and_the_leader_last() -> None:
+def test_rolling_restart_goes_one_by_one_with_the_leader_last() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     leader = next(m.name for m in world.members if m.id == world.leader)
@@ -26,7 +26,7 @@ def test_a_roll_restarts_one_after_the_other_and_the_leader_last() -> None:
     assert sum(isinstance(s, HandOver) for s in steps) == 1
 
 
-def test_two_members_are_restarted_one_after_the_other_although_neither_can_be_spared() -> None:
+def test_two_member_cluster_is_restarted_one_by_one() -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     leader = next(m.name for m in world.members if m.id == world.leader)
@@ -35,7 +35,7 @@ def test_two_members_are_restarted_one_after_the_other_although_neither_can_be_s
     assert restarted[-1] == leader
 
 
-def test_a_restart_that_is_not_approved_waits_and_says_nothing_to_the_pods() -> None:
+def test_unapproved_restart_does_not_touch_pods() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     plan = make_plan(Goal(3, "b", may_restart=False), world.observe())
@@ -43,7 +43,7 @@ def test_a_restart_that_is_not_approved_waits_and_says_nothing_to_the_pods() -> 
     assert plan.refusal is Refusal.RESTART_WAITS
 
 
-def test_a_roll_whose_leave_ends_stops_between_two_members_and_goes_on_with_it() -> None:
+def test_rolling_restart_pauses_between_members_while_not_permitted() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.wanted_template = "b"
@@ -62,7 +62,7 @@ def test_a_roll_whose_leave_ends_stops_between_two_members_and_goes_on_with_it()
 
 
 @pytest.mark.parametrize("template", ["bad", "ends", "mute"])
-def test_a_template_that_cannot_start_stops_at_the_first_pod_and_heals_when_it_is_mended(template: str) -> None:
+def test_broken_template_stops_the_rollout_at_the_first_pod_until_fixed(template: str) -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     goal = Goal(3, template)
@@ -75,7 +75,7 @@ def test_a_template_that_cannot_start_stops_at_the_first_pod_and_heals_when_it_i
     settle(world, Goal(3, "c"))
 
 
-def test_a_member_that_cannot_use_redis_after_its_restart_keeps_the_others_from_theirs() -> None:
+def test_redis_failure_after_a_restart_halts_the_rollout() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     plan = strive(world, Goal(3, CUT_OFF), rounds=50)
@@ -86,7 +86,7 @@ def test_a_member_that_cannot_use_redis_after_its_restart_keeps_the_others_from_
 
 @pytest.mark.parametrize("template", ["bad", "ends", "mute", "idle"])
 @pytest.mark.parametrize("replicas", [0, 1, 2])
-def test_a_cluster_without_members_to_spare_heals_when_its_template_is_mended(template: str, replicas: int) -> None:
+def test_cluster_without_spare_members_recovers_with_a_fixed_template(template: str, replicas: int) -> None:
     """This applies to a new cluster, and to one of one or two members."""
     world = World("a")
     if replicas:
@@ -97,7 +97,7 @@ def test_a_cluster_without_members_to_spare_heals_when_its_template_is_mended(te
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3])
-def test_a_container_beside_a_broker_that_serves_is_replaced_when_it_is_mended(replicas: int) -> None:
+def test_broken_sidecar_of_a_ready_broker_is_replaced_once_fixed(replicas: int) -> None:
     """Also if the member leads, or the cluster has no quorum without it."""
     world = World("a")
     settle(world, Goal(replicas, "a"))
@@ -109,7 +109,7 @@ def test_a_container_beside_a_broker_that_serves_is_replaced_when_it_is_mended(r
 
 
 @pytest.mark.parametrize("replicas", [0, 1, 2, 3])
-def test_pods_that_the_api_server_refuses_come_once_the_template_is_mended_without_leave(replicas: int) -> None:
+def test_rejected_pods_get_a_fixed_template_without_approval(replicas: int) -> None:
     """For instance, a quota demands a limit that the template lacks. Then there is no pod that could say so."""
     world = World("a", refused={"refused"})
     if replicas:
@@ -122,7 +122,7 @@ def test_pods_that_the_api_server_refuses_come_once_the_template_is_mended_witho
     settle(world, Goal(size, "c"))
 
 
-def test_newcomers_that_the_api_server_refuses_come_once_the_template_is_mended() -> None:
+def test_rejected_new_pods_are_created_once_the_template_is_fixed() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.refused = {"a"}
@@ -132,7 +132,7 @@ def test_newcomers_that_the_api_server_refuses_come_once_the_template_is_mended(
     assert [world.pods[ordinal].template for ordinal in range(5)] == ["a", "a", "a", "c", "c"]
 
 
-def test_a_new_cluster_whose_disks_are_refused_too_gets_the_mended_template() -> None:
+def test_new_cluster_with_rejected_claims_gets_the_fixed_template() -> None:
     world = World("a", refused={"a"})
     strive(world, Goal(3, "a"))
     seen = replace(world.observe(), claims={})
@@ -142,7 +142,7 @@ def test_a_new_cluster_whose_disks_are_refused_too_gets_the_mended_template() ->
     assert make_plan(Goal(3, "c"), just_made).step is None, "the controller has not tried to create them yet"
 
 
-def test_a_pod_that_was_only_just_deleted_is_no_way_around_an_approval() -> None:
+def test_deleting_a_pod_does_not_bypass_approval() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -151,7 +151,7 @@ def test_a_pod_that_was_only_just_deleted_is_no_way_around_an_approval() -> None
 
 @pytest.mark.parametrize("is_running", [False, True])
 @pytest.mark.parametrize("in_force", ["a", "b"])
-def test_a_crash_is_no_way_around_an_approval_unless_it_lasts(in_force: str, is_running: bool) -> None:
+def test_only_a_persistent_crash_bypasses_approval(in_force: str, is_running: bool) -> None:
     """A container that was killed for its memory starts again by itself, also in the middle of a roll."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -170,7 +170,7 @@ def test_a_crash_is_no_way_around_an_approval_unless_it_lasts(in_force: str, is_
     assert isinstance(plan_with(lasting).step, WriteTemplate)
 
 
-def test_a_member_behind_a_shut_gate_serves_and_is_not_restarted_without_leave() -> None:
+def test_member_with_an_unmet_readiness_gate_is_not_restarted_without_approval() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -181,7 +181,7 @@ def test_a_member_behind_a_shut_gate_serves_and_is_not_restarted_without_leave()
     assert make_plan(Goal(3, "b", may_restart=False), behind).step is None
 
 
-def test_a_member_that_ended_once_and_is_needed_is_not_taken_for_stuck() -> None:
+def test_needed_member_that_crashed_once_is_not_considered_stuck() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.template = "b"  # a roll is under way
@@ -194,7 +194,7 @@ def test_a_member_that_ended_once_and_is_needed_is_not_taken_for_stuck() -> None
 
 
 @pytest.mark.parametrize("in_force", ["a", "b"])
-def test_a_pod_on_a_node_that_does_not_answer_is_left_alone_whatever_changes(in_force: str) -> None:
+def test_pod_on_an_unreachable_node_is_never_restarted(in_force: str) -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.template = in_force
@@ -204,14 +204,14 @@ def test_a_pod_on_a_node_that_does_not_answer_is_left_alone_whatever_changes(in_
     assert plan.step is None
 
 
-def test_what_is_said_of_a_template_is_kept_true_without_a_restart() -> None:
+def test_template_metadata_is_updated_without_a_restart() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     plan = make_plan(Goal(3, "a", made_of="of another spec"), world.observe())
     assert plan.step == WriteTemplate()
 
 
-def test_a_pod_that_no_node_takes_is_no_way_around_an_approval() -> None:
+def test_unschedulable_pod_does_not_bypass_approval() -> None:
     """A drain causes such pods. Only another rule for where they may run could help them."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -224,7 +224,7 @@ def test_a_pod_that_no_node_takes_is_no_way_around_an_approval() -> None:
     assert isinstance(make_plan(placed, drained).step, WriteTemplate)
 
 
-def test_members_are_restarted_although_a_newcomer_finds_no_node() -> None:
+def test_rollout_proceeds_despite_an_unschedulable_new_pod() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.replicas = 4
@@ -245,7 +245,7 @@ def test_members_are_restarted_although_a_newcomer_finds_no_node() -> None:
     assert shown.refusal is Refusal.POD_CANNOT_START, "no other pod gets a template that fails there"
 
 
-def test_a_template_that_keeps_members_apart_is_mended_after_it_has_reached_the_majority() -> None:
+def test_template_that_partitions_a_majority_can_still_be_fixed() -> None:
     """The roll stops at the first pod. A second pod gets that template, too, when its node is drained."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -256,7 +256,7 @@ def test_a_template_that_keeps_members_apart_is_mended_after_it_has_reached_the_
     settle(world, Goal(3, "c"))
 
 
-def test_a_restart_is_not_over_before_the_last_member_serves_again() -> None:
+def test_rollout_ends_only_when_the_last_member_is_ready() -> None:
     """Otherwise a tool that waits for the end of Progressing would find the cluster degraded."""
     world = World("a")
     settle(world, Goal(3, "a"))
@@ -274,7 +274,7 @@ def test_a_restart_is_not_over_before_the_last_member_serves_again() -> None:
     assert make_plan(Goal(3, "b"), replace(left, degraded_s=limits.START_S)).is_done
 
 
-def test_a_pod_that_scaling_down_left_on_a_silent_node_holds_nothing_up() -> None:
+def test_surplus_pod_on_an_unreachable_node_does_not_block_the_rollout() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -301,7 +301,7 @@ def test_a_pod_that_scaling_down_left_on_a_silent_node_holds_nothing_up() -> Non
 
 
 @pytest.mark.parametrize("template", ["bad", "ends", "mute"])
-def test_of_two_members_the_one_that_runs_does_not_get_a_template_that_does_not_start(template: str) -> None:
+def test_last_running_member_of_two_does_not_get_a_broken_template(template: str) -> None:
     """The member that runs may have to go on alone."""
     world = World("a")
     settle(world, Goal(2, "a"))
@@ -311,14 +311,14 @@ def test_of_two_members_the_one_that_runs_does_not_get_a_template_that_does_not_
 
 
 # --- a change that lets members catch up, such as more CPU ---
-def test_a_member_that_lags_is_restarted_first_because_the_others_wait_for_it() -> None:
+def test_lagging_member_is_restarted_first() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.starved = {(1, "a")}
     settle(world, Goal(3, "b"))
 
 
-def test_what_would_let_a_learner_catch_up_does_not_wait_until_it_has() -> None:
+def test_rollout_does_not_wait_for_a_learner_that_needs_it_to_catch_up() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.starved = {(2, "a")}
@@ -334,7 +334,7 @@ def test_a_change_that_lets_members_catch_up_does_not_wait_for_removals() -> Non
     settle(world, Goal(3, "b"))
 
 
-def test_the_last_member_gets_what_lets_it_catch_up_and_lead() -> None:
+def test_last_member_gets_the_template_that_it_needs_to_catch_up() -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.leader, world.starved = world.disks[1], {(0, "a")}
@@ -342,7 +342,7 @@ def test_the_last_member_gets_what_lets_it_catch_up_and_lead() -> None:
     settle(world, Goal(1, "b"))
 
 
-def test_leadership_stays_while_no_member_may_leave() -> None:
+def test_leadership_is_not_transferred_while_no_member_may_stop() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.starved = {(1, "b")}

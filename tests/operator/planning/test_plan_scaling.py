@@ -22,7 +22,7 @@ from tests.operator.planner_loop import settle, strive
 from tests.operator.world import NAMES, World
 
 
-def test_a_new_cluster_is_founded_by_its_first_pod_and_the_others_join() -> None:
+def test_first_pod_bootstraps_and_the_others_join() -> None:
     world = World("a")
     steps = settle(world, Goal(3, "a"))
     kinds = [type(step).__name__ for step in steps]
@@ -39,7 +39,7 @@ def test_a_new_cluster_is_founded_by_its_first_pod_and_the_others_join() -> None
 
 
 @pytest.mark.parametrize("replicas", [3, 5])
-def test_a_member_alone_is_joined_by_two_voters_at_once_for_two_bear_no_loss(replicas: int) -> None:
+def test_single_member_promotes_learners_only_when_two_have_caught_up(replicas: int) -> None:
     world = World("a")
     settle(world, Goal(1, "a"))
     while len(world.voters()) < 3:
@@ -51,7 +51,7 @@ def test_a_member_alone_is_joined_by_two_voters_at_once_for_two_bear_no_loss(rep
             assert [member.behind for member in world.members] == [0, 0, 0]
 
 
-def test_messages_get_a_second_copy_although_a_third_pod_fits_no_node() -> None:
+def test_second_voter_is_added_although_the_third_pod_is_unschedulable() -> None:
     world = World("a")
     settle(world, Goal(2, "a"))
     world.members[1].voter = False
@@ -64,7 +64,7 @@ def test_messages_get_a_second_copy_although_a_third_pod_fits_no_node() -> None:
     assert isinstance(make_plan(Goal(3, "a"), unplaced).step, PromoteMember)
 
 
-def test_a_member_outside_of_the_statefulset_is_not_waited_for() -> None:
+def test_external_member_is_not_awaited() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -78,7 +78,7 @@ def test_a_member_outside_of_the_statefulset_is_not_waited_for() -> None:
     assert isinstance(make_plan(Goal(3, "b"), rolling).step, RestartPod)
 
 
-def test_a_learner_outside_of_the_statefulset_stays_one() -> None:
+def test_external_learner_is_not_promoted() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -88,13 +88,13 @@ def test_a_learner_outside_of_the_statefulset_stays_one() -> None:
     assert make_plan(Goal(3, "a"), replace(seen, membership=membership)).is_done
 
 
-def test_a_cluster_at_rest_has_nothing_to_do() -> None:
+def test_stable_cluster_needs_no_step() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     assert settle(world, Goal(3, "a")) == []
 
 
-def test_a_member_leaves_before_its_pod_does_and_no_other_one_in_between() -> None:
+def test_scale_down_removes_one_member_and_then_its_pod() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     steps = settle(world, Goal(3, "a"))
@@ -106,7 +106,7 @@ def test_a_member_leaves_before_its_pod_does_and_no_other_one_in_between() -> No
     assert told == [NAMES.pod(4), 4, NAMES.pod(3), 3]
 
 
-def test_a_disk_that_is_still_mounted_when_it_is_deleted_holds_nothing_up() -> None:
+def test_mounted_terminating_volume_does_not_block_scaling() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     settle(world, Goal(3, "a"))
@@ -121,7 +121,7 @@ def test_a_disk_that_is_still_mounted_when_it_is_deleted_holds_nothing_up() -> N
     assert isinstance(make_plan(goal, replace(seen, claims=claims)).step, WriteTemplate)
 
 
-def test_a_leader_that_is_to_leave_hands_over_first() -> None:
+def test_leader_transfers_leadership_before_its_removal() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.leader = next(m.id for m in world.members if m.name == NAMES.pod(2))
@@ -143,7 +143,7 @@ def test_the_member_that_leaves_next_is_not_made_the_leader() -> None:
     assert plan.step.target == next(m.id for m in world.members if m.name == NAMES.pod(0))
 
 
-def test_the_disks_of_those_that_leave_may_be_deleted_early() -> None:
+def test_volumes_of_departing_members_may_be_deleted_early() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.delete_claim(1)
@@ -151,7 +151,7 @@ def test_the_disks_of_those_that_leave_may_be_deleted_early() -> None:
     settle(world, Goal(1, "a"))
 
 
-def test_a_pod_that_is_not_made_yet_is_not_called_refused() -> None:
+def test_pod_not_yet_created_is_not_reported_as_rejected() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.replicas = 5
@@ -162,7 +162,7 @@ def test_a_pod_that_is_not_made_yet_is_not_called_refused() -> None:
     assert make_plan(Goal(5, "a"), seen).refusal is Refusal.POD_CANNOT_START
 
 
-def test_a_newcomer_joins_although_one_before_it_finds_no_node() -> None:
+def test_new_member_joins_although_an_earlier_one_is_unschedulable() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     del world.members[1:]
@@ -176,7 +176,7 @@ def test_a_newcomer_joins_although_one_before_it_finds_no_node() -> None:
 
 
 @pytest.mark.parametrize("third", ["has no pod", "hangs", "is on a lost node"])
-def test_a_member_alone_gets_a_second_copy_although_the_third_never_comes(third: str) -> None:
+def test_second_voter_is_added_although_the_third_never_starts(third: str) -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     for member in world.members[1:]:
@@ -198,7 +198,7 @@ def test_a_member_alone_gets_a_second_copy_although_the_third_never_comes(third:
     assert step.pod == NAMES.pod(1)
 
 
-def test_the_seed_is_taken_away_after_a_crash_between_founding_and_recording() -> None:
+def test_seed_is_removed_after_a_crash_between_bootstrap_and_status_update() -> None:
     world = World("a")
     settle(world, Goal(1, "a"))
     world.has_seed = True
@@ -214,9 +214,7 @@ def test_a_learner_is_promoted_before_anything_else_begins() -> None:
 
 
 @pytest.mark.parametrize(("before", "after", "lost"), [(3, 1, {1}), (5, 3, {1, 3})])
-def test_a_lost_surplus_member_leaves_before_those_that_its_removal_needs(
-    before: int, after: int, lost: set[int]
-) -> None:
+def test_failed_surplus_member_is_removed_before_healthy_ones(before: int, after: int, lost: set[int]) -> None:
     world = World("a")
     settle(world, Goal(before, "a"))
     world.unreachable = lost
@@ -224,7 +222,7 @@ def test_a_lost_surplus_member_leaves_before_those_that_its_removal_needs(
     assert [member.name for member in world.members] == [NAMES.pod(at) for at in range(after)]
 
 
-def test_a_member_that_cannot_leave_names_the_others_that_are_not_fit() -> None:
+def test_blocked_removal_names_the_unhealthy_members() -> None:
     world = World("a")
     settle(world, Goal(3, "a"))
     world.unreachable = {0}
@@ -233,7 +231,7 @@ def test_a_member_that_cannot_leave_names_the_others_that_are_not_fit() -> None:
     assert plan.waiting.endswith(f"these are not: {NAMES.pod(0)}")
 
 
-def test_a_new_cluster_that_was_scaled_to_nothing_by_hand_starts_all_the_same() -> None:
+def test_new_cluster_starts_after_a_manual_scale_to_zero() -> None:
     world = World("a")
     while not world.has_workload:
         step = make_plan(Goal(3, "a"), world.observe()).step

@@ -16,7 +16,7 @@ from tests.operator.recovery_world import LostWorld, facts, lost, plan_for, requ
 
 
 # --- what the status says ---
-def test_while_nodes_are_off_the_advice_is_to_check_them_and_not_to_wait() -> None:
+def test_status_advises_checking_nodes_that_are_down() -> None:
     world = LostWorld.of(3)
     seen = world.observe()
     for unnoticed in (True, False):  # by Kubernetes, which counts a pod as ready for half a minute
@@ -62,7 +62,7 @@ def test_a_lost_quorum_is_reported_with_the_members_that_respond_and_those_that_
     assert told["Recovery"][:2] == (False, "Offered")
 
 
-def test_when_every_disk_is_new_the_status_says_how_to_begin_again() -> None:
+def test_status_explains_how_to_start_over_if_all_volumes_are_empty() -> None:
     world = lost(0, 1, 2)
     assert "empty status.clusterUid" in facts(world)["QuorumHealthy"][2]
     backed_up = recovery.assess(replace(world.observe(), last_backup="20260101T030000Z-9"))
@@ -82,7 +82,7 @@ def test_disks_whose_pods_were_removed_for_a_backup_are_not_reported_as_empty() 
 
 
 @pytest.mark.parametrize("replicas", [0, 1])
-def test_pods_that_were_removed_come_back_although_no_reconcile_ever_saw_a_leader(replicas: int) -> None:
+def test_deleted_pods_are_recreated_even_if_no_leader_was_ever_seen(replicas: int) -> None:
     """So it is with a restored cluster that was scaled down for a copy, or if the status is lost. The disks exist."""
     world = LostWorld.of(3)
     world.recorded, world.replicas = {}, replicas
@@ -91,13 +91,13 @@ def test_pods_that_were_removed_come_back_although_no_reconcile_ever_saw_a_leade
     assert len(world.voters()) == 3
 
 
-def test_of_equal_survivors_one_is_offered_whose_disk_outlives_its_pod() -> None:
+def test_tie_between_survivors_prefers_a_volume_that_is_not_terminating() -> None:
     world = lost(2, 3, 4, replicas=5)
     world.delete_claim(1)
     assert request_of(world).startswith("orders-0/")
 
 
-def test_a_recovery_first_asks_to_undo_a_change_that_only_lost_members_have() -> None:
+def test_status_advises_reverting_a_pod_template_that_only_lost_members_run() -> None:
     world = lost(1, 2)
     seen = world.observe()
     pods = tuple(replace(pod, template="b", running=True) if pod.ordinal else pod for pod in seen.pods)
@@ -106,7 +106,7 @@ def test_a_recovery_first_asks_to_undo_a_change_that_only_lost_members_have() ->
     assert "these run another pod template: undo the last change of the spec; or, to" in loss.text
 
 
-def test_status_names_survivors_missing_members_the_advised_one_and_the_request() -> None:
+def test_status_lists_survivors_missing_members_and_the_suggested_recovery() -> None:
     world = lost(1, 2)
     shown = recovery.show(world.observe())
     assert shown == {
@@ -118,7 +118,7 @@ def test_status_names_survivors_missing_members_the_advised_one_and_the_request(
     }
 
 
-def test_the_survivor_with_the_later_last_term_is_advised_and_then_the_longer_log() -> None:
+def test_survivors_are_ranked_by_term_and_then_log_length() -> None:
     world = lost(2, 3, 4, replicas=5)
     world.positions = {world.disks[0]: (4, 900), world.disks[1]: (5, 10)}
     assert request_of(world).startswith("orders-1/")
@@ -129,7 +129,7 @@ def test_the_survivor_with_the_later_last_term_is_advised_and_then_the_longer_lo
     assert [row["name"] for row in shown["survivors"]] == ["orders-0", "orders-1"]
 
 
-def test_nothing_is_reported_prematurely() -> None:
+def test_quorum_loss_is_not_reported_prematurely() -> None:
     world = LostWorld.of(3)
     world.destroy(1, 2)
     world.wait(limits.RECOVERY_OFFERED_AFTER_S / 2)
@@ -139,7 +139,7 @@ def test_nothing_is_reported_prematurely() -> None:
     assert recovery.show(world.observe()) is None
 
 
-def test_a_cluster_that_is_bootstrapping_has_lost_nothing() -> None:
+def test_bootstrapping_cluster_does_not_report_quorum_loss() -> None:
     world = LostWorld("a")
     world.without_quorum_s = 10_000.0
     for _ in range(3):
@@ -151,7 +151,7 @@ def test_a_cluster_that_is_bootstrapping_has_lost_nothing() -> None:
             world.execute_step(step)
 
 
-def test_members_that_start_again_are_waited_for_and_this_is_reported() -> None:
+def test_restarting_members_are_awaited_and_reported() -> None:
     world = LostWorld.of(3)
     world.lose_node(1, 2)
     world.wait()
@@ -176,7 +176,7 @@ def test_a_majority_that_responds_without_a_leader_gets_the_advice_to_wait_for_t
     assert loss.text.endswith("enough to elect a leader: wait")
 
 
-def test_nothing_is_offered_if_no_member_with_a_disk_responds() -> None:
+def test_no_recovery_is_offered_if_no_member_with_data_responds() -> None:
     world = lost(1, 2)
     world.lose_node(0)
     loss = recovery.assess(world.observe())
@@ -184,7 +184,7 @@ def test_nothing_is_offered_if_no_member_with_a_disk_responds() -> None:
     assert (loss.text, loss.request) == ("no member that has a disk of this cluster responds", "")
 
 
-def test_ready_members_that_do_not_respond_to_the_operator_are_reported_as_that() -> None:
+def test_ready_but_unreachable_members_are_reported() -> None:
     seen = LostWorld.of(3).observe()
     unreached = replace(seen, membership=None, statuses={})
     loss = recovery.assess(unreached)
@@ -207,14 +207,14 @@ def test_members_of_two_clusters_are_not_compared() -> None:
     assert "different clusters" in loss.text
 
 
-def test_what_is_reported_does_not_move_while_nothing_happens() -> None:
+def test_status_is_stable_while_nothing_changes() -> None:
     world = lost(1, 2)
     before = (facts(world), recovery.show(world.observe()))
     world.wait(1_000.0)
     assert (facts(world), recovery.show(world.observe())) == before
 
 
-def test_a_member_that_serves_proves_a_leader_that_only_the_operator_does_not_reach() -> None:
+def test_ready_member_implies_a_leader_even_if_the_operator_cannot_reach_it() -> None:
     world = lost(1, 2)
     seen = world.observe()
     serving = replace(seen.statuses["orders-0"], ready=True)
@@ -269,7 +269,7 @@ def test_a_resource_recreated_over_old_disks_finds_its_cluster_and_bootstraps_no
     assert len(world.voters()) == 1
 
 
-def test_blank_disks_of_a_cluster_that_was_never_bootstrapped_are_no_hindrance() -> None:
+def test_empty_volumes_do_not_block_the_bootstrap() -> None:
     """The resource was deleted before its pods could start, and then made again."""
     world = LostWorld("a")
     goal = Goal(3, "a")
@@ -306,7 +306,7 @@ def test_pods_of_members_that_were_removed_by_hand_come_back() -> None:
     assert (world.replicas, len(world.voters())) == (3, 3)
 
 
-def test_nothing_is_done_with_members_of_another_cluster_than_the_bootstrapped_one() -> None:
+def test_members_of_a_foreign_cluster_are_not_touched() -> None:
     world = LostWorld.of(3)
     world.bootstrapped_uid = 5
     world.lose_disk(1)
@@ -316,7 +316,7 @@ def test_nothing_is_done_with_members_of_another_cluster_than_the_bootstrapped_o
     assert plan.refusal is Refusal.FOREIGN_CLUSTER
 
 
-def test_nothing_is_offered_while_a_member_that_may_have_more_rejects_the_operator() -> None:
+def test_no_recovery_is_offered_while_a_possibly_newer_member_rejects_the_operator() -> None:
     seen = lost(1, 2).observe()
     loss = recovery.assess(replace(seen, shut=frozenset({"orders-1"})))
     assert loss is not None

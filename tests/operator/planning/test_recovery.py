@@ -16,12 +16,12 @@ from tests.operator.recovery_world import LostWorld, facts, lost, plan_for, requ
 
 
 # --- the request ---
-def test_nothing_begins_without_a_request() -> None:
+def test_recovery_needs_a_request() -> None:
     assert plan_for(lost(1, 2)).step is None
 
 
 @pytest.mark.parametrize("change", [lambda r: r + " ", lambda r: r[:-1], lambda _: "yes", str.upper])
-def test_any_other_request_is_refused_with_what_is_wrong_and_nothing_happens(change) -> None:
+def test_mismatched_request_is_rejected_with_its_cause(change) -> None:
     world = lost(1, 2)
     asked = change(request_of(world))
     assert plan_for(world, recovery=asked).step is None
@@ -31,7 +31,7 @@ def test_any_other_request_is_refused_with_what_is_wrong_and_nothing_happens(cha
     assert repr(request_of(world)) in message
 
 
-def test_a_request_too_early_or_with_a_quorum_is_refused() -> None:
+def test_a_request_too_early_or_with_a_quorum_is_rejected() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.without_quorum_s = 0.0
@@ -42,7 +42,7 @@ def test_a_request_too_early_or_with_a_quorum_is_refused() -> None:
     assert "remove the annotation" in facts(healthy, recovery=request)["Recovery"][2]
 
 
-def test_a_request_that_was_not_removed_fits_no_later_loss() -> None:
+def test_stale_request_does_not_match_a_later_quorum_loss() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.positions[world.disks[0]] = (5, 101)  # a leader was there meanwhile
@@ -59,7 +59,7 @@ def take_steps(world: LostWorld, goal: Goal, count: int) -> None:
         world.pass_time()
 
 
-def test_nothing_is_offered_while_the_last_disk_would_go_with_the_restart_of_its_pod() -> None:
+def test_no_recovery_is_offered_if_a_restart_would_delete_the_last_volume() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.delete_claim(0)
@@ -71,7 +71,7 @@ def test_nothing_is_offered_while_the_last_disk_would_go_with_the_restart_of_its
 
 
 @pytest.mark.parametrize("done", [1, 2, 3, 4])
-def test_a_recovery_that_has_begun_keeps_a_last_disk_whose_claim_is_deleted(done: int) -> None:
+def test_running_recovery_keeps_the_last_volume_despite_a_deleted_claim(done: int) -> None:
     world = lost(1, 2)
     goal = Goal(3, "a", recovery=request_of(world))
     last = world.disks[0]
@@ -113,7 +113,7 @@ def test_no_other_member_is_fenced_once_the_survivor_has_lost_its_disk() -> None
     assert world.record is None
 
 
-def test_no_other_member_is_fenced_while_the_survivor_does_not_answer() -> None:
+def test_no_other_member_is_fenced_while_the_survivor_does_not_respond() -> None:
     world = lost(2, 3, 4, replicas=5)
     last = world.disks[0]
     goal = _begun(world)
@@ -122,7 +122,7 @@ def test_no_other_member_is_fenced_while_the_survivor_does_not_answer() -> None:
     assert world.disks[0] == last
 
 
-def test_a_member_that_comes_back_with_more_than_the_survivor_is_not_fenced() -> None:
+def test_returning_member_with_a_newer_log_is_not_fenced() -> None:
     world = _with_more_on_a_silent_node()
     more, goal = world.disks[1], _begun(world)
     world.node_is_back(1)
@@ -132,7 +132,7 @@ def test_a_member_that_comes_back_with_more_than_the_survivor_is_not_fenced() ->
 
 
 @pytest.mark.parametrize("done", [1, 2, 3, 4])
-def test_a_recovery_goes_on_after_its_pods_were_scaled_to_nothing(done: int) -> None:
+def test_recovery_continues_after_a_scale_to_zero(done: int) -> None:
     """The documentation asks for this, to save the volume of a survivor whose claim was deleted."""
     world = lost(1, 2)
     survivor, goal = world.disks[0], Goal(3, "a", recovery=request_of(world))
@@ -151,7 +151,7 @@ def test_a_paused_cluster_is_not_recovered() -> None:
 
 
 # --- carrying it out ---
-def test_the_others_are_fenced_then_the_survivor_is_ordered_then_it_grows_again() -> None:
+def test_recovery_fences_the_others_then_recovers_the_survivor_and_scales_up() -> None:
     world = lost(1, 2)
     survivor = world.disks[0]
     goal = Goal(3, "a", recovery=request_of(world))
@@ -186,7 +186,7 @@ def test_other_survivors_are_fenced_too() -> None:
     assert len(world.voters()) == 5
 
 
-def test_a_pod_on_a_node_that_does_not_answer_may_still_serve_so_it_is_waited_for() -> None:
+def test_recovery_waits_for_a_pod_on_an_unreachable_node() -> None:
     world = LostWorld.of(3)
     world.lose_node(1, 2)
     world.wait()
@@ -201,7 +201,7 @@ def test_a_pod_on_a_node_that_does_not_answer_may_still_serve_so_it_is_waited_fo
     assert world.cluster_uid != 77
 
 
-def test_a_pod_that_came_back_on_a_disk_that_is_to_go_is_fenced_too() -> None:
+def test_pod_recreated_on_a_fenced_volume_is_fenced_too() -> None:
     """The StatefulSet may make the pod before the claim is gone. The claim then waits for that pod."""
     world = lost(1, 2)
     goal = _begun(world)
@@ -211,7 +211,7 @@ def test_a_pod_that_came_back_on_a_disk_that_is_to_go_is_fenced_too() -> None:
     assert world.cluster_uid != 77
 
 
-def test_a_quorum_that_comes_back_in_time_ends_the_recovery() -> None:
+def test_restored_quorum_cancels_the_recovery() -> None:
     world = LostWorld.of(3)
     world.lose_node(1, 2)
     world.wait()
@@ -224,7 +224,7 @@ def test_a_quorum_that_comes_back_in_time_ends_the_recovery() -> None:
     assert len(world.voters()) == 3
 
 
-def test_a_cancelled_recovery_does_not_begin_again_when_the_better_member_misses_a_reconcile() -> None:
+def test_cancelled_recovery_does_not_restart_if_the_newer_member_is_briefly_unreachable() -> None:
     world = _with_more_on_a_silent_node()
     more, goal = world.disks[1], _begun(world)
     world.node_is_back(1)
@@ -249,7 +249,7 @@ def test_no_survivor_is_offered_while_a_member_starts_that_may_have_a_longer_log
 
 
 @pytest.mark.parametrize("make", [lambda: lost(2, 3, 4, replicas=5), _with_more_on_a_silent_node])
-def test_a_survivor_whose_claim_was_deleted_gives_way_to_one_that_has_as_much(make: Callable[[], LostWorld]) -> None:
+def test_survivor_with_a_deleted_claim_yields_to_an_equally_current_one(make: Callable[[], LostWorld]) -> None:
     world = make()
     goal = _begun(world)
     survivor = world.record.pod
@@ -260,7 +260,7 @@ def test_a_survivor_whose_claim_was_deleted_gives_way_to_one_that_has_as_much(ma
     assert not request_of(world).startswith(f"{survivor}/")
 
 
-def test_a_survivor_that_is_no_longer_what_was_asked_for_is_not_ordered_again() -> None:
+def test_survivor_that_no_longer_matches_the_request_is_not_recovered_again() -> None:
     world = lost(1, 2)
     goal = Goal(3, "a", recovery=request_of(world))
     for _ in range(ROUNDS_MAX):
@@ -278,7 +278,7 @@ def test_a_survivor_that_is_no_longer_what_was_asked_for_is_not_ordered_again() 
     assert type(plan.step).__name__ == "CancelRecovery"
 
 
-def test_a_survivor_that_started_without_its_order_is_restarted_once_more() -> None:
+def test_survivor_that_started_without_the_recovery_file_is_restarted() -> None:
     world = lost(1, 2)
     world.is_mounted_late = True
     goal = Goal(3, "a", recovery=request_of(world))
@@ -294,7 +294,7 @@ def test_a_survivor_that_started_without_its_order_is_restarted_once_more() -> N
     silent=st.booleans(),
     rounds=st.lists(st.sampled_from(["", "", "skip", "half", "stale", "twice", "kill"]), max_size=40),
 )
-def test_whatever_is_interrupted_stale_or_done_twice_it_ends_with_one_cluster(
+def test_recovery_ends_with_one_cluster_under_random_faults(
     gone: tuple[int, int], silent: bool, rounds: list[str]
 ) -> None:
     world = LostWorld.of(3)
@@ -327,7 +327,7 @@ def test_whatever_is_interrupted_stale_or_done_twice_it_ends_with_one_cluster(
     assert (world.founded, world.record) == (1, None)
 
 
-def test_the_record_of_the_end_is_in_status_before_the_order_goes() -> None:
+def test_completion_is_recorded_before_the_recovery_file_is_deleted() -> None:
     world = lost(1, 2)
     goal = Goal(3, "a", recovery=request_of(world))
     for _ in range(ROUNDS_MAX):

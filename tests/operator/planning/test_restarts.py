@@ -57,7 +57,7 @@ def window(start: str, hours: int, *days: str, zone: str = "UTC") -> Window:
         (window("01:00", 3, zone="Europe/Berlin"), "2026-10-25T02:00+00:00", False),
     ],
 )
-def test_a_window_is_open_from_its_wall_clock_time_on_for_its_hours(
+def test_maintenance_window_is_open_from_its_start_for_its_duration(
     given_window: Window, moment: str, is_open: bool
 ) -> None:
     assert is_in_window([given_window], datetime.fromisoformat(moment)) is is_open
@@ -81,9 +81,7 @@ MOMENTS = st.integers(0, 3 * 366 * 24 * 60).map(lambda minutes: datetime(2025, 1
 @settings(deadline=None, max_examples=60)
 @given(windows=st.lists(WINDOWS, min_size=1, max_size=3), now=MOMENTS)
 @example([window("02:30", 1, zone="Europe/Berlin")], datetime(2026, 3, 29, tzinfo=UTC))
-def test_the_next_opening_is_the_first_moment_of_a_window_and_none_opens_before(
-    windows: list[Window], now: datetime
-) -> None:
+def test_next_opening_is_the_earliest_window_start(windows: list[Window], now: datetime) -> None:
     opening = next_opening(windows, now)
     assert opening is not None
     assert now < opening <= now + timedelta(days=8)
@@ -96,7 +94,7 @@ def test_the_next_opening_is_the_first_moment_of_a_window_and_none_opens_before(
 
 @settings(deadline=None, max_examples=60)
 @given(one=WINDOWS, now=MOMENTS)
-def test_a_window_opens_at_its_local_time_on_its_days_and_lasts_its_hours(one: Window, now: datetime) -> None:
+def test_maintenance_window_follows_local_time_and_weekdays(one: Window, now: datetime) -> None:
     opening = next_opening([one], now)
     assert opening is not None
     zone = ZoneInfo(one.time_zone)
@@ -109,7 +107,7 @@ def test_a_window_opens_at_its_local_time_on_its_days_and_lasts_its_hours(one: W
     assert is_in_window([one], ends - MINUTE)
 
 
-def test_without_windows_none_is_open_and_none_comes() -> None:
+def test_empty_window_list_never_opens() -> None:
     assert not is_in_window([], NOON)
     assert next_opening([], NOON) is None
 
@@ -158,7 +156,7 @@ def pending(
     return found
 
 
-def test_pods_that_are_as_they_are_to_be_wait_for_nothing() -> None:
+def test_up_to_date_pods_have_no_pending_restart() -> None:
     assert assess_restart(wish(wanted()), running(wanted()), Restarts(), approved_with="", now=NOON) is None
 
 
@@ -172,26 +170,26 @@ def test_pods_that_are_as_they_are_to_be_wait_for_nothing() -> None:
         ({"podTemplate": {"labels": {"team": "shop"}}}, "pod template"),
     ],
 )
-def test_a_change_of_the_spec_is_named_and_goes_ahead_at_once(spec: dict[str, Any], change: str) -> None:
+def test_spec_change_is_reported_and_rolls_out_immediately(spec: dict[str, Any], change: str) -> None:
     found = pending(wanted(), wanted(**spec))
     assert (found.cause, found.changes) == (Cause.SPEC, (change,))
     assert found.pods == ("orders-0", "orders-1", "orders-2")
     assert found.may_restart
 
 
-def test_a_setting_that_members_take_while_they_run_causes_no_restart() -> None:
+def test_reloadable_setting_causes_no_restart() -> None:
     before, after = wanted(), wanted(config={"queues": {"lease_s": 5}, "log": {"level": "debug"}})
     assert wish(before).hash == wish(after).hash
 
 
-def test_another_default_image_is_the_operators_doing_and_waits() -> None:
+def test_new_default_image_is_an_operator_change_and_waits_for_approval() -> None:
     found = pending(wanted("sybline:1"), wanted("sybline:2"))
     assert (found.cause, found.may_restart, found.may_repair) == (Cause.OPERATOR, False, False)
     assert found.changes == ("broker image sybline:1 -> sybline:2",)
     assert f"sybline.io/approve-restart={found.approve_with}" in found.waits_for()
 
 
-def test_an_operator_upgrade_in_the_middle_of_a_change_of_the_spec_does_not_stop_it() -> None:
+def test_operator_upgrade_does_not_stop_a_running_rollout() -> None:
     cpu = {"requests": {"cpu": "1"}}
     before, after = wanted("sybline:1"), wanted("sybline:1", resources=cpu)
     half_done = running(before, before, after, template=after)
@@ -201,9 +199,7 @@ def test_an_operator_upgrade_in_the_middle_of_a_change_of_the_spec_does_not_stop
     assert found.changes == ("broker image sybline:1 -> sybline:2", "resources")
 
 
-def test_a_spec_that_came_to_the_same_pods_does_not_let_an_operator_upgrade_restart_them(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_no_op_spec_change_does_not_approve_an_operator_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     said = wanted("sybline:1", image="sybline:1")
     same_pods = running(wanted("sybline:1"), template=said)
     monkeypatch.setattr(workload, "STOP_S", 41)
@@ -212,7 +208,7 @@ def test_a_spec_that_came_to_the_same_pods_does_not_let_an_operator_upgrade_rest
     assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
 
 
-def test_a_pod_that_is_going_does_not_let_an_operator_upgrade_restart_the_others() -> None:
+def test_terminating_pod_does_not_approve_an_operator_restart() -> None:
     cpu = {"requests": {"cpu": "1"}}
     before, after = wanted("sybline:1"), wanted("sybline:1", resources=cpu)
     seen = running(before, after, template=after)
@@ -237,7 +233,7 @@ def test_a_second_operator_upgrade_waits_although_a_default_was_written_into_the
     assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
 
 
-def test_a_new_cluster_is_mended_when_the_operators_own_image_is_put_right() -> None:
+def test_new_cluster_picks_up_a_corrected_default_image() -> None:
     unfounded = replace(running(wanted("sybline:mistyped")), bootstrapped_uid=0)
     found = assess_restart(wish(wanted("sybline:1")), unfounded, Restarts(), approved_with="", now=NOON)
     assert found is not None
@@ -252,11 +248,11 @@ def test_a_new_cluster_is_mended_when_the_operators_own_image_is_put_right() -> 
         ({"scheduling": {"nodeSelector": {"disk": "fast"}}}, True),
     ],
 )
-def test_a_change_says_whether_it_could_find_a_pod_another_node(spec: dict[str, Any], affects_scheduling: bool) -> None:
+def test_pending_restart_reports_whether_it_affects_scheduling(spec: dict[str, Any], affects_scheduling: bool) -> None:
     assert pending(wanted(), wanted(**spec)).affects_scheduling is affects_scheduling
 
 
-def test_another_way_to_build_pods_is_the_operators_doing_and_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_pod_layout_is_an_operator_change_and_waits_for_approval(monkeypatch: pytest.MonkeyPatch) -> None:
     before = wish(wanted())
     seen = running(wanted())
     monkeypatch.setattr(workload, "STOP_S", 41)
@@ -268,14 +264,14 @@ def test_another_way_to_build_pods_is_the_operators_doing_and_waits(monkeypatch:
     assert found.changes == ("the operator's own part of the pod template",)
 
 
-def test_what_the_operator_changed_goes_along_with_a_change_of_the_spec() -> None:
+def test_operator_changes_roll_out_with_the_next_spec_change() -> None:
     after = wanted("sybline:2", resources={"requests": {"cpu": "1"}})
     found = pending(wanted("sybline:1"), after)
     assert (found.cause, found.may_restart) == (Cause.SPEC, True)
 
 
 @pytest.mark.parametrize("approved", [True, False])
-def test_with_the_policy_approval_a_change_waits_for_the_very_template_to_be_approved(approved: bool) -> None:
+def test_approval_policy_requires_approval_of_the_exact_template(approved: bool) -> None:
     after = wanted(image="sybline:2")
     token = wish(after).hash if approved else wish(wanted(image="sybline:3")).hash
     found = pending(wanted(), after, policy="Approval", approved_with=token)
@@ -298,7 +294,7 @@ def test_a_change_that_is_undone_before_a_restart_needs_no_approval(rules: Resta
 
 
 @pytest.mark.parametrize("policy", ["Automatic", "Approval"])
-def test_with_windows_a_change_waits_for_the_next_one(policy: str) -> None:
+def test_change_waits_for_the_next_maintenance_window(policy: str) -> None:
     night = {"start": "22:00", "hours": 4, "timeZone": "Europe/Berlin"}
     rules = {"policy": policy, "windows": [night]}
     by_day = pending(wanted(), wanted(image="sybline:2"), **rules)
@@ -310,7 +306,7 @@ def test_with_windows_a_change_waits_for_the_next_one(policy: str) -> None:
     assert by_night.row()["nextWindow"] is None
 
 
-def test_a_restart_that_waits_is_no_news_once_it_is_stored() -> None:
+def test_stored_pending_restart_causes_no_further_status_write() -> None:
     status = {"pendingRestart": pending(wanted("sybline:1"), wanted("sybline:2")).row()}
     assert has_changed(status, {})
     stored = {key: value for key, value in status["pendingRestart"].items() if value is not None}
@@ -320,7 +316,7 @@ def test_a_restart_that_waits_is_no_news_once_it_is_stored() -> None:
     assert not has_changed({"pendingRestart": None}, {})
 
 
-def test_a_roll_that_has_begun_goes_on_and_one_outside_its_window_does_not() -> None:
+def test_started_rollout_continues_only_within_its_window() -> None:
     old, new = wanted("sybline:1"), wanted("sybline:2")
     half = running(old, new, template=new)
     going = assess_restart(wish(new), half, Restarts(), approved_with="", now=NOON)
@@ -332,7 +328,7 @@ def test_a_roll_that_has_begun_goes_on_and_one_outside_its_window_does_not() -> 
     assert not waiting.may_restart
 
 
-def test_pods_of_an_operator_that_said_nothing_of_them_may_be_restarted_by_the_spec() -> None:
+def test_template_without_metadata_is_treated_as_a_spec_change() -> None:
     seen = running(wanted())
     assert seen.workload is not None
     silent = replace(seen, workload=replace(seen.workload, made_of=""))
@@ -380,14 +376,14 @@ def test_an_upgrade_of_the_operator_alone_restarts_no_member(spec: dict[str, Any
 @pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(one=SPECS, other=SPECS)
-def test_every_template_that_differs_says_why(one: dict[str, Any], other: dict[str, Any]) -> None:
+def test_every_template_change_has_a_reason(one: dict[str, Any], other: dict[str, Any]) -> None:
     before, after = wanted(**one), wanted(**other)
     if wish(before).hash == wish(after).hash:
         return
     assert pending(before, after).changes not in ((), ("the operator's own part of the pod template",))
 
 
-def test_what_a_template_is_made_of_reads_back_and_is_not_part_of_its_hash() -> None:
+def test_template_metadata_round_trips_and_is_not_hashed() -> None:
     template = workload.pod_template(wanted())
     text = template["metadata"]["annotations"][MADE_OF_ANNOTATION]
     assert read_made_of(text) == wish(wanted()).made_of

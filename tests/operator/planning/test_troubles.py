@@ -41,7 +41,7 @@ def claim(name: str, uid: str) -> ClaimSeen:
     return ClaimSeen(NAMES.claim_of(name), uid, 1, 1, True, node="node3")
 
 
-def test_the_deleted_claim_of_a_member_alone_is_told_before_its_pod_ends() -> None:
+def test_deleted_claim_of_a_single_member_is_reported_before_its_pod_stops() -> None:
     seen = well(1)
     name = NAMES.claim(0)
     doomed = replace(seen, claims={name: replace(seen.claims[name], deleting=True)})
@@ -60,7 +60,7 @@ def with_pod(seen: Observed, ordinal: int, **changed: Any) -> Observed:
     return replace(seen, pods=pods, statuses=statuses)
 
 
-def test_a_cluster_that_is_well_has_no_trouble() -> None:
+def test_healthy_cluster_reports_no_problem() -> None:
     assert troubles(well(), 3) == []
 
 
@@ -72,13 +72,13 @@ def test_a_full_disk_is_reported_with_the_name_of_its_member() -> None:
     assert trouble.text == "publishes are rejected: disk is almost full on orders-1"
 
 
-def test_a_member_without_room_is_reported_although_the_others_go_on() -> None:
+def test_full_member_is_reported_although_the_others_work() -> None:
     seen = replace(well(), statuses={NAMES.pod(1): own_status(2, alarms=("disk", "open_files"))})
     [trouble] = troubles(seen, 3)
     assert trouble.text == "orders-1 is low on disk and open files"
 
 
-def test_a_configuration_that_a_member_refuses_is_reported_with_its_reason() -> None:
+def test_a_configuration_that_a_member_rejects_is_reported_with_its_reason() -> None:
     refusing = own_status(2, settings_refused_because="limits.x: unknown key")
     [trouble] = troubles(replace(well(), statuses={NAMES.pod(1): refusing}), 3)
     assert trouble.reason is Refusal.SETTINGS_REFUSED
@@ -87,7 +87,7 @@ def test_a_configuration_that_a_member_refuses_is_reported_with_its_reason() -> 
     assert troubles(replace(well(), workload=new, statuses={NAMES.pod(1): refusing}), 3) == [], "it is restarted soon"
 
 
-def test_what_the_cluster_does_not_do_as_the_spec_says_is_told_beside_the_accepted_spec() -> None:
+def test_overridden_settings_are_reported_without_degrading_the_cluster() -> None:
     statuses = {NAMES.pod(at): own_status(at + 1, settings_outweighed=(f"as {at} sees it", "b")) for at in range(3)}
     seen = replace(well(), statuses=statuses)
     leader = NAMES.ordinal(seen.leader)
@@ -104,7 +104,7 @@ def test_members_that_cannot_use_redis_are_reported_with_its_reason() -> None:
     assert trouble.text == "orders-0, orders-2: logins are rejected, because Redis cannot be used: wrong password"
 
 
-def test_a_pod_on_a_silent_node_is_reported_with_what_to_do_if_it_is_gone_for_good() -> None:
+def test_pod_on_an_unreachable_node_is_reported_with_a_remedy() -> None:
     seen = with_pod(well(), 2, ready=False, is_lost=True, trouble="node3 does not respond")
     [trouble] = troubles(seen, 3)
     assert trouble.reason is Refusal.NODE_LOST
@@ -112,7 +112,7 @@ def test_a_pod_on_a_silent_node_is_reported_with_what_to_do_if_it_is_gone_for_go
     assert "lost for good, delete the claim data-orders-2" in trouble.text
 
 
-def test_a_drained_node_is_not_told_as_a_lost_disk() -> None:
+def test_drained_node_is_not_reported_as_a_lost_disk() -> None:
     [trouble] = troubles(with_pod(well(), 2, ready=False, running=False, node="", trouble=TIED), 3)
     assert trouble.reason is Refusal.DISK_UNREACHABLE
     assert trouble.text.startswith(
@@ -121,7 +121,7 @@ def test_a_drained_node_is_not_told_as_a_lost_disk() -> None:
     )
 
 
-def test_a_drain_that_cannot_end_because_members_share_the_node_is_told_with_the_way_out() -> None:
+def test_drain_blocked_by_colocated_members_is_reported_with_a_remedy() -> None:
     seen = with_pod(well(), 2, ready=False, running=False, node="", trouble=TIED)
     [trouble] = troubles(with_pod(seen, 0, node="node3"), 3)
     assert trouble.text.startswith(
@@ -131,7 +131,7 @@ def test_a_drain_that_cannot_end_because_members_share_the_node_is_told_with_the
     assert "delete" not in trouble.text
 
 
-def test_a_member_that_its_leader_does_not_hear_does_not_serve_whatever_kubernetes_says() -> None:
+def test_member_unreachable_from_the_leader_is_unready_despite_its_pod_status() -> None:
     """For half a minute after its node lost power, its pod counts as ready."""
     seen = well()
     assert seen.membership is not None
@@ -155,12 +155,12 @@ def test_without_a_leader_there_is_no_advice_to_delete_a_disk(state: dict[str, A
     assert "by force" not in trouble.text
 
 
-def test_there_is_no_advice_to_delete_the_only_disk_of_a_leader_on_a_silent_node() -> None:
+def test_there_is_no_advice_to_delete_the_only_disk_of_a_leader_on_an_unreachable_node() -> None:
     [trouble] = troubles(with_pod(well(1), 0, ready=False, is_lost=True, trouble="silent"), 1)
     assert "do not delete its claim" in trouble.text
 
 
-def test_a_pod_with_a_needed_disk_whose_claim_was_deleted_is_to_stay_on_its_silent_node() -> None:
+def test_pod_with_a_needed_terminating_volume_must_stay_on_its_unreachable_node() -> None:
     lost = with_pod(well(1), 0, ready=False, is_lost=True, trouble="node3 does not respond")
     claims = {name: replace(claim, deleting=True) for name, claim in lost.claims.items()}
     told = troubles(replace(lost, claims=claims, membership=None, bootstrapped_uid=77), 1)
@@ -175,7 +175,7 @@ def test_a_pod_whose_disk_is_on_a_lost_node_is_reported_with_the_node() -> None:
     assert "its disk, created on node3, is lost for good, delete the claim data-orders-2" in trouble.text
 
 
-def test_when_nodes_have_no_room_there_is_no_advice_to_delete_a_disk() -> None:
+def test_volume_deletion_is_not_advised_when_nodes_lack_capacity() -> None:
     seen = with_pod(well(), 1, ready=False, running=False, node="", trouble=NO_ROOM)
     seen = with_pod(seen, 2, ready=False, running=False, node="", trouble=NO_ROOM)
     [trouble] = troubles(seen, 3)
@@ -183,13 +183,13 @@ def test_when_nodes_have_no_room_there_is_no_advice_to_delete_a_disk() -> None:
     assert trouble.text == f"orders-1, orders-2: {NO_ROOM}"
 
 
-def test_a_voter_that_lags_is_named_although_its_pod_is_ready() -> None:
+def test_a_voter_that_lags_is_reported_although_its_pod_is_ready() -> None:
     [trouble] = troubles(members(3, lagging=1), 3)
     assert trouble.reason is DegradedReason.MEMBERS_UNFIT
     assert trouble.text == "orders-2 lags"
 
 
-def test_a_voter_that_reports_a_problem_is_named_with_it() -> None:
+def test_voter_is_reported_with_its_problem() -> None:
     seen = well()
     stalled = replace(seen.members[2], healthy=False, unhealthy_because="the disk hangs or is very slow")
     seen = replace(seen, membership=replace(seen.membership, members=(*seen.members[:2], stalled)))
@@ -197,7 +197,7 @@ def test_a_voter_that_reports_a_problem_is_named_with_it() -> None:
     assert trouble.text == "orders-2 is unhealthy: the disk hangs or is very slow"
 
 
-def test_the_worst_is_the_reason_and_all_are_reported() -> None:
+def test_all_problems_are_reported_and_the_worst_sets_the_reason() -> None:
     seen = with_pod(well(5), 1, ready=False, running=False)
     seen = with_pod(seen, 4, ready=False, is_lost=True, trouble="node3 does not respond")
     found = troubles(seen, 5)
@@ -215,7 +215,7 @@ def row(seen: Observed, ordinal: int) -> dict[str, Any]:
     return next(each for each in member_rows(seen) if each["name"] == NAMES.pod(ordinal))
 
 
-def test_a_row_names_program_node_and_disk() -> None:
+def test_member_status_has_version_node_and_volume() -> None:
     found = row(well(), 1)
     assert found["version"] == "0.1.0"
     assert found["node"] == "node2"
@@ -224,26 +224,26 @@ def test_a_row_names_program_node_and_disk() -> None:
     assert found["trouble"] == ""
 
 
-def test_the_disk_of_a_member_stays_the_one_that_was_recorded() -> None:
+def test_recorded_volume_of_a_member_does_not_change() -> None:
     known = {2: Recorded(NAMES.pod(1), "old")}
     away = replace(with_pod(well(), 1, ready=False, running=False), recorded=known)
     assert row(away, 1)["claimUid"] == "old"
     assert "its claim was created again" in row(away, 1)["trouble"]
 
 
-def test_a_member_alone_has_whatever_disk_it_has() -> None:
+def test_single_member_status_uses_its_current_volume() -> None:
     seen = replace(well(1), recorded={1: Recorded(NAMES.pod(0), "old")})
     assert row(seen, 0)["claimUid"] == "claim-orders-0"
 
 
-def test_a_pod_that_answers_for_another_member_proves_nothing() -> None:
+def test_response_with_another_member_id_is_ignored() -> None:
     known = {2: Recorded(NAMES.pod(1), "old")}
     other = replace(well(), recorded=known, statuses={NAMES.pod(1): own_status(9)})
     assert row(other, 1)["claimUid"] == "old"
     assert row(other, 1)["version"] == ""
 
 
-def test_without_a_leader_the_record_is_kept() -> None:
+def test_member_records_are_kept_without_a_leader() -> None:
     known = {each: Recorded(NAMES.pod(each - 1), f"claim-{each}") for each in (1, 2, 3)}
     seen = replace(well(), membership=None, statuses={}, recorded=known)
     rows = member_rows(seen)
@@ -252,13 +252,13 @@ def test_without_a_leader_the_record_is_kept() -> None:
     assert {each["role"] for each in rows} == {"unknown"}
 
 
-def test_pods_that_nothing_is_known_of_have_rows_too() -> None:
+def test_unknown_pods_appear_in_the_member_status() -> None:
     seen = replace(members(2), membership=None)
     assert [each["name"] for each in member_rows(seen)] == [NAMES.pod(0), NAMES.pod(1)]
     assert all("memberId" not in each for each in member_rows(seen))
 
 
-def test_a_pod_that_is_to_join_tells_why_it_does_not_start() -> None:
+def test_joining_pod_reports_why_it_does_not_start() -> None:
     seen = with_pod(well(), 2, ready=False, running=False, trouble=NO_ROOM)
     assert seen.membership is not None
     seen = replace(seen, membership=replace(seen.membership, members=seen.membership.members[:2]))
@@ -288,9 +288,7 @@ def pod_body(*, ready: str, containers_ready: str) -> dict[str, Any]:
         ({"state": {"waiting": {"reason": "ContainerCreating"}}, "started": False}, 300.0),
     ],
 )
-def test_a_pod_whose_node_came_back_is_not_stuck_for_as_long_as_it_was_away(
-    broker: dict[str, Any], stuck_s: float
-) -> None:
+def test_node_downtime_does_not_count_as_time_stuck(broker: dict[str, Any], stuck_s: float) -> None:
     body = pod_body(ready="False", containers_ready="False")
     body["status"]["containerStatuses"] = [{"name": "broker", **broker}]
     for condition in body["status"]["conditions"]:
@@ -299,7 +297,7 @@ def test_a_pod_whose_node_came_back_is_not_stuck_for_as_long_as_it_was_away(
     assert (found.unready_s, found.stuck_s) == (300.0, stuck_s)
 
 
-def test_a_pod_that_is_ending_is_not_ready_whatever_its_probe_says() -> None:
+def test_terminating_pod_is_not_ready() -> None:
     body = pod_body(ready="True", containers_ready="True")
     assert pod_seen(body, 2, NOW).ready
     body["metadata"]["deletionTimestamp"] = NOW
@@ -307,7 +305,7 @@ def test_a_pod_that_is_ending_is_not_ready_whatever_its_probe_says() -> None:
 
 
 @pytest.mark.parametrize(("ip", "target"), [("10.0.0.1", "10.0.0.1:2221"), ("fd00::7", "[fd00::7]:2221")])
-def test_members_are_asked_at_the_address_of_their_pod_of_either_family(ip: str, target: str) -> None:
+def test_members_are_queried_at_their_ipv4_or_ipv6_pod_address(ip: str, target: str) -> None:
     [pod] = [replace(pod, ip=ip) for pod in members(1).pods]
     assert _targets((pod,)) == [target]
 
@@ -315,16 +313,14 @@ def test_members_are_asked_at_the_address_of_their_pod_of_either_family(ip: str,
 @pytest.mark.parametrize(
     ("ready", "containers_ready", "lost"), [("True", "True", False), ("False", "False", False), ("False", "True", True)]
 )
-def test_a_node_that_fell_silent_is_told_from_a_pod_that_is_not_ready(
-    ready: str, containers_ready: str, lost: bool
-) -> None:
+def test_unreachable_node_is_distinguished_from_an_unready_pod(ready: str, containers_ready: str, lost: bool) -> None:
     found: PodSeen = pod_seen(pod_body(ready=ready, containers_ready=containers_ready), 2, NOW)
     assert found.is_lost is lost
     assert ("node3 does not respond" in found.trouble) is lost
     assert Names("here", "orders").pod(2) == found.name
 
 
-def test_a_pod_behind_a_gate_of_a_load_balancer_is_not_told_as_a_lost_node() -> None:
+def test_unmet_readiness_gate_is_not_reported_as_a_lost_node() -> None:
     body = pod_body(ready="False", containers_ready="True")
     [readiness] = [each for each in body["status"]["conditions"] if each["type"] == "Ready"]
     readiness |= {"reason": "ReadinessGatesNotReady", "message": "the gate lb.test/healthy is shut"}
@@ -363,7 +359,7 @@ def test_a_deleted_claim_is_reported_while_its_disk_is_in_use(deleted: int, advi
     assert [bool(row["trouble"]) for row in rows] == [at < deleted for at in range(3)]
 
 
-def test_a_pod_that_was_only_just_deleted_is_not_told_as_refused() -> None:
+def test_just_deleted_pod_is_not_reported_as_rejected() -> None:
     gone = replace(well(), bootstrapped_uid=77, workload=WorkloadSeen(3, {}, "a", "10Gi"), degraded_s=3_600.0)
     gone = replace(gone, pods=gone.pods[:2])
     for before, reason in (("NodeLost", DegradedReason.PODS_MISSING), ("PodsMissing", Refusal.POD_CANNOT_START)):
@@ -371,7 +367,7 @@ def test_a_pod_that_was_only_just_deleted_is_not_told_as_refused() -> None:
         assert trouble.reason is reason
 
 
-def test_a_pod_that_never_starts_is_reported_with_where_to_look() -> None:
+def test_pod_that_never_starts_is_reported_with_a_debugging_hint() -> None:
     starts = with_pod(well(), 2, ready=False, running=False, stuck_s=10.0)
     [trouble] = troubles(starts, 3)
     assert trouble.text == "orders-2: not ready"
@@ -380,7 +376,7 @@ def test_a_pod_that_never_starts_is_reported_with_where_to_look() -> None:
     assert "its events say why" in trouble.text
 
 
-def test_a_pod_whose_disk_is_never_made_is_reported_with_its_claim() -> None:
+def test_unprovisioned_volume_is_reported_with_its_claim() -> None:
     """The pod's own events say only that it waits for the disk."""
     seen = with_pod(well(), 2, ready=False, running=False, stuck_s=3_600.0)
     name = NAMES.claim(2)
@@ -389,7 +385,7 @@ def test_a_pod_whose_disk_is_never_made_is_reported_with_its_claim() -> None:
     assert trouble.text == f"orders-2: it does not start: the events of its claim {name} say why"
 
 
-def test_a_member_that_runs_and_is_never_ready_is_reported_in_its_own_words() -> None:
+def test_unready_member_is_reported_with_its_own_reason() -> None:
     seen = with_pod(well(), 2, ready=False, stuck_s=3_600.0)
     waiting = own_status(3, ready=False, not_ready_because="no leader is known")
     seen = replace(seen, statuses={**seen.statuses, NAMES.pod(2): waiting})
@@ -397,13 +393,13 @@ def test_a_member_that_runs_and_is_never_ready_is_reported_in_its_own_words() ->
     assert trouble.text == "orders-2: it runs, but is not ready: no leader is known"
 
 
-def test_a_lost_node_is_the_reason_even_after_a_pod_that_cannot_start() -> None:
+def test_lost_node_takes_precedence_over_a_pod_that_cannot_start() -> None:
     seen = with_pod(well(), 1, ready=False, running=False, trouble="ImagePullBackOff: x")
     seen = with_pod(seen, 2, ready=False, is_lost=True, trouble="node3 does not respond")
     assert [trouble.reason for trouble in troubles(seen, 3)] == [Refusal.NODE_LOST, Refusal.POD_CANNOT_START]
 
 
-def test_a_ready_member_that_is_slow_to_answer_once_is_asked_again() -> None:
+def test_ready_member_is_queried_again_after_one_timeout() -> None:
     """Otherwise its facts would leave the status and come back, with a write each time."""
     answers = {1: [None, own_status(1)], 2: [None, None]}
     admin = SimpleNamespace(refused_at=set(), member_status=lambda address: answers[int(address[3])].pop(0))

@@ -98,7 +98,7 @@ def stub(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[WatchedStu
 
 
 @pytest.mark.slow
-async def test_a_namespace_that_is_gone_with_its_role_ends_nothing_for_the_others(
+async def test_deleted_namespace_does_not_stop_other_watches(
     stub: WatchedStub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(handlers.RetryDelays, "__iter__", lambda _: repeat(0.01))
@@ -127,7 +127,7 @@ async def test_a_namespace_that_is_gone_with_its_role_ends_nothing_for_the_other
 
 
 @pytest.mark.slow
-async def test_objects_of_others_are_neither_listed_nor_watched(stub: WatchedStub) -> None:
+async def test_foreign_objects_are_neither_listed_nor_watched(stub: WatchedStub) -> None:
     stub.objects[CLUSTERS.format("here")] = {"items": [], "metadata": {}}
     wanted = {
         (kind, is_watch): "" if kind == "syblineclusters" else CLUSTER_LABEL
@@ -149,7 +149,7 @@ async def test_objects_of_others_are_neither_listed_nor_watched(stub: WatchedStu
 
 
 @pytest.mark.slow
-async def test_after_an_error_a_watch_begins_again(stub: WatchedStub, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_watch_restarts_after_an_error(stub: WatchedStub, monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens while etcd has no leader."""
     monkeypatch.setattr(limits, "WATCH_RESTART_S", 0.01)
     stub.objects[CLUSTERS.format("here")] = {"items": [], "metadata": {}}
@@ -199,7 +199,7 @@ asyncio.run(handlers.watch(ReconcileQueue(lambda *_: None, Metrics()), ("here",)
 
 
 @pytest.mark.slow
-def test_a_fault_of_kopf_ends_the_process_although_it_cannot_stop(stub: WatchedStub, tmp_path: Path) -> None:
+def test_kopf_failure_exits_the_process_even_if_shutdown_hangs(stub: WatchedStub, tmp_path: Path) -> None:
     """Otherwise it would be idle, but keep its Lease, and no operator would repair a cluster."""
     stub.objects[CLUSTERS.format("here")] = {"items": [], "metadata": {}}
     done = subprocess.run(

@@ -41,7 +41,7 @@ def candidate(stub: ApiStub, name: str) -> Lease:
     return Lease(KubernetesApi(stub.new_client()), Candidate("here", "operator", name))
 
 
-def test_of_two_exactly_one_gets_it(stub: ApiStub, clock: Clock) -> None:
+def test_exactly_one_of_two_operators_acquires_the_lease(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     assert one.try_once()
     assert not two.try_once()
@@ -51,7 +51,7 @@ def test_of_two_exactly_one_gets_it(stub: ApiStub, clock: Clock) -> None:
         two.check()
 
 
-def test_a_lease_that_moves_is_never_taken_however_old_it_says_it_is(stub: ApiStub, clock: Clock) -> None:
+def test_renewed_lease_is_never_taken_regardless_of_its_timestamp(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     for _ in range(20):
         assert one.try_once()
@@ -61,7 +61,7 @@ def test_a_lease_that_moves_is_never_taken_however_old_it_says_it_is(stub: ApiSt
         clock.now_s += limits.LEASE_S - 1
 
 
-def test_a_lease_that_stands_still_is_taken_but_only_after_its_holder_has_stopped(stub: ApiStub, clock: Clock) -> None:
+def test_stale_lease_is_taken_only_after_its_holder_has_stopped(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     assert one.try_once()
     assert not two.try_once()
@@ -77,7 +77,7 @@ def test_a_lease_that_stands_still_is_taken_but_only_after_its_holder_has_stoppe
     assert stub.objects[PATH]["spec"]["leaseTransitions"] == 1
 
 
-def test_an_operator_that_was_suspended_notices_that_it_no_longer_acts(stub: ApiStub, clock: Clock) -> None:
+def test_suspended_operator_detects_lost_leadership(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     assert one.try_once()
     assert not two.try_once()
@@ -89,7 +89,7 @@ def test_an_operator_that_was_suspended_notices_that_it_no_longer_acts(stub: Api
     assert two.try_once()
 
 
-def test_a_holder_that_gets_no_answers_goes_on_for_a_while_and_no_longer(stub: ApiStub, clock: Clock) -> None:
+def test_holder_gives_up_after_the_renew_deadline(stub: ApiStub, clock: Clock) -> None:
     one = candidate(stub, "one")
     assert one.try_once()
     stub.instead = lambda *_: (503, {"message": "away"})
@@ -123,7 +123,7 @@ def test_a_released_lease_is_taken_at_once(stub: ApiStub, clock: Clock) -> None:
     assert two.try_once()
 
 
-def test_a_renewal_that_was_under_way_does_not_take_back_what_was_given_away(stub: ApiStub, clock: Clock) -> None:
+def test_renewal_in_flight_does_not_reacquire_a_released_lease(stub: ApiStub, clock: Clock) -> None:
     one, two = candidate(stub, "one"), candidate(stub, "two")
     assert one.try_once()
     one.release()
@@ -131,13 +131,13 @@ def test_a_renewal_that_was_under_way_does_not_take_back_what_was_given_away(stu
     assert two.try_once()
 
 
-def test_a_process_that_starts_again_in_the_same_pod_goes_on_at_once(stub: ApiStub, clock: Clock) -> None:
+def test_restarted_process_in_the_same_pod_reacquires_immediately(stub: ApiStub, clock: Clock) -> None:
     assert candidate(stub, "one").try_once()
     assert candidate(stub, "one").try_once()
     assert stub.objects[PATH]["spec"]["leaseTransitions"] == 0
 
 
-async def test_standing_by_ends_when_it_is_stopped(stub: ApiStub) -> None:
+async def test_standby_can_be_stopped(stub: ApiStub) -> None:
     assert candidate(stub, "one").try_once()
     stop = asyncio.Event()
     waiting = asyncio.create_task(acquire(candidate(stub, "two"), stop))
@@ -145,7 +145,7 @@ async def test_standing_by_ends_when_it_is_stopped(stub: ApiStub) -> None:
     assert not await asyncio.wait_for(waiting, 60)
 
 
-async def test_keeping_ends_when_the_lease_is_taken_away(stub: ApiStub, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_renewal_loop_ends_when_the_lease_is_lost(stub: ApiStub, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LEASE_RETRY_S", 0.01)
     one = candidate(stub, "one")
     assert await acquire(one, asyncio.Event())

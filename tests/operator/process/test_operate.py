@@ -63,7 +63,7 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.001)
 
 
-async def test_it_waits_for_the_resource_definition_and_says_so(stub: ApiStub, watches: Watches) -> None:
+async def test_operator_waits_for_the_crd_and_reports_it(stub: ApiStub, watches: Watches) -> None:
     one = process()
     running = asyncio.create_task(one.run())
     await until(lambda: stub.asked.count(("GET", CLUSTERS)) > 2)
@@ -85,9 +85,7 @@ async def test_a_missing_namespace_does_not_prevent_watches_of_the_others(stub: 
     await asyncio.wait_for(running, HANG_S)
 
 
-async def test_it_takes_no_lease_while_the_crds_are_newer_and_stops_when_they_become_so(
-    stub: ApiStub, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_operator_does_not_lead_while_the_crds_are_newer(stub: ApiStub, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CRD_CHECK_S", 0.01)
     schema = {"title": "SyblineQueue 0.100.0"}
     stub.objects["/openapi/v3/apis/sybline.io/v1alpha1"] = {"components": {"schemas": {"queue": schema}}}
@@ -101,7 +99,7 @@ async def test_it_takes_no_lease_while_the_crds_are_newer_and_stops_when_they_be
     await asyncio.wait_for(running, HANG_S)
 
 
-async def test_it_is_not_ready_without_the_permission_for_its_lease(stub: ApiStub) -> None:
+async def test_operator_is_not_ready_without_lease_permission(stub: ApiStub) -> None:
     stub.instead = lambda _, path: (403, {}) if path == LEASE else None
     one = process(lease=Candidate("here", "operator", "one"))
     running = asyncio.create_task(one.run())
@@ -111,7 +109,7 @@ async def test_it_is_not_ready_without_the_permission_for_its_lease(stub: ApiStu
     await asyncio.wait_for(running, HANG_S)
 
 
-async def test_it_can_be_stopped_while_it_waits(stub: ApiStub, watches: Watches) -> None:
+async def test_operator_can_be_stopped_while_waiting(stub: ApiStub, watches: Watches) -> None:
     running = asyncio.create_task(process().run())
     await until(lambda: bool(stub.asked))
     os.kill(os.getpid(), signal.SIGTERM)
@@ -119,7 +117,7 @@ async def test_it_can_be_stopped_while_it_waits(stub: ApiStub, watches: Watches)
     assert not watches.begun.is_set()
 
 
-async def test_a_signal_that_comes_while_the_clusters_are_listed_counts(stub: ApiStub, watches: Watches) -> None:
+async def test_signal_during_cluster_listing_is_handled(stub: ApiStub, watches: Watches) -> None:
     stub.objects[CLUSTERS] = {"items": [], "metadata": {}}
     asked, answers = threading.Event(), threading.Event()
 
@@ -139,7 +137,7 @@ async def test_a_signal_that_comes_while_the_clusters_are_listed_counts(stub: Ap
     assert not watches.begun.is_set()
 
 
-def test_listing_clusters_goes_on_after_a_refusal_but_not_after_silence(stub: ApiStub) -> None:
+def test_cluster_listing_continues_after_a_denial_but_not_a_timeout(stub: ApiStub) -> None:
     one = process("gone", "here")
     stub.objects[CLUSTERS] = {"items": [{"metadata": {"namespace": "here", "name": "orders"}}]}
     stub.instead = lambda _, path: (403, {}) if "/gone/" in path else None
@@ -171,7 +169,7 @@ async def test_the_members_of_a_deleted_cluster_are_not_checked_any_more(
     await asyncio.wait_for(running, HANG_S)
 
 
-async def test_the_one_that_stands_by_is_ready_and_names_the_one_that_acts(stub: ApiStub, watches: Watches) -> None:
+async def test_standby_is_ready_and_names_the_leader(stub: ApiStub, watches: Watches) -> None:
     stub.objects[CLUSTERS] = {"items": [], "metadata": {}}
     stub.objects[LEASE] = {
         "metadata": {"name": "operator", "namespace": "here", "resourceVersion": "1"},
@@ -189,7 +187,7 @@ async def test_the_one_that_stands_by_is_ready_and_names_the_one_that_acts(stub:
     assert stub.objects[LEASE]["spec"]["holderIdentity"] == "", "given away at the end"
 
 
-async def test_what_ends_the_watches_ends_the_process_and_gives_nothing_away_meanwhile(
+async def test_watch_failure_exits_the_process_without_releasing_the_lease(
     stub: ApiStub, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail(*_: object, **__: object) -> None:

@@ -21,7 +21,7 @@ async def fetch(port: int, path: str, *, host: str = "127.0.0.1") -> tuple[int, 
 
 
 @pytest.mark.parametrize(("ready", "status"), [(True, 200), (False, 503)])
-async def test_the_answers_follow_the_state(ready: bool, status: int) -> None:
+async def test_probes_reflect_the_operator_state(ready: bool, status: int) -> None:
     async with serve("127.0.0.1:0", Metrics(), lambda: {"ready": ready, "acts": True}) as port:
         assert await fetch(port, "/livez") == (200, "ok\n")
         code, text = await fetch(port, "/readyz")
@@ -33,7 +33,7 @@ async def test_the_answers_follow_the_state(ready: bool, status: int) -> None:
 
 
 @pytest.mark.skipif(not has_ipv6(), reason="this machine has no IPv6")
-async def test_without_a_host_it_answers_at_the_addresses_of_both_families() -> None:
+async def test_probes_listen_on_ipv4_and_ipv6_by_default() -> None:
     async with serve(f":{free_port()}", Metrics(), lambda: {"ready": True}) as port:
         for host in ("127.0.0.1", "[::1]"):
             assert await fetch(port, "/livez", host=host) == (200, "ok\n")
@@ -54,7 +54,7 @@ def told() -> Metrics:
     return metrics
 
 
-def test_conditions_and_certificates_of_clusters_are_series_until_the_cluster_goes() -> None:
+def test_condition_and_certificate_metrics_exist_until_the_cluster_is_deleted() -> None:
     metrics = told()
     text = metrics.render().decode()
     where = 'cluster="orders"'
@@ -67,6 +67,6 @@ def test_conditions_and_certificates_of_clusters_are_series_until_the_cluster_go
     assert "cluster_condition{" not in metrics.render().decode()
 
 
-def test_every_refusal_is_documented() -> None:
+def test_every_reason_for_a_blocked_step_is_documented() -> None:
     document = DOCUMENT.read_text()
     assert [reason for reason in Refusal if reason not in document] == []

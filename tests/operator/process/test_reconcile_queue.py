@@ -68,7 +68,7 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.001)
 
 
-async def test_changes_during_a_reconcile_cause_exactly_one_more(seen: Seen, queue: ReconcileQueue) -> None:
+async def test_changes_during_a_reconcile_trigger_exactly_one_more(seen: Seen, queue: ReconcileQueue) -> None:
     seen.may_end.clear()
     queue.add("here", "orders")
     await until(lambda: seen.under_way["orders"] == 1)
@@ -80,7 +80,7 @@ async def test_changes_during_a_reconcile_cause_exactly_one_more(seen: Seen, que
     await until(lambda: seen.outcome("ended") == 2)
 
 
-async def test_the_number_of_reconciles_at_once_is_bounded(seen: Seen, queue: ReconcileQueue) -> None:
+async def test_concurrent_reconciles_are_bounded(seen: Seen, queue: ReconcileQueue) -> None:
     seen.may_end.clear()
     for number in range(7):
         queue.add("here", f"c{number}")
@@ -94,7 +94,7 @@ async def test_the_number_of_reconciles_at_once_is_bounded(seen: Seen, queue: Re
     ("error", "outcome"),
     [(ApiError("get", 0, "refused"), "unanswered"), (KeyError("metadata"), "crashed"), (AssertionError(), "crashed")],
 )
-async def test_a_reconcile_that_fails_is_counted_and_repeated(
+async def test_failed_reconcile_is_counted_and_retried(
     seen: Seen, queue: ReconcileQueue, error: Exception, outcome: str
 ) -> None:
     seen.errors["orders"] = [error, error]
@@ -103,16 +103,14 @@ async def test_a_reconcile_that_fails_is_counted_and_repeated(
     assert seen.outcome(outcome) == 2
 
 
-async def test_a_cluster_whose_reconciles_fail_does_not_hold_up_the_others(seen: Seen, queue: ReconcileQueue) -> None:
+async def test_a_cluster_whose_reconciles_fail_does_not_block_the_others(seen: Seen, queue: ReconcileQueue) -> None:
     seen.errors["broken"] = [KeyError("x")] * 10_000
     queue.add("here", "broken")
     queue.add("here", "orders")
     await until(lambda: seen.count["orders"] == 1 and seen.count["broken"] > 2)
 
 
-async def test_a_reconcile_under_way_when_the_resource_is_deleted_is_the_last_one(
-    seen: Seen, queue: ReconcileQueue
-) -> None:
+async def test_deleted_resource_is_not_reconciled_again(seen: Seen, queue: ReconcileQueue) -> None:
     seen.may_end.clear()
     queue.add("here", "orders")
     await until(lambda: seen.under_way["orders"] == 1)
@@ -122,9 +120,7 @@ async def test_a_reconcile_under_way_when_the_resource_is_deleted_is_the_last_on
     assert seen.count["orders"] == 1
 
 
-async def test_a_resource_created_again_during_its_last_reconcile_is_reconciled_but_not_twice_at_once(
-    seen: Seen, queue: ReconcileQueue
-) -> None:
+async def test_recreated_resource_is_reconciled_but_never_concurrently(seen: Seen, queue: ReconcileQueue) -> None:
     seen.may_end.clear()
     queue.add("here", "orders")
     await until(lambda: seen.under_way["orders"] == 1)

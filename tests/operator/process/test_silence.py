@@ -17,9 +17,7 @@ async def serve(port: int) -> asyncio.Server:
     return await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", port)
 
 
-async def test_a_member_that_falls_silent_or_answers_again_wakes_its_cluster_once(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_change_in_member_reachability_triggers_one_reconcile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SILENCE_TIMEOUT_S", HANG_S)  # a port where nothing listens refuses at once
     woken: list[tuple[str, str]] = []
     detector = SilenceDetector()

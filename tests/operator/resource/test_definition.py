@@ -34,7 +34,7 @@ def fields(schema: Json, path: str = "") -> Iterator[tuple[str, Json]]:
 
 
 @pytest.mark.parametrize("kind", SCHEMAS)
-def test_every_field_says_what_it_is_for(kind: str) -> None:
+def test_every_field_has_a_description(kind: str) -> None:
     assert [path for path, part in fields(SCHEMAS[kind]) if not part["description"]] == []
 
 
@@ -71,13 +71,13 @@ def test_no_item_of_a_list_has_a_default() -> None:
     assert [path for path, part in fields(SCHEMA) if "[]" in path and "default" in part] == []
 
 
-def test_every_status_field_is_in_the_definition() -> None:
+def test_every_status_field_is_in_the_crd() -> None:
     """The API server silently drops fields that are not in it."""
     status, _ = describe(Observed(NAMES, None), Plan(), Goal(3, "a"), generation=1)
     assert set(status) <= set(SCHEMA["properties"]["status"]["properties"])
 
 
-def test_a_pepper_may_be_named_later_for_it_may_have_stood_in_the_configuration() -> None:
+def test_pepper_secret_may_be_added_after_creation() -> None:
     """Members refuse to start with another pepper, so a wrong change stops at the first pod."""
     rules = SCHEMA["properties"]["spec"]["x-kubernetes-validations"]
     assert not [rule for rule in rules if "pepper" in rule["rule"]]
@@ -90,7 +90,7 @@ def test_a_certificate_is_renewed_early_enough_for_all_clients_to_follow() -> No
     assert minutes * 60 > limits.RECONCILE_IDLE_S + limits.TLS_CLIENTS_FOLLOW_S
 
 
-def test_a_person_sees_in_one_line_how_a_cluster_is() -> None:
+def test_printer_columns_summarize_the_cluster() -> None:
     columns = [column["name"] for column in VERSION["additionalPrinterColumns"]]
     shown = [c["name"] for c in VERSION["additionalPrinterColumns"] if not c.get("priority")]
     assert shown == ["Members", "Ready", "Available", "Leader", "Tolerates", "Observed", "Status", "Age"]

@@ -30,7 +30,7 @@ def test_a_queue_has_every_option_of_the_broker_with_its_range() -> None:
         assert not isinstance(option, Limit) or option.setting in schema["description"]
 
 
-def test_the_fields_of_a_user_cover_every_action_on_a_name() -> None:
+def test_user_fields_cover_every_name_scoped_action() -> None:
     assert set(USER) >= set(ACTIONS)
     assert sorted(action for actions in ACTIONS.values() for action in actions) == sorted(
         (*ENTITY_ACTIONS, *NAMED_ACTIONS)

@@ -61,7 +61,7 @@ async def scaler() -> AsyncIterator[Scaler]:
         yield found
 
 
-async def test_it_reports_the_backlog_and_the_target(scaler: Scaler) -> None:
+async def test_scaler_reports_backlog_and_target(scaler: Scaler) -> None:
     scaler.backlog = 42
     assert await scaler.call("GetMetrics", reference()) == metric(42)
     assert await scaler.call("GetMetricSpec", reference()) == metric(10)
@@ -77,7 +77,7 @@ async def test_it_reports_the_backlog_and_the_target(scaler: Scaler) -> None:
         (6, {"activationTarget": "5"}, ACTIVE),
     ],
 )
-async def test_it_is_active_above_the_activation_target(
+async def test_scaler_is_active_above_the_activation_target(
     scaler: Scaler, backlog: int, metadata: dict[str, str], expected: bytes
 ) -> None:
     scaler.backlog = backlog
@@ -116,7 +116,7 @@ async def test_a_stream_sends_activations_and_ends_with_an_error(
         ({"traget": "5"}, "unknown key 'traget'; known: queue, target, activationTarget"),
     ],
 )
-async def test_wrong_metadata_is_named(scaler: Scaler, given: dict[str, str], named: str) -> None:
+async def test_invalid_metadata_is_reported(scaler: Scaler, given: dict[str, str], named: str) -> None:
     for method in ("GetMetricSpec", "GetMetrics", "IsActive"):
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await scaler.call(method, reference(**given))
@@ -124,7 +124,7 @@ async def test_wrong_metadata_is_named(scaler: Scaler, given: dict[str, str], na
         assert named in (raised.value.details() or "")
 
 
-async def test_a_port_in_use_stops_the_start(scaler: Scaler) -> None:
+async def test_a_port_in_use_fails_startup(scaler: Scaler) -> None:
     with pytest.raises(OSError, match="the scaler cannot listen"):
         async with serve(f"127.0.0.1:{scaler.port}", scaler.read):
             pass

@@ -110,7 +110,7 @@ def probe(trusting: Material) -> Probe:
     return Probe(probing_context(trusting.authorities, trusting), HOST)
 
 
-def test_a_member_is_seen_with_what_it_shows_and_trusts() -> None:
+def test_probe_reports_served_certificates_and_trusted_cas() -> None:
     serves = material(OLD, NEW)
     with member(serves, page(serves, serves)) as address:
         seen = probe(serves).probe_all({"orders-0": address})["orders-0"]
@@ -119,14 +119,14 @@ def test_a_member_is_seen_with_what_it_shows_and_trusts() -> None:
     assert seen.trusted == {ca.mark for ca in serves.authorities}
 
 
-def test_a_member_that_shows_clients_and_members_different_certificates_shows_both() -> None:
+def test_probe_reports_both_client_and_peer_certificates() -> None:
     first, second = material(OLD), material(OLD)
     with member(first, page(first, second)) as address:
         seen = probe(first).probe_all({"orders-0": address})["orders-0"]
     assert seen.shown == {first.leaf, second.leaf}
 
 
-def test_only_a_ca_that_a_member_trusts_in_every_use_counts() -> None:
+def test_ca_counts_as_trusted_only_if_trusted_for_every_use() -> None:
     both, one = material(OLD, NEW), material(OLD)
     with member(both, page(both, one)) as address:
         seen = probe(both).probe_all({"orders-0": address})["orders-0"]
@@ -164,7 +164,7 @@ def test_a_member_that_does_not_respond_is_reported_and_does_not_delay_the_other
     }
 
 
-def test_the_name_of_a_queue_makes_no_lines() -> None:
+def test_queue_name_cannot_inject_metric_lines() -> None:
     name = f"a\u2028{_SHOWN} b\u2029{_SHOWN}{{"
     check_queue_name(name)
     serves = material(OLD)
@@ -175,7 +175,7 @@ def test_the_name_of_a_queue_makes_no_lines() -> None:
     assert seen.shown == {serves.leaf}
 
 
-def test_a_page_without_certificates_shows_no_trusted_ca() -> None:
+def test_metrics_without_certificates_give_no_trusted_ca() -> None:
     serves = material(OLD)
     with member(serves, "sybline_raft_term 3\n") as address:
         seen = probe(serves).probe_all({"orders-0": address})["orders-0"]

@@ -67,7 +67,7 @@ def rotate(kube: Kube, pod: PodSeen, *members: MemberSeen, replicas: int = 1) ->
 @pytest.mark.parametrize(
     "pod", [PENDING, replace(PENDING, node="node"), EVICTED], ids=["pending", "stopped", "evicted"]
 )
-def test_a_new_ca_does_not_wait_for_a_pod_that_starts_again_and_again_but_names_it(kube: Kube, pod: PodSeen) -> None:
+def test_ca_rotation_skips_and_reports_a_crash_looping_pod(kube: Kube, pod: PodSeen) -> None:
     assert rotate(kube, pod, CUT_OFF) == ("Serving", True)
     told = {e["reason"]: e["message"] for path, e in kube.objects.items() if "/events/" in path}
     for reason in ("CertificateReplaced", "CADropped"):
@@ -79,17 +79,17 @@ def test_a_new_ca_does_not_wait_for_a_pod_that_starts_again_and_again_but_names_
     [(SILENT, CUT_OFF), (PENDING, CONNECTED), (EVICTED, CONNECTED)],
     ids=["silent node", "outdated word of a kubelet", "ending, and still at work"],
 )
-def test_a_new_ca_waits_for_a_member_that_may_run(kube: Kube, pod: PodSeen, member: MemberSeen) -> None:
+def test_ca_rotation_waits_for_a_member_that_may_be_running(kube: Kube, pod: PodSeen, member: MemberSeen) -> None:
     phase, rests = rotate(kube, pod, member)
     assert phase.startswith("Waiting until every member trusts the new CA: orders-0 (")
     assert rests is pod.is_lost, "a node that comes back is news, which wakes a reconcile"
 
 
-def test_a_new_ca_does_not_wait_for_a_pod_that_scaling_down_left_on_a_silent_node(kube: Kube) -> None:
+def test_ca_rotation_skips_a_surplus_pod_on_an_unreachable_node(kube: Kube) -> None:
     assert rotate(kube, EVICTED, replicas=0) == ("Serving", True)
 
 
-def test_no_member_is_called_in_plain_text_while_no_certificate_is_applied(kube: Kube) -> None:
+def test_no_member_is_called_in_plaintext_while_no_certificate_is_applied(kube: Kube) -> None:
     api = KubernetesApi(kube.new_client())
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     now = datetime.fromisoformat(NOW)
@@ -97,7 +97,7 @@ def test_no_member_is_called_in_plain_text_while_no_certificate_is_applied(kube:
     assert upkeep.new_admin(["127.0.0.1:2221"], Credentials("sybline", "secret")) is None
 
 
-def test_pods_get_plain_pem_in_place_of_what_an_earlier_operator_copied_from_a_users_secret(kube: Kube) -> None:
+def test_pem_copied_by_an_earlier_operator_is_normalized(kube: Kube) -> None:
     api = KubernetesApi(kube.new_client())
     tell = EventRecorder(api, Metrics(), CLUSTER, lambda: NOW)
     path = f"/api/v1/namespaces/{NAMES.namespace}/secrets/{NAMES.tls_secret}"

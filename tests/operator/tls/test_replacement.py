@@ -42,7 +42,7 @@ def settle(world: TlsWorld) -> list[Act]:
     raise AssertionError(f"still at it: {world.decide(world.look())}")
 
 
-def test_the_first_certificate_is_simply_issued() -> None:
+def test_first_certificate_is_issued_without_a_rotation() -> None:
     assert settle(TlsWorld(material(1))) == [Act.ISSUE]
 
 
@@ -59,7 +59,7 @@ def test_a_renewal_does_not_wait_because_every_member_trusts_its_ca_already() ->
     assert world.decide(world.look()).act == Act.REPLACE
 
 
-def test_other_intermediates_of_the_same_certificate_reach_members() -> None:
+def test_changed_intermediates_reach_the_members() -> None:
     """For instance, an intermediate was renewed. When the old one ended, all members would be refused."""
     world = serving(through(0, trusting=(ROOT, BELOW)))
     world.source = through(0, BELOW, trusting=(ROOT, BELOW))
@@ -68,7 +68,7 @@ def test_other_intermediates_of_the_same_certificate_reach_members() -> None:
     assert world.composed.material.certificate == world.source.certificate
 
 
-def test_a_certificate_without_its_intermediate_waits_until_members_trust_that_one() -> None:
+def test_certificate_without_its_intermediate_waits_until_that_is_trusted() -> None:
     world = serving(through(0, BELOW, trusting=(ROOT,)))
     world.source = through(1, trusting=(BELOW,))
     assert world.act(world.look()).act == Act.EXTEND
@@ -76,7 +76,7 @@ def test_a_certificate_without_its_intermediate_waits_until_members_trust_that_o
     assert settle(world) == [Act.REPLACE, Act.REDUCE]
 
 
-def test_another_ca_is_trusted_first_used_then_and_the_old_one_goes_last() -> None:
+def test_ca_rotation_trusts_then_serves_then_removes_the_old_ca() -> None:
     world = serving(material(1))
     world.source = material(2)
     assert settle(world) == [Act.EXTEND, Act.REPLACE, Act.REDUCE]
@@ -95,7 +95,7 @@ def test_no_certificate_of_a_ca_is_used_while_one_member_does_not_trust_it() -> 
     assert plan.behind == {NAMES[2]: "does not trust the new CA yet"}
 
 
-def test_a_member_that_does_not_answer_blocks_the_next_phase_and_is_named() -> None:
+def test_a_member_that_does_not_respond_blocks_the_next_phase_and_is_reported() -> None:
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
@@ -107,7 +107,7 @@ def test_a_member_that_does_not_answer_blocks_the_next_phase_and_is_named() -> N
     assert f"{NAMES[1]} (does not respond)" in plan.waiting
 
 
-def test_a_new_ca_gets_all_the_way_without_a_pod_that_does_not_run() -> None:
+def test_ca_rotation_completes_without_a_stopped_pod() -> None:
     world = serving(material(1))
     world.members[NAMES[1]].loaded = None
     world.source = material(2)
@@ -130,7 +130,7 @@ def test_a_new_ca_gets_all_the_way_without_a_pod_that_does_not_run() -> None:
     assert world.decide(world.look()).is_done
 
 
-def test_the_old_ca_stays_until_a_container_that_starts_again_finds_the_new_certificate() -> None:
+def test_old_ca_stays_until_a_restarting_container_has_the_new_certificate() -> None:
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
@@ -164,7 +164,7 @@ def waiting_for(*silent: str, had_s: float, left_s: float) -> TlsWorld:
     ("had_s", "patient_s", "ending_s"),
     [(30 * DAY_S, 11 * DAY_S, 9 * DAY_S), (3600.0, 1900.0, 1700.0), (300.0, 160.0, 140.0)],
 )
-def test_a_quorum_goes_on_without_a_silent_member_before_the_certificate_ends_and_names_it(
+def test_near_expiry_a_quorum_proceeds_and_reports_the_unresponsive_member(
     had_s: float, patient_s: float, ending_s: float
 ) -> None:
     world = waiting_for(NAMES[1], had_s=had_s, left_s=patient_s)
@@ -175,7 +175,7 @@ def test_a_quorum_goes_on_without_a_silent_member_before_the_certificate_ends_an
     assert plan.behind == {NAMES[1]: "does not respond"}
 
 
-def test_less_than_a_quorum_of_voters_does_not_go_on_however_little_is_left() -> None:
+def test_rotation_never_proceeds_without_a_quorum() -> None:
     world = waiting_for(*NAMES[1:], had_s=3600.0, left_s=60.0)
     look = world.look()
     learner = replace(look.members[NAMES[0]], votes=False)
@@ -185,7 +185,7 @@ def test_less_than_a_quorum_of_voters_does_not_go_on_however_little_is_left() ->
     assert plan.behind.keys() == set(NAMES[1:])
 
 
-def test_clients_get_time_to_follow_before_a_certificate_of_another_ca_is_shown() -> None:
+def test_clients_get_a_grace_period_before_a_new_ca_is_used() -> None:
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
@@ -195,7 +195,7 @@ def test_clients_get_time_to_follow_before_a_certificate_of_another_ca_is_shown(
     assert world.decide(world.look()).act == Act.REPLACE
 
 
-def test_the_old_ca_stays_while_one_member_shows_a_certificate_of_it() -> None:
+def test_old_ca_stays_while_any_member_serves_its_certificate() -> None:
     world = serving(material(1))
     world.source = material(2)
     world.act(world.look())
@@ -208,7 +208,7 @@ def test_the_old_ca_stays_while_one_member_shows_a_certificate_of_it() -> None:
     assert world.decide(world.look()).behind == {NAMES[2]: "presents another certificate"}
 
 
-def test_a_source_that_names_one_more_ca_has_it_trusted_and_one_less_has_it_dropped() -> None:
+def test_trusted_cas_follow_additions_and_removals_in_the_source() -> None:
     world = serving(material(1))
     first = world.source
     world.source = first.trusting(material(1, others=(2,)).authorities)
@@ -217,7 +217,7 @@ def test_a_source_that_names_one_more_ca_has_it_trusted_and_one_less_has_it_drop
     assert settle(world) == [Act.REDUCE]
 
 
-def test_a_source_that_changes_its_mind_is_followed_from_wherever_things_are() -> None:
+def test_source_change_during_a_rotation_is_followed_from_any_phase() -> None:
     world = serving(material(1))
     for ca in (2, 3, 1):
         world.source = material(ca, leaf=ca)
@@ -227,7 +227,7 @@ def test_a_source_that_changes_its_mind_is_followed_from_wherever_things_are() -
 
 
 @pytest.mark.parametrize("is_expired", [True, False])
-def test_only_an_ended_certificate_is_replaced_by_one_of_another_ca_without_waiting(is_expired: bool) -> None:
+def test_only_an_expired_certificate_switches_ca_without_waiting(is_expired: bool) -> None:
     world = serving(material(1))
     assert world.composed is not None
     world.source = material(2)
@@ -235,7 +235,7 @@ def test_only_an_ended_certificate_is_replaced_by_one_of_another_ca_without_wait
     assert world.decide(world.look()).act == (Act.REPLACE if is_expired else Act.EXTEND)
 
 
-def test_the_cas_that_are_trusted_at_once_are_bounded() -> None:
+def test_number_of_trusted_cas_is_bounded() -> None:
     world = serving(material(1))
     assert world.composed is not None
     many = material(1, others=tuple(range(2, TRUSTED_AUTHORITIES_MAX + 1)))
@@ -247,7 +247,7 @@ def test_the_cas_that_are_trusted_at_once_are_bounded() -> None:
     assert f"{TRUSTED_AUTHORITIES_MAX + 1} CAs" in plan.waiting
 
 
-def test_cas_that_ended_make_room_for_others() -> None:
+def test_expired_cas_are_evicted() -> None:
     """This happens with short-lived self-signed certificates while one member is away."""
     world = serving(material(1))
     assert world.composed is not None
@@ -262,7 +262,7 @@ def test_cas_that_ended_make_room_for_others() -> None:
     assert plan.composed.material.authorities == current.authorities | world.source.authorities
 
 
-def test_two_certificates_with_one_serial_number_are_told_apart_by_their_end() -> None:
+def test_certificates_with_equal_serials_are_distinguished_by_expiry() -> None:
     world = serving(material(1))
     shown = world.source.leaf
     other = type(shown)(shown.serial, shown.not_after_s + 1)
@@ -310,7 +310,7 @@ SOURCES = (
 @pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(happenings=HAPPENINGS)
-def test_during_any_replacement_all_accept_each_other_and_the_replacement_ends(happenings: list[Happening]) -> None:
+def test_any_rotation_keeps_mutual_trust_and_terminates(happenings: list[Happening]) -> None:
     world = serving(SOURCES[0])
     looks: list[Look] = [world.look()]
     for each in happenings:

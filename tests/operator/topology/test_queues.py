@@ -14,7 +14,7 @@ from tests.operator.topology_world import CLUSTER, World
 QUEUE = "shop.orders"
 
 
-async def test_a_queue_gets_all_its_options_and_then_costs_no_write(world: World) -> None:
+async def test_queue_gets_all_options_and_further_reconciles_write_nothing(world: World) -> None:
     options = {"maxMessages": 9, "maxBytes": "1Ki", "maxAttempts": 2, "routingKeys": ["shop.a", "shop.b"]}
     path = world.queue("orders", **options, deadLetters=True, deadLetterQueue={"maxMessages": 99})
     world.user("app", consume=["shop.*"])
@@ -32,7 +32,7 @@ async def test_a_queue_gets_all_its_options_and_then_costs_no_write(world: World
     assert (world.kubernetes.writes, world.machine.applied_index, world.events()) == (*before, [])
 
 
-async def test_drift_is_repaired_and_reported_but_a_changed_spec_is_no_drift(world: World) -> None:
+async def test_drift_is_repaired_and_reported_but_a_changed_spec_is_not_drift(world: World) -> None:
     admin, path = world.api.admin, world.queue("orders", maxMessages=5)
     await world.settle()
     world.queue("orders", maxMessages=9)
@@ -63,7 +63,7 @@ async def test_an_existing_queue_is_adopted_with_its_messages_unless_it_cannot_m
     assert (world.reason(path), world.status(path)["backlog"], "Adopted" in world.events()) == ("Applied", 1, True)
 
 
-async def test_the_second_resource_of_a_queue_never_deletes_it_and_inherits_it(world: World) -> None:
+async def test_duplicate_resource_never_deletes_the_queue_and_later_inherits_it(world: World) -> None:
     first = world.queue("orders", onDelete="Delete")
     second = world.queue("a-rival", name=QUEUE, onDelete="Delete")
     await world.settle()
@@ -89,7 +89,7 @@ async def test_the_second_resource_of_a_queue_never_deletes_it_and_inherits_it(w
         ("Retain", "Delete", True, False, False),
     ],
 )
-async def test_only_a_deletion_that_was_seen_with_delete_destroys_messages(
+async def test_only_an_observed_deletion_with_policy_delete_destroys_messages(
     world: World, recorded: str, final: str, *, is_seen: bool, full_stays: bool, empty_stays: bool
 ) -> None:
     for name in ("full", "empty"):
@@ -120,7 +120,7 @@ async def test_after_a_restore_a_resource_that_is_not_applied_yet_loses_nothing(
 
 
 @pytest.mark.parametrize("status", [403, 404])
-async def test_nothing_is_judged_from_a_list_that_failed(world: World, status: int) -> None:
+async def test_failed_listing_causes_no_changes(world: World, status: int) -> None:
     world.queue("orders", onDelete="Delete")
     await world.settle()
     world.kube.instead = lambda _, path: (status, {}) if path.endswith("/syblinequeues") else None
@@ -128,7 +128,7 @@ async def test_nothing_is_judged_from_a_list_that_failed(world: World, status: i
     assert world.machine.queue_owner(QUEUE).name == "SyblineQueue shop/orders"
 
 
-async def test_a_cluster_that_is_away_is_a_condition(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unreachable_cluster_sets_a_condition(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     path = world.queue("orders", onDelete="Delete")
     await world.settle()
 
@@ -150,7 +150,7 @@ async def test_a_cluster_that_is_away_is_a_condition(world: World, monkeypatch: 
     assert (world.reason(path), world.machine.vhost(0).queue_names()) == ("ClusterNotFound", [QUEUE])
 
 
-async def test_a_tenant_is_confined_to_its_prefixes_also_when_it_loses_one(world: World) -> None:
+async def test_a_tenant_is_confined_to_its_prefixes_even_when_it_loses_one(world: World) -> None:
     shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
     paths = world.queue("orders", routingKeys=["billing.paid"]), world.queue("theirs", name="billing.x")
     await world.settle()
@@ -167,7 +167,7 @@ async def test_a_tenant_is_confined_to_its_prefixes_also_when_it_loses_one(world
     assert world.machine.vhost(0).queue_names() == ["billing.x", QUEUE]
 
 
-async def test_a_queue_gets_its_policy_and_a_change_by_hand_is_undone(world: World) -> None:
+async def test_queue_gets_its_options_and_manual_changes_are_reverted(world: World) -> None:
     options = {"messageTtl": "1m30s", "overflow": "skip", "maxPriority": 3, "retryJitterPercent": 0}
     path = world.queue("orders", **options, deadLetters=True, deadLetterQueue={"messageTtl": "7d"})
     await world.settle()
@@ -217,7 +217,7 @@ async def test_adoption_warns_of_what_it_changes(world: World) -> None:
     assert world.events() == ["Adopted", "AdoptionChanged"]
 
 
-async def test_a_wrong_spec_creates_nothing_and_is_explained_in_its_own_terms(world: World) -> None:
+async def test_invalid_spec_creates_nothing_and_errors_use_spec_field_names(world: World) -> None:
     open_to_all, slow = (
         world.queue("orders", consumers=["nobody"]),
         world.queue("slow", retryDelay="2h", retryDelayMax="1h"),
@@ -236,7 +236,9 @@ async def test_a_wrong_spec_creates_nothing_and_is_explained_in_its_own_terms(wo
     ("exchange", "reason"),
     [("shop.dead", "Applied"), *((each, "NotAllowed") for each in ("billing.dead", "", "sybline"))],
 )
-async def test_a_tenants_arguments_name_no_foreign_dead_letter_target(world: World, exchange: str, reason: str) -> None:
+async def test_tenant_arguments_cannot_set_a_foreign_dead_letter_target(
+    world: World, exchange: str, reason: str
+) -> None:
     arguments = {"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": "billing.paid"}
     path = world.queue("orders", type="classic", arguments=arguments)
     await world.settle()

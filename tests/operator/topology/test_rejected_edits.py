@@ -111,7 +111,7 @@ async def read_state(world: World) -> Json:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_every_field_is_edited_here_unless_the_api_server_rejects_its_change(kind: str) -> None:
+def test_test_edits_cover_every_mutable_field(kind: str) -> None:
     schema, spec = SCHEMAS[kind], SCHEMAS[kind]["properties"]["spec"]
     rules = " ".join(rule["rule"] for each in (schema, spec) for rule in each.get("x-kubernetes-validations", ()))
     fixed = set(re.findall(r"oldSelf\.(?:spec\.)?(\w+)", rules))
@@ -147,7 +147,7 @@ async def test_a_rejected_edit_changes_nothing(world: World, kind: str, field: s
 
 
 @pytest.mark.parametrize("ending", ["deleted", "prefix lost"])
-async def test_a_binding_that_a_typo_has_kept_ends_like_any_other(world: World, ending: str) -> None:
+async def test_binding_kept_after_an_invalid_edit_is_still_deleted_normally(world: World, ending: str) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     for match in ("all", "ALL"):

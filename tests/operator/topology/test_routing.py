@@ -26,7 +26,7 @@ async def policies(world: World) -> list[str]:
     return [each.name for each in (await world.call("Vhosts.ListPolicies", vhosts_pb2.ListPoliciesRequest())).policies]
 
 
-async def test_a_whole_topology_is_applied_at_once_and_then_costs_no_write(world: World) -> None:
+async def test_topology_is_applied_in_one_pass_and_further_reconciles_write_nothing(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     paths = [
         world.binding("eu", arguments={"x-match": "any", "région": "eu", "size": 5}),
@@ -79,7 +79,7 @@ async def test_an_exchange_is_adopted_only_if_it_can_match(world: World) -> None
     )
 
 
-async def test_the_second_resource_of_an_exchange_never_deletes_it_and_inherits_it(world: World) -> None:
+async def test_duplicate_resource_never_deletes_the_exchange_and_later_inherits_it(world: World) -> None:
     first = world.exchange("events", onDelete="Delete")
     second = world.exchange("rival", name=EVENTS, onDelete="Delete")
     await world.settle()
@@ -118,7 +118,7 @@ async def test_an_exchange_with_bindings_is_deleted_only_by_a_deletion_that_the_
 
 
 @pytest.mark.parametrize(("policy", "stay"), [("Delete", 0), ("Retain", 1)])
-async def test_bindings_and_policies_follow_their_policy_also_if_no_operator_ran(
+async def test_deletion_policy_of_bindings_and_policies_applies_after_operator_downtime(
     world: World, policy: str, stay: int
 ) -> None:
     world.set_cluster(tenants=WHOLE)
@@ -132,7 +132,7 @@ async def test_bindings_and_policies_follow_their_policy_also_if_no_operator_ran
     assert (len(await bindings(world)), len(await policies(world))) == (stay, stay)
 
 
-async def test_other_arguments_replace_a_binding(world: World) -> None:
+async def test_changed_arguments_replace_a_binding(world: World) -> None:
     world.queue("orders")
     world.exchange("events", type="headers")
     for region in ("eu", "us"):
@@ -155,7 +155,7 @@ async def test_other_arguments_replace_a_binding(world: World) -> None:
         ("policy", {"operator": True}, "NotAllowed", "spec.operator"),
     ],
 )
-async def test_a_resource_that_cannot_be_applied_says_why_and_claims_nothing(
+async def test_a_resource_that_cannot_be_applied_reports_why_and_claims_nothing(
     world: World, kind: str, spec: dict[str, Any], reason: str, named: str
 ) -> None:
     path = getattr(world, kind)("wrong", **spec)
@@ -164,7 +164,7 @@ async def test_a_resource_that_cannot_be_applied_says_why_and_claims_nothing(
     assert not (await world.call("Vhosts.ListClaims", vhosts_pb2.ListClaimsRequest())).claims
 
 
-async def test_an_unsupported_policy_key_is_named(world: World) -> None:
+async def test_an_unsupported_policy_key_is_reported(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     path = world.policy("far", definition={"federation-upstream-set": "all"})
     await world.settle()
@@ -174,7 +174,7 @@ async def test_an_unsupported_policy_key_is_named(world: World) -> None:
     )
 
 
-async def test_a_narrower_prefix_cuts_what_reaches_other_names(world: World) -> None:
+async def test_narrowing_a_prefix_removes_what_lies_outside_it(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     world.exchange("events", alternate="billing.rest")
@@ -189,7 +189,7 @@ async def test_a_narrower_prefix_cuts_what_reaches_other_names(world: World) -> 
     assert ((await exchange(world)).alternate, await policies(world)) == ("", [])
 
 
-async def test_a_claim_that_a_user_wrote_deletes_no_operator_policy(world: World) -> None:
+async def test_forged_ownership_claim_deletes_no_operator_policy(world: World) -> None:
     world.policy("limit", namespace="messaging", operator=True)
     await world.settle()
     [claim] = (await world.call("Vhosts.ListClaims", vhosts_pb2.ListClaimsRequest())).claims
@@ -202,7 +202,7 @@ async def test_a_claim_that_a_user_wrote_deletes_no_operator_policy(world: World
     assert await policies(world) == ["limit", "manual"]
 
 
-async def test_a_claim_that_a_user_wrote_holds_up_no_operator_policy(world: World) -> None:
+async def test_forged_ownership_claim_blocks_no_operator_policy(world: World) -> None:
     claim = vhosts_pb2.SetClaimRequest(name="operator-policy/limit", owner={"name": "a controller"})
     await world.call("Vhosts.SetClaim", claim)
     first = world.policy("limit", namespace="messaging", operator=True)
@@ -225,7 +225,7 @@ async def test_a_rejected_spec_keeps_what_is_within_the_prefix_and_nothing_else(
     assert (world.reason(path), (await exchange(world)).alternate) == ("InvalidSpec", "")
 
 
-async def test_only_a_rejection_that_waiting_cannot_end_is_stalled(world: World) -> None:
+async def test_only_a_permanent_rejection_is_marked_stalled(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     world.queue("orders")
     paths = [
@@ -237,7 +237,7 @@ async def test_only_a_rejection_that_waiting_cannot_end_is_stalled(world: World)
     assert [world.status(path)["conditions"][-1]["type"] for path in paths] == ["Stalled", "Stalled", "Ready"]
 
 
-async def test_a_new_tenants_resource_is_not_stalled_while_its_entry_may_still_come(world: World) -> None:
+async def test_resource_is_not_stalled_while_its_tenant_may_still_be_added(world: World) -> None:
     world.set_cluster()
     path = world.exchange("events")
     await world.settle()

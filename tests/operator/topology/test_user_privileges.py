@@ -30,7 +30,7 @@ async def recreate(world: World) -> None:
 
 
 @pytest.mark.parametrize("case", ["default vhost", "own vhost", "recreated", "invalid spec", "not allowed"])
-async def test_a_promotion_is_undone_and_reported(world: World, case: str) -> None:
+async def test_privilege_escalation_is_reverted_and_reported(world: World, case: str) -> None:
     vhost = {"vhost": "shop"} if case == "own vhost" else {}
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop.", **vhost}])
     world.vhost("shop")
@@ -48,7 +48,7 @@ async def test_a_promotion_is_undone_and_reported(world: World, case: str) -> No
 
 
 @pytest.mark.parametrize("case", ["seen", "unseen", "recreated", "failing rival", "namespace forbidden"])
-async def test_a_deleted_user_is_gone_whatever_was_done_to_it(world: World, case: str) -> None:
+async def test_user_is_deleted_despite_manual_changes(world: World, case: str) -> None:
     path = world.user("app")
     await world.settle()
     if case == "recreated":
@@ -124,7 +124,7 @@ async def test_an_upgrade_keeps_the_tag_of_a_monitor_in_the_clusters_namespace(w
     ("prefix", "tag", "reason"),
     [("", "policymaker", "Applied"), ("", "monitoring", "NotAllowed"), ("shop.", "management", "NotAllowed")],
 )
-async def test_a_tenant_gets_no_tag_that_reaches_others(world: World, prefix: str, tag: str, reason: str) -> None:
+async def test_tenant_gets_no_cross_tenant_tag(world: World, prefix: str, tag: str, reason: str) -> None:
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": prefix}])
     path = world.user("app", tags=[tag])
     await world.settle()
@@ -134,7 +134,7 @@ async def test_a_tenant_gets_no_tag_that_reaches_others(world: World, prefix: st
     assert not (await find(world) or pb.User()).tags
 
 
-async def test_a_tenant_takes_no_new_user_name_of_another_namespace(world: World) -> None:
+async def test_tenant_cannot_create_a_user_name_of_another_namespace(world: World) -> None:
     world.set_cluster(tenants=WHOLE)
     earlier = world.user("earlier", username="billing.earlier")
     await world.settle()
@@ -151,7 +151,7 @@ async def grant_all(world: World, vhost: str) -> None:
 
 
 @pytest.mark.parametrize("vhost", ["", "billing"])
-async def test_rabbitmq_permissions_are_drift(world: World, vhost: str) -> None:
+async def test_manual_rabbitmq_permissions_count_as_drift(world: World, vhost: str) -> None:
     world.vhost("billing")
     path = world.user("app")
     await world.settle()

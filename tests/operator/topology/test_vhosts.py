@@ -53,7 +53,7 @@ async def test_a_vhost_gets_its_settings_and_manual_changes_are_undone(world: Wo
     assert "defaultQueueType: none -> quorum" in world.status(path)["lastDrift"]["message"]
 
 
-async def test_the_url_in_the_secret_leads_to_the_vhost_and_to_no_other(tenant: World) -> None:
+async def test_secret_url_gives_access_only_to_its_vhost(tenant: World) -> None:
     queue = tenant.queue("orders", name="orders", vhost=SHOP)
     tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
@@ -134,7 +134,7 @@ async def test_the_default_vhost_may_be_named(world: World) -> None:
     assert await queues(world) == []
 
 
-async def test_a_new_name_of_the_default_vhost_deletes_no_queue(world: World) -> None:
+async def test_renaming_the_default_vhost_deletes_no_queue(world: World) -> None:
     path = world.put("SyblineQueue", "orders", {"vhost": "/", "onDelete": "Delete"}, "messaging")
     await world.settle()
     world.set_cluster(amqp={"enabled": True, "virtualHost": "main"})
@@ -186,7 +186,7 @@ async def test_a_user_that_is_recreated_in_another_vhost_leaves_the_first(tenant
     assert (await roles(tenant, SHOP), await roles(tenant, "billing")) == ([], [f"user.{USER}"] * is_granted)
 
 
-async def test_a_user_loses_its_vhost_with_the_grant_and_returns_with_it(tenant: World) -> None:
+async def test_vhost_access_of_a_user_follows_the_tenant_grant(tenant: World) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
     tenant.set_cluster(tenants=[{"namespace": "shop", "prefix": ""}])
@@ -243,7 +243,7 @@ async def test_the_default_vhost_can_be_limited_and_is_never_deleted(world: Worl
     assert ((await vhosts(world))["/"].limits.max_queues, world.events()[-1]) == (5, "VhostRetained")
 
 
-async def test_members_without_vhosts_still_get_the_queues_of_the_default_one(
+async def test_members_without_vhost_support_get_the_default_vhosts_queues(
     tenant: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(observed, "_VHOSTS_VERSION", tenant.machine.version + 1)
@@ -262,7 +262,7 @@ async def test_a_tenant_does_not_get_the_default_vhost_by_its_new_name(tenant: W
     assert (tenant.reason(path), await roles(tenant), await queues(tenant)) == ("Conflict", [], [])
 
 
-async def test_the_names_of_the_default_vhost_create_no_other_before_the_members_restart(world: World) -> None:
+async def test_renaming_the_default_vhost_creates_no_vhost_before_members_restart(world: World) -> None:
     world.set_cluster(amqp={"enabled": True, "virtualHost": "main"})
     new, old = world.vhost("main", limits={"maxQueues": 5}), world.vhost("old", name="/")
     await world.settle()
@@ -270,7 +270,7 @@ async def test_the_names_of_the_default_vhost_create_no_other_before_the_members
     assert (world.reason(new), world.reason(old)) == ("Applied", "Conflict")
 
 
-async def test_a_spec_that_cannot_be_applied_keeps_no_lost_vhost(tenant: World) -> None:
+async def test_invalid_spec_does_not_keep_a_revoked_vhost(tenant: World) -> None:
     path = tenant.user("app", vhost=SHOP, publish=["*"])
     await tenant.settle()
     tenant.delete(path)

@@ -83,7 +83,7 @@ async def test_a_request_may_be_split_anywhere(api: Api, client: Client) -> None
     ],
     ids=repr,
 )
-async def test_headers_that_only_http_forbids_are_accepted(api: Api, field: tuple[str, str]) -> None:
+async def test_headers_that_http_forbids_but_grpc_allows_are_accepted(api: Api, field: tuple[str, str]) -> None:
     async with raw_client(api.server.port) as raw:
         raw.send(h2.call(1, IS_LEADER, more=[field]))
         assert await raw.status(1) == OK
@@ -96,7 +96,7 @@ async def test_a_rejected_call_gets_its_status_and_then_a_stream_reset(api: Api)
         assert (raw.fields[1]["grpc-status"], raw.resets[1]) == (UNAUTHENTICATED, h2.NO_ERROR)
 
 
-async def test_bad_calls_fail_and_their_connection_goes_on(api: Api, client: Client) -> None:
+async def test_bad_calls_fail_and_their_connection_continues(api: Api, client: Client) -> None:
     async with raw_client(api.server.port) as raw:
         raw.send(
             h2.call(1, "/nobody/Serves"),
@@ -113,7 +113,7 @@ async def test_bad_calls_fail_and_their_connection_goes_on(api: Api, client: Cli
     assert statuses[6] == OK
 
 
-async def test_a_request_above_what_is_read_exhausts_a_resource(api: Api, client: Client) -> None:
+async def test_oversized_request_gets_resource_exhausted(api: Api, client: Client) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as error:
         await client.publish("q", bytes(api.api_context.read_bytes_max))
     assert error.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -259,7 +259,7 @@ async def test_connections_above_the_limit_are_closed(engine: str, monkeypatch: 
 
 
 @pytest.mark.parametrize("by_age", [True, False])
-async def test_goaway_lets_the_calls_finish_that_were_on_their_way(engine: str, by_age: bool) -> None:
+async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> None:
     async with serving_api(engine=engine, connection_age_s=0.3 if by_age else 300) as api:
         async with raw_client(api.server.port) as raw:
             raw.send(h2.headers(1, IS_LEADER))
@@ -302,7 +302,7 @@ async def test_mutual_tls_needs_a_trusted_certificate_and_h2(
         assert not await is_served(port, client_context(tmp_path, ca, pair=own, version=version), ())
 
 
-async def test_new_connections_get_new_material_and_open_ones_go_on(engine: str, tmp_path: Path) -> None:
+async def test_certificate_reload_applies_to_new_connections_and_keeps_open_ones(engine: str, tmp_path: Path) -> None:
     old, new = Authority(), Authority()
     pems = [Pem((pair := ca.issue()).certificate, pair.key, ca.pem, ca.pem) for ca in (old, new)]
     credentials = GrpcCredentials(lambda: pems[0], require_client_certificate=True)

@@ -8,7 +8,7 @@ from tests.support.engines import require_nghttp2
 
 
 @pytest.mark.slow
-def test_the_seeds_pass_and_reach_deliveries_reflection_and_goaway() -> None:
+def test_fuzz_seeds_pass_and_cover_delivery_reflection_and_goaway() -> None:
     require_nghttp2()
     target = importlib.import_module("tests.grpc_fuzz.connection_target")  # Its import needs the library.
     received = [b"".join(target.check(seed)) for seed in target.list_seeds()]

@@ -43,7 +43,7 @@ async def echo(context: Any) -> None:
 
 # --- selection ---
 @pytest.mark.parametrize(("file", "reason"), [("libnothing.so.0", "cannot be loaded"), (None, "lacks the fix for CVE")])
-def test_without_a_safe_library_auto_falls_back_and_nghttp2_is_an_error(
+def test_without_a_safe_library_engine_auto_falls_back_and_engine_nghttp2_fails(
     monkeypatch: pytest.MonkeyPatch, file: str | None, reason: str
 ) -> None:
     monkeypatch.setattr(library, "FILE_NAME", file)  # None is the interpreter, which lacks every function.
@@ -55,7 +55,7 @@ def test_without_a_safe_library_auto_falls_back_and_nghttp2_is_an_error(
         select_engine("nghttp2")
 
 
-def test_auto_takes_nghttp2_where_it_can_run() -> None:
+def test_engine_auto_selects_nghttp2_if_available() -> None:
     require_nghttp2()
     engine, because = select_engine("auto")
     assert (engine.name, because) == ("nghttp2", "")
@@ -76,7 +76,7 @@ async def test_an_exception_in_a_callback_of_the_library_ends_only_its_connectio
         assert await other.status(1) == "0"
 
 
-async def test_a_context_that_outlives_its_connection_does_not_reach_the_library(api: Api) -> None:
+async def test_call_context_does_not_call_nghttp2_after_its_connection_closes(api: Api) -> None:
     contexts, done = [], []
 
     async def keep(context: Any) -> None:
@@ -100,7 +100,7 @@ async def test_a_context_that_outlives_its_connection_does_not_reach_the_library
         context._owner.session.submit_data(1)
 
 
-async def test_an_exception_while_a_request_is_taken_fails_only_its_call(api: Api) -> None:
+async def test_exception_while_dispatching_a_request_fails_only_its_call(api: Api) -> None:
     async def divide(context: Any) -> None:
         await context.read_each(lambda request: context.try_write(b"%d" % (1 // len(request))))
 
@@ -114,7 +114,7 @@ async def test_an_exception_while_a_request_is_taken_fails_only_its_call(api: Ap
 
 
 # --- reading and writing ---
-async def test_requests_are_taken_in_order_until_the_handler_stops(api: Api) -> None:
+async def test_requests_are_dispatched_in_order_until_the_handler_stops(api: Api) -> None:
     async with serving(api, echo) as port, raw_client(port) as raw:
         raw.send(h2.headers(1, PATH), h2.data(1, h2.message(b"a") + h2.message(b"bb")[:6], ends=False))
         await raw.until(lambda: raw.bodies[1])
@@ -123,7 +123,7 @@ async def test_requests_are_taken_in_order_until_the_handler_stops(api: Api) -> 
         assert raw.bodies[1] == b"".join(map(h2.message, (b"a", b"bb", b"stop")))
 
 
-async def test_the_ack_of_a_ping_waits_only_after_small_responses(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_ping_ack_is_delayed_only_after_small_responses(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving(api, echo) as port, raw_client(port) as raw:
         monkeypatch.setattr("sybline.api.engines.nghttp2.connection._PING_ACK_DELAY_S", 3_600)
         raw.send(h2.ping(b"when new"), h2.call(1, PATH))
@@ -180,7 +180,7 @@ async def test_the_data_of_calls_that_were_rejected_early_does_not_end_the_conne
 
 
 @pytest.mark.slow
-async def test_a_slow_client_gets_the_whole_response_of_an_aged_connection(
+async def test_slow_client_gets_its_whole_response_after_max_connection_age(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def respond(context: Any) -> None:

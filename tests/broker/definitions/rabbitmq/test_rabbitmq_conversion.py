@@ -36,7 +36,7 @@ def test_queues_get_the_type_the_flags_and_the_arguments_of_a_real_export() -> N
     assert wanted.users["shop"]["permissions"]["read"] == "^orders"
 
 
-def test_members_of_release_0_4_get_what_its_command_gave_them() -> None:
+def test_conversion_for_release_0_4_members_matches_that_release() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), replace(EMPTY, state_version=4))
     assert "upgrade all members, and import again" in reasons["queue orders"]
     counts_ready = {"limits_exclude_unacked": True}
@@ -83,7 +83,7 @@ def test_members_of_release_0_4_get_what_its_command_gave_them() -> None:
     assert wanted.users["grafana"]["tags"] == ["monitoring"]
 
 
-def test_everything_else_in_a_real_export_is_listed_without_its_secrets() -> None:
+def test_unsupported_entries_are_reported_without_secrets() -> None:
     _, reasons = imported(WHOLE_BROKER.read_bytes())
     expected = {
         "queue scratch": "collects messages",
@@ -114,7 +114,7 @@ def test_the_export_of_one_virtual_host_gives_the_same_queues_and_exchanges() ->
     assert not [item for item in reasons if item.startswith(("section", "field"))]
 
 
-def test_an_export_that_an_editor_on_windows_saved_is_the_same() -> None:
+def test_export_saved_on_windows_converts_identically() -> None:
     raw = WHOLE_BROKER.read_bytes()
     saved = BOM_UTF8 + json.dumps(json.loads(raw), indent="\t").replace("\n", "\r\n").encode()
     assert imported(saved)[0].queues == imported(raw)[0].queues
@@ -128,7 +128,7 @@ def test_a_chosen_virtual_host_goes_into_the_default_one_as_in_release_0_3() -> 
     assert "no permissions in an imported virtual host" in reasons["user shop"]
 
 
-def test_members_without_virtual_hosts_take_one_into_their_own() -> None:
+def test_members_without_vhost_support_import_one_into_the_default() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), EARLIER, vhost="staging")
     assert ([*wanted.queues], wanted.vhosts) == (["jobs"], {})
     assert "amqp.virtual_host" in reasons["virtual host staging"]
@@ -138,7 +138,7 @@ def test_members_without_virtual_hosts_take_one_into_their_own() -> None:
         imported({"queues": [{"name": "q", "vhost": each} for each in "ab"]}, EARLIER)
 
 
-def test_what_members_of_an_earlier_release_reject_is_listed() -> None:
+def test_entries_unsupported_by_older_members_are_reported() -> None:
     wanted, reasons = imported(WHOLE_BROKER.read_bytes(), EARLIER)
     for item in ("queue a,b", "exchange shards", "policy caches", "virtual host staging, with all its contents"):
         assert "earlier release" in reasons[item]
@@ -166,7 +166,7 @@ def test_the_policies_and_limits_of_the_cluster_stay_as_they_are() -> None:
     assert "max_queues: 7 -> 1" in reasons["virtual host /"]
 
 
-def test_users_share_a_role_only_where_it_allows_the_same() -> None:
+def test_users_share_a_role_only_with_equal_permissions() -> None:
     def permission(user: str, vhost: str, expression: str) -> dict[str, str]:
         return {"user": user, "vhost": vhost, **dict.fromkeys(("configure", "write", "read"), expression)}
 
@@ -197,7 +197,7 @@ def test_users_share_a_role_only_where_it_allows_the_same() -> None:
         ({"original_vhost_name": "a"}, "b", "has no virtual host b"),
     ],
 )
-def test_an_invalid_export_is_rejected_with_its_place(export: Any, vhost: str | None, error: str) -> None:
+def test_an_invalid_export_is_rejected_with_its_location(export: Any, vhost: str | None, error: str) -> None:
     with pytest.raises(InvalidDefinitions, match=f"^export.json.*{error}"):
         imported(export, vhost=vhost)
 
@@ -239,7 +239,7 @@ def test_an_invalid_export_is_rejected_with_its_place(export: Any, vhost: str | 
         ("quorum", [policy("a", {"delivery-limit": -1})], {"delivery-limit": 3}, {"deliveries": 4}),
     ],
 )
-def test_members_without_policies_get_them_merged_as_rabbitmq_does(
+def test_policies_are_merged_into_queues_for_members_without_policy_support(
     kind: str, policies: list[Any], operator: dict[str, Any], expected: dict[str, Any]
 ) -> None:
     parameter = {"component": "operator_policy", "name": "o", "value": {"pattern": "", "definition": operator}}
@@ -299,7 +299,7 @@ def test_a_quorum_queue_of_rabbitmq_3_has_no_delivery_limit() -> None:
         ({"policies": [policy("a", {"consumer-timeout": 0})]}, "policy a", "consumer-timeout"),
     ],
 )
-def test_nothing_is_left_out_in_silence(sections: dict[str, Any], item: str, reason: str) -> None:
+def test_every_omission_is_reported(sections: dict[str, Any], item: str, reason: str) -> None:
     assert reason in imported({"queues": [{"name": "q"}], **sections})[1][item]
 
 
@@ -322,7 +322,7 @@ def test_an_exchange_that_is_auto_delete_in_the_cluster_is_listed_with_its_bindi
     assert (wanted.exchanges, [*reasons]) == ({}, ["exchange e", "binding of queue q to e"])
 
 
-def test_what_the_cluster_has_stays_as_it_is() -> None:
+def test_existing_objects_are_not_changed() -> None:
     own = {"routing_key": "own", "queue": "q"}
     current = replace(
         EMPTY,

@@ -56,7 +56,7 @@ def convert(configure: str, write: str, read: str, **sections: Any) -> tuple[dic
         (r"^a\d", None, None),
     ],
 )
-def test_an_expression_is_exact_only_as_names_and_prefixes(
+def test_only_name_and_prefix_expressions_translate_exactly(
     expression: str, names: list[str] | None, prefixes: list[str]
 ) -> None:
     found, is_exact = translate(expression)
@@ -64,7 +64,7 @@ def test_an_expression_is_exact_only_as_names_and_prefixes(
 
 
 @pytest.mark.slow
-def test_a_translation_never_has_a_name_that_the_expression_lacks() -> None:
+def test_translation_never_matches_more_than_its_expression() -> None:
     print(f"seed {SEED}")
     chance = random.Random(SEED)
     parts = [
@@ -147,7 +147,7 @@ def test_a_prefix_stays_a_prefix_where_that_is_exact() -> None:
     assert "but not later ones" in reasons
 
 
-def test_another_expression_allows_the_imported_names_that_it_matches() -> None:
+def test_complex_expression_allows_the_imported_names_that_it_matches() -> None:
     rights, reasons = convert("", "", r"^\w+s$")
     assert rights["GetMessages"] == {"allow": ["events", "orders"]}
     assert "may miss later queues" in reasons
@@ -160,7 +160,7 @@ def test_a_topic_permission_narrows_the_routing_keys(keys: str, allowed: object)
     assert (rights.get("SubmitMessage"), "topic permission" in reasons) == (allowed, allowed is None)
 
 
-def test_an_existing_user_keeps_its_roles_and_an_administrator_is_left_alone() -> None:
+def test_an_existing_user_keeps_its_roles_and_an_administrator_is_not_modified() -> None:
     current = replace(EMPTY, users={"root": {"roles": ["ROOT"]}, "ann": {"roles": ["DENY", "clerk"]}})
     permissions = [{"user": name, "configure": "", "write": "", "read": ".*"} for name in ("root", "ann", "a b")]
     wanted, reasons = imported({"permissions": permissions}, current)
@@ -206,7 +206,7 @@ async def test_a_pattern_that_only_state_version_4_accepts_prevents_no_other_cha
     await dry_run_changes(current, list(change_user("u", None, {"password": "given"})), caller=None)
 
 
-def test_applying_an_export_activates_no_tag_that_was_only_stored() -> None:
+def test_applying_an_export_does_not_activate_inactive_tags() -> None:
     has = {"roles": [], "tags": ["administrator", "monitoring"]}
     current = replace(EMPTY, users={"u": has}, inactive_tags={"u": frozenset({"administrator"})})
     exported = parse_text("export", json.dumps(current.as_content()).encode(), str.encode).users["u"]

@@ -25,7 +25,9 @@ def policy(pattern: str, key: str, priority: int = 0, apply_to: str = "queues") 
         ({}, [policy("", "expires"), policy(r"(r)de\1", "message-ttl", 1)], ["ttl", "expiry"]),
     ],
 )
-def test_risks_of_a_queue(arguments: dict[str, Any], policies: list[Any], risks: list[str]) -> None:
+def test_import_reports_the_risks_of_each_queue(
+    arguments: dict[str, Any], policies: list[Any], risks: list[str]
+) -> None:
     export = {"rabbit_version": "4.2.5", "queues": [{"name": "orders", "arguments": arguments}], "policies": policies}
     [vhost] = read_export("export.json", json.dumps(export).encode(), None).vhosts
     assert [each.risk for each in find_risks(vhost, ())] == risks

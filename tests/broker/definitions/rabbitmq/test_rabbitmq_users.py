@@ -21,7 +21,7 @@ def import_user(current: Definitions = EMPTY, **fields: Any) -> tuple[dict[str, 
 
 
 @pytest.mark.parametrize(("function", "size"), [("sha256", 32), ("sha512", 64), ("md5", 16)])
-def test_a_hash_is_kept_also_if_the_export_names_no_algorithm(function: str, size: int) -> None:
+def test_a_hash_is_kept_even_if_the_export_names_no_algorithm(function: str, size: int) -> None:
     for algorithm in (f"rabbit_password_hashing_{function}", None):
         user, reason = import_user(password_hash=text(size), hashing_algorithm=algorithm)
         assert (user["password_hash"].split("$")[1], "password" in user, reason) == (f"rabbitmq-{function}", False, "")

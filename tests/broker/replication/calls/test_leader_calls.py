@@ -92,14 +92,14 @@ class Bench:
 
 
 @pytest.mark.parametrize("call", CALLS, ids=repr)
-async def test_a_question_arrives_as_it_was_asked(call: AnyCall) -> None:
+async def test_request_round_trips(call: AnyCall) -> None:
     bench = Bench()
     assert bench.one.ask(2, call) is not None
     assert [each for each, _ in bench.asked] == [call]
 
 
 @pytest.mark.parametrize("answer", ANSWERS, ids=lambda answer: type(answer).__name__)
-async def test_an_answer_arrives_as_it_was_given(answer: AnyResponse) -> None:
+async def test_response_round_trips(answer: AnyResponse) -> None:
     bench = Bench()
     future = bench.one.ask(2, ViewCall())
     assert future is not None
@@ -107,7 +107,7 @@ async def test_an_answer_arrives_as_it_was_given(answer: AnyResponse) -> None:
     assert await future == answer
 
 
-async def test_answers_find_their_questions_in_any_order() -> None:
+async def test_responses_match_their_requests_in_any_order() -> None:
     bench = Bench()
     futures = [bench.one.ask(2, ViewCall()) for _ in range(3)]
     for number in (2, 0, 1):
@@ -115,14 +115,14 @@ async def test_answers_find_their_questions_in_any_order() -> None:
     assert [await f for f in futures if f] == [TransferBegun(n == 1) for n in range(3)]
 
 
-async def test_without_a_connection_nothing_is_asked() -> None:
+async def test_no_request_is_sent_without_a_connection() -> None:
     bench = Bench()
     bench.connected = False
     assert bench.one.ask(2, ViewCall()) is None
     assert bench.asked == []
 
 
-async def test_what_was_asked_over_a_connection_is_lost_with_it() -> None:
+async def test_pending_requests_fail_when_the_connection_is_lost() -> None:
     bench = Bench()
     future = bench.one.ask(2, ViewCall())
     assert future is not None
@@ -134,7 +134,7 @@ async def test_what_was_asked_over_a_connection_is_lost_with_it() -> None:
     bench.asked[0][1](NotLeading())  # it comes too late and has no effect
 
 
-async def test_an_answer_of_another_member_is_ignored() -> None:
+async def test_response_from_another_member_is_ignored() -> None:
     bench = Bench()
     future = bench.one.ask(2, ViewCall())
     assert future is not None
@@ -147,7 +147,7 @@ async def test_an_answer_of_another_member_is_ignored() -> None:
     assert body[:8] == (100).to_bytes(8, "little")
 
 
-async def test_one_member_has_a_bounded_number_of_questions_in_hand() -> None:
+async def test_pending_requests_per_member_are_bounded() -> None:
     bench = Bench()
     futures = [bench.one.ask(2, ViewCall()) for _ in range(limits.LEADER_CALLS_PER_PEER_MAX + 1)]
     assert len(bench.asked) == limits.LEADER_CALLS_PER_PEER_MAX
@@ -158,7 +158,7 @@ async def test_one_member_has_a_bounded_number_of_questions_in_hand() -> None:
     assert len(bench.asked) == limits.LEADER_CALLS_PER_PEER_MAX + 1
 
 
-async def test_a_stop_ends_all_waiting_questions() -> None:
+async def test_stop_fails_all_pending_requests() -> None:
     bench = Bench()
     future = bench.one.ask(2, ViewCall())
     assert future is not None
@@ -169,7 +169,7 @@ async def test_a_stop_ends_all_waiting_questions() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"\x80", b"\x81\xa4type\xa3who", b"\xc1", b"x" * 50])
-async def test_nonsense_is_a_bad_frame(body: bytes) -> None:
+async def test_garbage_is_rejected_as_a_bad_frame(body: bytes) -> None:
     bench = Bench()
     with pytest.raises(BadFrame):
         bench.two.asked(1, LeaderCall(1, body))
@@ -177,7 +177,7 @@ async def test_nonsense_is_a_bad_frame(body: bytes) -> None:
         bench.one.on_response(2, LeaderResponse(100, body))
 
 
-def test_an_overlong_question_is_a_bad_frame() -> None:
+def test_oversized_request_is_rejected_as_a_bad_frame() -> None:
     kind, body = encode(LeaderCall(1, bytes(limits.LEADER_CALL_BYTES_MAX)))
     with pytest.raises(BadFrame):
         decode(kind, body)
@@ -186,7 +186,7 @@ def test_an_overlong_question_is_a_bad_frame() -> None:
 @pytest.mark.parametrize(
     "change", [AddLearner(0, "", ""), Promote(1 << 48), AddLearner(5, "x" * 300, ""), UpdateAddress(5, "y" * 300)]
 )
-async def test_numbers_and_texts_out_of_bounds_are_no_change(change: object) -> None:
+async def test_change_with_out_of_range_fields_is_rejected(change: object) -> None:
     bench = Bench()
     call = ChangeCall(change, 1, False)
     with pytest.raises(BadFrame):

@@ -116,7 +116,7 @@ def test_an_idle_leader_sets_the_clock_once(leader: Leader) -> None:
 
 
 @pytest.mark.parametrize("drift_ms", [-1, 1])
-def test_the_clock_of_the_state_is_never_ahead_and_at_most_25_ms_behind(leader: Leader, drift_ms: int) -> None:
+def test_state_clock_is_never_ahead_and_at_most_25_ms_behind(leader: Leader, drift_ms: int) -> None:
     corrections = 0
     for _ in range(100):
         leader.wait(1_000)
@@ -128,7 +128,7 @@ def test_the_clock_of_the_state_is_never_ahead_and_at_most_25_ms_behind(leader: 
 
 @pytest.mark.parametrize("lost_ms", [4, HOUR_MS])
 @pytest.mark.parametrize("is_forwarded", [False, True])
-def test_a_new_leader_makes_up_for_lost_log_time_before_the_first_command(
+def test_new_leader_corrects_the_clock_before_the_first_command(
     leader: Leader, lost_ms: int, is_forwarded: bool
 ) -> None:
     leader.wait(lost_ms)
@@ -160,7 +160,7 @@ def test_a_rejected_correction_is_proposed_again(leader: Leader) -> None:
     assert leader.turn() == [SetClock]
 
 
-def test_the_clock_is_set_right_behind_the_version_that_has_it_and_never_before() -> None:
+def test_clock_is_set_directly_after_the_version_upgrade_and_not_before() -> None:
     leader = Leader(version=1)
     leader.to_raise = 2
     assert leader.turn() == [RaiseVersion]
@@ -180,7 +180,7 @@ def test_a_follower_does_not_set_the_clock(leader: Leader) -> None:
 
 
 @pytest.mark.parametrize("step_ms", [HOUR_MS, -HOUR_MS])
-def test_a_step_of_the_clock_counts_once_a_majority_of_the_voters_has_made_it(leader: Leader, step_ms: int) -> None:
+def test_clock_jump_is_accepted_once_a_majority_confirms_it(leader: Leader, step_ms: int) -> None:
     leader.wall += step_ms
     with capture_logs() as lines:
         assert leader.turn() == []
@@ -193,7 +193,7 @@ def test_a_step_of_the_clock_counts_once_a_majority_of_the_voters_has_made_it(le
     assert leader.lag_ms == CLOCK_LAG_MS
 
 
-def test_a_disconnected_peer_confirms_no_clock(leader: Leader) -> None:
+def test_disconnected_peer_does_not_confirm_the_clock(leader: Leader) -> None:
     leader.step_all_clocks(HOUR_MS)
     leader.peers.forget(2)
     leader.peers.forget(3)
@@ -212,7 +212,9 @@ def test_a_pause_between_reading_the_clocks_causes_no_correction(leader: Leader)
     assert leader.turn() == []
 
 
-def test_a_tick_that_a_transfer_rejects_is_retried_soon(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tick_rejected_during_leadership_transfer_is_retried_soon(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(StateMachine, "next_due_ms", lambda _self: 1)
     leader.wait(1_000)
     leader.obstacle = Obstacle.NOT_LEADING
@@ -222,7 +224,7 @@ def test_a_tick_that_a_transfer_rejects_is_retried_soon(leader: Leader, monkeypa
     assert leader.turn() == [Tick]
 
 
-def test_only_peers_that_can_read_a_report_get_one_and_once_a_second() -> None:
+def test_clock_reports_go_once_a_second_to_peers_that_support_them() -> None:
     clock, sent = Leader(), []
     known = {2: 1, 3: 2, 4: 3, 5: 0}
     peers = PeerClocks(clock=clock, send=lambda *each: sent.append(each), known_state_version=known.get)

@@ -47,14 +47,14 @@ def test_a_forwarded_command_is_stamped_and_otherwise_unchanged(bench: Bench) ->
     assert bench.told == []
 
 
-def test_a_definite_refusal_is_told_to_the_peer_it_came_from(bench: Bench) -> None:
+def test_rejection_is_sent_to_the_forwarding_peer(bench: Bench) -> None:
     bench.intake.forwarded(2, encode_request(7, 3, 2, Tick()))
     bench.appended[0][1](Obstacle.NOT_LEADING)
     assert bench.told == [(2, 7, 3, Obstacle.NOT_LEADING)]
     assert bench.intake.in_flight(2) == 0
 
 
-def test_one_peer_cannot_have_more_than_its_share_in_flight(bench: Bench) -> None:
+def test_forwarded_commands_in_flight_are_bounded_per_peer(bench: Bench) -> None:
     for sequence in range(limits.FORWARDED_PER_PEER_MAX):
         bench.intake.forwarded(2, encode_request(7, sequence, 0, Tick()))
     bench.intake.forwarded(2, encode_request(7, 999_999, 0, Tick()))
@@ -74,7 +74,7 @@ def test_forwarded_bytes_are_bounded_too(bench: Bench) -> None:
     assert {obstacle for *_, obstacle in bench.told} == {Obstacle.TOO_MANY}
 
 
-def test_the_same_command_again_is_counted_once(bench: Bench) -> None:
+def test_duplicate_command_is_counted_once(bench: Bench) -> None:
     for _ in range(3):
         bench.intake.forwarded(2, encode_request(7, 3, 2, Tick()))
     assert bench.intake.in_flight(2) == 1
@@ -82,7 +82,7 @@ def test_the_same_command_again_is_counted_once(bench: Bench) -> None:
     assert bench.intake.in_flight(2) == 0
 
 
-def test_a_change_of_leadership_forgets_what_was_in_flight(bench: Bench) -> None:
+def test_leader_change_resets_the_in_flight_accounting(bench: Bench) -> None:
     bench.intake.forwarded(2, encode_request(7, 3, 2, Tick()))
     bench.intake.reset()
     bench.intake.applied(7, 3)
@@ -92,13 +92,13 @@ def test_a_change_of_leadership_forgets_what_was_in_flight(bench: Bench) -> None
 @pytest.mark.parametrize(
     "payload", [b"", b"\1short", b"\7" * 64, encode_request(7, 3, 2, Tick()) + b"more", b"\1" * 64]
 )
-def test_what_would_stop_every_member_never_enters_the_log(bench: Bench, payload: bytes) -> None:
+def test_undecodable_command_never_enters_the_log(bench: Bench, payload: bytes) -> None:
     with pytest.raises(UnknownFormat):
         bench.intake.forwarded(2, payload)
     assert bench.appended == []
 
 
-def test_a_command_of_a_later_version_is_refused_and_its_member_stays_connected(bench: Bench) -> None:
+def test_a_command_of_a_later_version_is_rejected_and_its_member_stays_connected(bench: Bench) -> None:
     header = encode_request(7, 3, 2, Tick())[:33]
     bench.intake.forwarded(2, header + msgspec.msgpack.encode([9_999, "news"]))
     assert bench.told == [(2, 7, 3, Obstacle.UNKNOWN_COMMAND)]

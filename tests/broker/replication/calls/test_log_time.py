@@ -21,14 +21,14 @@ class Hands:
         return self.wall
 
 
-def test_the_first_stamp_of_a_cluster_is_the_wall_clock() -> None:
+def test_first_timestamp_comes_from_the_wall_clock() -> None:
     clock = Hands()
     log_time = LogTime(clock)
     assert log_time.now_ms() == 0
     assert log_time.stamp_ms() == clock.wall
 
 
-def test_steps_of_the_wall_clock_do_not_move_log_time() -> None:
+def test_wall_clock_jumps_do_not_move_log_time() -> None:
     clock = Hands()
     log_time = LogTime(clock)
     first = log_time.stamp_ms()
@@ -40,14 +40,14 @@ def test_steps_of_the_wall_clock_do_not_move_log_time() -> None:
     assert log_time.stamp_ms() == first + 2000
 
 
-def test_a_new_leader_goes_on_from_the_last_stamp_it_applied() -> None:
+def test_new_leader_continues_from_the_last_applied_timestamp() -> None:
     clock = Hands(wall_ms=5)
     log_time = LogTime(clock)
     log_time.follow(1_000_000)
     assert log_time.stamp_ms() == 1_000_000
 
 
-def test_a_new_leader_counts_the_quiet_time_since_the_last_stamp() -> None:
+def test_new_leader_adds_the_idle_time_since_the_last_timestamp() -> None:
     clock = Hands()
     log_time = LogTime(clock)
     log_time.follow(1_000_000)
@@ -55,7 +55,7 @@ def test_a_new_leader_counts_the_quiet_time_since_the_last_stamp() -> None:
     assert log_time.stamp_ms() == 1_060_000
 
 
-def test_a_follower_follows_the_leader_also_when_that_is_behind_its_own_estimate() -> None:
+def test_follower_adopts_the_leaders_time_even_if_it_is_earlier() -> None:
     clock = Hands()
     log_time = LogTime(clock)
     log_time.follow(1_000)
@@ -66,7 +66,7 @@ def test_a_follower_follows_the_leader_also_when_that_is_behind_its_own_estimate
     assert log_time.stamp_ms() == 1_750
 
 
-def test_no_chain_of_leaders_shortens_a_lease() -> None:
+def test_leader_changes_never_shorten_a_lease() -> None:
     """Two followers apply entries with different delays. A lease from the slower one must last under the faster one."""
     clock = Hands()
     first, slow, quick = LogTime(clock), LogTime(clock), LogTime(clock)
@@ -108,7 +108,7 @@ def test_a_tick_is_never_proposed_before_something_is_due() -> None:
     assert ticker.proposed == 1
 
 
-def test_a_tick_comes_well_within_a_second_of_what_became_due() -> None:
+def test_tick_is_proposed_within_a_second_of_the_due_time() -> None:
     ticker = Ticker()
     now_s = 10.0
     wake_s = ticker.poll(now_s, 10_000)
@@ -132,7 +132,7 @@ def test_applied_entries_bring_the_next_check_forward_but_cause_no_second_tick()
     assert ticker.proposed == 1
 
 
-def test_one_tick_is_in_flight_at_a_time_and_a_lost_one_is_repeated() -> None:
+def test_only_one_tick_is_in_flight_and_a_lost_one_is_retried() -> None:
     ticker = Ticker()
     ticker.due_ms = 1
     ticker.poll(1.0, 1_000)
@@ -145,7 +145,7 @@ def test_one_tick_is_in_flight_at_a_time_and_a_lost_one_is_repeated() -> None:
     assert ticker.proposed == 3
 
 
-def test_a_new_leadership_looks_at_once() -> None:
+def test_new_leader_checks_for_due_work_immediately() -> None:
     ticker = Ticker()
     ticker.due_ms = 1
     ticker.poll(1.0, 1_000)

@@ -208,7 +208,7 @@ def bench() -> Bench:
         (36, b"\1\1\1"),
     ],
 )
-def test_a_frame_that_is_no_message_is_refused_and_changes_nothing(bench: Bench, kind: int, body: bytes) -> None:
+def test_malformed_frame_is_rejected_and_changes_nothing(bench: Bench, kind: int, body: bytes) -> None:
     with pytest.raises(BadFrame):
         bench.calls.frame(PEER, kind, body)
     assert bench.node.received == []
@@ -218,7 +218,7 @@ def test_a_frame_that_is_no_message_is_refused_and_changes_nothing(bench: Bench,
     assert bench.deaths == []
 
 
-def test_entries_with_falling_terms_never_reach_the_node(bench: Bench) -> None:
+def test_entries_with_decreasing_terms_never_reach_the_node(bench: Bench) -> None:
     entries = (Entry(1, 3, COMMAND, b""), Entry(2, 2, COMMAND, b""))
     with pytest.raises(BadFrame):
         bench.frame(Append(3, 0, 0, 0, 1, entries))
@@ -231,13 +231,13 @@ def test_entries_with_falling_terms_never_reach_the_node(bench: Bench) -> None:
     assert bench.node.received == []
 
 
-def test_messages_of_raft_go_to_the_node_and_a_turn_follows(bench: Bench) -> None:
+def test_raft_messages_reach_the_node_and_schedule_processing(bench: Bench) -> None:
     bench.frame(TimeoutNow(4), peer=3)
     assert bench.node.received == [(3, TimeoutNow(4))]
     assert bench.wakes == 1
 
 
-def test_what_a_message_breaks_ends_the_member_and_later_frames_are_ignored(bench: Bench) -> None:
+def test_handler_exception_stops_the_member_and_later_frames_are_ignored(bench: Bench) -> None:
     bench.node.error = RuntimeError("a broken invariant")
     bench.frame(TimeoutNow(4))
     assert len(bench.deaths) == 1
@@ -246,7 +246,7 @@ def test_what_a_message_breaks_ends_the_member_and_later_frames_are_ignored(benc
     assert bench.node.received == []
 
 
-def test_the_alarms_that_peers_report_are_believed(bench: Bench) -> None:
+def test_peer_resource_alarms_are_recorded(bench: Bench) -> None:
     bench.frame(AlarmReport(disk=True, memory=False), peer=PEER)
     assert bench.pressure.resource_alarm(PEER) == ResourceAlarm(PEER, Resource.DISK)
     bench.frame(AlarmReport(disk=False, memory=True), peer=PEER)
@@ -256,7 +256,7 @@ def test_the_alarms_that_peers_report_are_believed(bench: Bench) -> None:
 
 
 # --- commands ---
-def test_a_leader_proposes_to_itself(bench: Bench) -> None:
+def test_leader_proposes_locally(bench: Bench) -> None:
     bench.lead(MEMBER)
     answer = bench.propose()
     ((_, refused),) = bench.node.appended
@@ -266,7 +266,7 @@ def test_a_leader_proposes_to_itself(bench: Bench) -> None:
     assert bench.wire.sent == []
 
 
-def test_a_follower_forwards_and_hears_of_a_refusal(bench: Bench) -> None:
+def test_follower_forwards_a_command_and_receives_its_rejection(bench: Bench) -> None:
     bench.lead(PEER)
     answer = bench.propose()
     ((peer, message),) = bench.wire.sent
@@ -277,7 +277,7 @@ def test_a_follower_forwards_and_hears_of_a_refusal(bench: Bench) -> None:
     assert answer.done()
 
 
-def test_commands_leave_a_busy_follower_together_when_as_many_callers_are_back_or_soon(bench: Bench) -> None:
+def test_busy_follower_batches_commands_until_callers_return_or_the_linger_ends(bench: Bench) -> None:
     bench.lead(PEER)
     bench.propose_in_one_turn(CALLERS)
     assert len(bench.wire.sent) == CALLERS, "no others are expected: at once"
@@ -305,7 +305,7 @@ def test_commands_wait_at_a_busy_follower_for_the_reply_to_its_last_batch(bench:
 
 
 @pytest.mark.parametrize(("version", "notice"), [(4, []), (5, [FlushRequest])], ids=["release 0.4.0", "later"])
-def test_only_an_urgent_batch_asks_for_a_flush_if_the_leader_knows_that(
+def test_only_an_urgent_batch_requests_a_flush_and_only_if_the_leader_supports_it(
     bench: Bench, version: int, notice: list
 ) -> None:
     bench.wire.version = version
@@ -329,7 +329,7 @@ def test_a_flush_request_ends_the_linger_of_the_commands_before_it(bench: Bench)
     assert not commit.should_linger(0.2, in_flight=1)
 
 
-def test_commands_that_gather_when_the_leader_changes_leave_once_for_the_next_one(bench: Bench) -> None:
+def test_commands_batched_during_a_leader_change_are_forwarded_once(bench: Bench) -> None:
     bench.lead(PEER)
     bench.propose_in_one_turn(CALLERS)
     bench.answer(CALLERS)
@@ -353,7 +353,7 @@ def test_a_full_disk_of_the_leader_is_named_to_the_caller(bench: Bench, leader: 
     assert answer.outcome.member == leader
 
 
-def test_refusals_are_understood_by_members_that_know_fewer_or_more_reasons(bench: Bench) -> None:
+def test_rejection_reasons_are_compatible_across_versions(bench: Bench) -> None:
     _, body = encode(ProposeRejected(ORIGIN, 1, Obstacle.DISK_FULL))
     assert struct.unpack("<QQ?", body) == (ORIGIN, 1, True), "an older one reads overload"
     bench.lead(PEER)
@@ -362,14 +362,14 @@ def test_refusals_are_understood_by_members_that_know_fewer_or_more_reasons(benc
     assert type(answer.outcome) is Overloaded
 
 
-def test_a_command_that_is_definitely_not_appended_is_refused_to_its_peer(bench: Bench) -> None:
+def test_peer_gets_a_rejection_for_a_command_that_was_not_appended(bench: Bench) -> None:
     bench.frame(Propose(encode_request(8, 5, 0, Tick())), peer=3)
     ((_, refused),) = bench.node.appended
     refused(Obstacle.NOT_LEADING)
     assert bench.wire.sent == [(3, ProposeRejected(8, 5, Obstacle.NOT_LEADING))]
 
 
-def test_a_new_connection_to_the_leader_gets_everything_again(bench: Bench) -> None:
+def test_pending_commands_are_resent_after_reconnecting_to_the_leader(bench: Bench) -> None:
     bench.lead(PEER)
     bench.propose()
     bench.read()
@@ -397,7 +397,7 @@ def test_without_a_connection_to_the_leader_commands_wait(bench: Bench) -> None:
     assert [type(message) for _, message in bench.wire.sent] == [Propose]
 
 
-def test_commands_wait_for_a_leader_that_reads_slowly_instead_of_cutting_it_off(bench: Bench) -> None:
+def test_slow_leader_causes_backpressure_instead_of_a_disconnect(bench: Bench) -> None:
     bench.lead(PEER)
     bench.wire.unsent = limits.FORWARD_BUFFER_BYTES_MAX
     bench.propose()
@@ -408,7 +408,7 @@ def test_commands_wait_for_a_leader_that_reads_slowly_instead_of_cutting_it_off(
 
 
 # --- reads ---
-def test_a_leader_confirms_its_own_reads_and_answers_its_own_notes(bench: Bench) -> None:
+def test_leader_handles_its_own_reads_and_queries_locally(bench: Bench) -> None:
     bench.lead(MEMBER)
     plain, noted = bench.read(), bench.read(b"me")
     for done in bench.node.reads:
@@ -416,7 +416,7 @@ def test_a_leader_confirms_its_own_reads_and_answers_its_own_notes(bench: Bench)
     assert (plain.outcome, noted.outcome) == (b"", b"to me")
 
 
-def test_a_read_of_a_peer_is_answered_once_confirmed(bench: Bench) -> None:
+def test_peer_read_is_answered_after_quorum_confirmation(bench: Bench) -> None:
     bench.frame(ReadIndexRequest(7, b"you"))
     bench.frame(ReadIndexRequest(8, b""))
     bench.frame(ReadIndexRequest(9, b"not confirmed"))
@@ -430,9 +430,7 @@ def test_a_read_of_a_peer_is_answered_once_confirmed(bench: Bench) -> None:
     ]
 
 
-def test_one_peer_cannot_have_more_than_its_share_of_reads_in_hand(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_pending_reads_are_bounded_per_peer(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "FORWARDED_PER_PEER_MAX", 3)
     for request in range(4):
         bench.frame(ReadIndexRequest(request, b""))
@@ -443,7 +441,7 @@ def test_one_peer_cannot_have_more_than_its_share_of_reads_in_hand(
     assert len(bench.node.reads) == 5
 
 
-def test_a_follower_waits_until_it_has_applied_what_the_leader_confirmed(bench: Bench) -> None:
+def test_follower_waits_until_it_has_applied_the_read_index(bench: Bench) -> None:
     bench.lead(PEER)
     answer = bench.read(b"note")
     ((_, asked),) = bench.wire.sent

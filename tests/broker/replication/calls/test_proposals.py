@@ -58,7 +58,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_a_reply_goes_to_the_waiter_of_its_sequence(bench: Bench) -> None:
+def test_reply_is_matched_to_its_caller_by_sequence_number(bench: Bench) -> None:
     bench.open_route()
     added = [bench.add() for _ in range(5)]
     for sequence, _ in reversed(added):
@@ -68,7 +68,7 @@ def test_a_reply_goes_to_the_waiter_of_its_sequence(bench: Bench) -> None:
     assert bench.proposals.pending_bytes == 0
 
 
-def test_each_command_says_the_smallest_sequence_that_has_a_waiter(bench: Bench) -> None:
+def test_each_command_carries_the_lowest_pending_sequence_number(bench: Bench) -> None:
     bench.open_route()
     first, second, third = (bench.add()[0] for _ in range(3))
     bench.proposals.applied(second, Done())
@@ -85,7 +85,7 @@ def test_each_command_says_the_smallest_sequence_that_has_a_waiter(bench: Bench)
     assert {h.origin for h in headers} == {ORIGIN}
 
 
-def test_without_a_leader_a_caller_is_told_so_after_five_seconds(bench: Bench) -> None:
+def test_proposal_fails_after_five_seconds_without_a_leader(bench: Bench) -> None:
     _, answer = bench.add(deadline_s=30)
     bench.pass_time(limits.LEADER_WAIT_S - 0.01)
     assert answer.outcome is None
@@ -95,7 +95,7 @@ def test_without_a_leader_a_caller_is_told_so_after_five_seconds(bench: Bench) -
 
 
 @pytest.mark.parametrize("deadline_s", [0.5, 1, 5])
-def test_without_a_leader_a_caller_hears_so_before_its_deadline(bench: Bench, deadline_s: float) -> None:
+def test_no_leader_error_arrives_before_the_deadline(bench: Bench, deadline_s: float) -> None:
     _, answer = bench.add(deadline_s=deadline_s)
     bench.pass_time(deadline_s * 0.89)
     assert answer.outcome is None
@@ -103,7 +103,7 @@ def test_without_a_leader_a_caller_hears_so_before_its_deadline(bench: Bench, de
     assert isinstance(answer.outcome, NoLeader)
 
 
-def test_a_refused_command_ends_before_the_deadline_too(bench: Bench) -> None:
+def test_rejected_command_fails_before_the_deadline(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=4)
     bench.pass_time(2)
@@ -113,14 +113,14 @@ def test_a_refused_command_ends_before_the_deadline_too(bench: Bench) -> None:
     assert isinstance(answer.outcome, NoLeader)
 
 
-def test_what_waits_for_a_leader_is_handed_over_in_order_when_there_is_one(bench: Bench) -> None:
+def test_queued_proposals_are_sent_in_order_once_there_is_a_leader(bench: Bench) -> None:
     sequences = [bench.add()[0] for _ in range(3)]
     assert bench.sent == []
     bench.open_route()
     assert bench.sequences_sent() == sequences
 
 
-def test_after_a_leader_change_the_same_bytes_go_to_the_new_one(bench: Bench) -> None:
+def test_proposals_are_resent_unchanged_after_a_leader_change(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
     bench.close_route()
@@ -133,7 +133,7 @@ def test_after_a_leader_change_the_same_bytes_go_to_the_new_one(bench: Bench) ->
     assert answer.outcome == Done()
 
 
-def test_once_handed_over_the_outcome_at_the_deadline_is_unknown(bench: Bench) -> None:
+def test_sent_proposal_has_an_unknown_outcome_at_the_deadline(bench: Bench) -> None:
     bench.open_route()
     _, answer = bench.add(deadline_s=8)
     bench.close_route()
@@ -143,7 +143,7 @@ def test_once_handed_over_the_outcome_at_the_deadline_is_unknown(bench: Bench) -
     assert isinstance(answer.outcome, DeadlinePassed)
 
 
-def test_a_refused_proposal_is_offered_again_and_may_still_succeed(bench: Bench) -> None:
+def test_rejected_proposal_is_retried_and_may_succeed(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
     bench.proposals.rejected(sequence, None)
@@ -153,7 +153,7 @@ def test_a_refused_proposal_is_offered_again_and_may_still_succeed(bench: Bench)
     assert answer.outcome == Done()
 
 
-def test_what_was_only_ever_refused_is_definitely_not_applied(bench: Bench) -> None:
+def test_proposal_that_was_always_rejected_is_definitely_not_applied(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=30)
     for _ in range(400):
@@ -168,7 +168,7 @@ def test_what_was_only_ever_refused_is_definitely_not_applied(bench: Bench) -> N
     assert isinstance(answer.outcome, NoLeader)
 
 
-def test_a_refusal_does_not_make_an_earlier_unknown_hand_over_definite(bench: Bench) -> None:
+def test_rejected_retry_leaves_the_earlier_outcome_unknown(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add(deadline_s=10)
     bench.close_route()
@@ -188,7 +188,7 @@ def test_an_overloaded_leader_is_reported_at_once(bench: Bench) -> None:
     assert len(bench.proposals) == 0
 
 
-def test_the_bound_on_pending_bytes_refuses_at_once_and_frees_again(bench: Bench) -> None:
+def test_pending_byte_limit_rejects_immediately_and_recovers(bench: Bench) -> None:
     command = Enqueue(Caller("u", b"c" * 16), ("k",), (), b"x" * (4 * limits.MIB))
     for _ in range(15):
         bench.proposals.add(command, deadline_s=30, future=Recorder())
@@ -199,14 +199,14 @@ def test_the_bound_on_pending_bytes_refuses_at_once_and_frees_again(bench: Bench
     bench.proposals.add(command, deadline_s=30, future=Recorder())
 
 
-def test_a_deadline_that_has_passed_is_not_proposed(bench: Bench) -> None:
+def test_expired_command_is_not_proposed(bench: Bench) -> None:
     bench.open_route()
     with pytest.raises(NotProposed):
         bench.add(deadline_s=0)
     assert bench.sent == []
 
 
-def test_a_caller_that_leaves_leaves_nothing_behind(bench: Bench) -> None:
+def test_cancelled_caller_leaks_no_state(bench: Bench) -> None:
     bench.open_route()
     sequence, answer = bench.add()
     bench.proposals.drop(sequence)
@@ -216,7 +216,7 @@ def test_a_caller_that_leaves_leaves_nothing_behind(bench: Bench) -> None:
     assert (len(bench.proposals), bench.proposals.pending_bytes) == (0, 0)
 
 
-def test_replies_of_a_restored_state_reach_their_waiters(bench: Bench) -> None:
+def test_replies_in_a_snapshot_reach_their_callers(bench: Bench) -> None:
     bench.open_route()
     (applied, answered), (other, waiting) = bench.add(), bench.add()
     replies: dict[int, dict[int, AnyReply]] = {ORIGIN: {applied: Enqueued(9)}}
@@ -227,14 +227,14 @@ def test_replies_of_a_restored_state_reach_their_waiters(bench: Bench) -> None:
     assert waiting.outcome == Done()
 
 
-def test_replies_of_a_restored_state_are_passed_on_in_log_order(bench: Bench) -> None:
+def test_replies_in_a_snapshot_are_delivered_in_log_order(bench: Bench) -> None:
     bench.open_route()
     (retried, late), (overtaking, early) = bench.add(), bench.add()
     bench.proposals.restored(lambda _origin: {overtaking: Enqueued(8), retried: Enqueued(9)})
     assert bench.replied == [early, late]
 
 
-def test_a_wire_that_takes_nothing_leaves_the_outcome_definite(bench: Bench) -> None:
+def test_unsent_proposal_is_definitely_not_applied(bench: Bench) -> None:
     bench.wire_is_up = False
     bench.open_route()
     _, answer = bench.add(deadline_s=2)
@@ -242,7 +242,7 @@ def test_a_wire_that_takes_nothing_leaves_the_outcome_definite(bench: Bench) -> 
     assert isinstance(answer.outcome, NoLeader)
 
 
-def test_a_stop_answers_every_waiter_and_refuses_new_commands(bench: Bench) -> None:
+def test_stop_completes_all_pending_proposals_and_rejects_new_ones(bench: Bench) -> None:
     _, unsent = bench.add()
     bench.proposals.stop()
     assert isinstance(unsent.outcome, NotProposed)
@@ -250,14 +250,14 @@ def test_a_stop_answers_every_waiter_and_refuses_new_commands(bench: Bench) -> N
         bench.add()
 
 
-def test_stopping_with_a_command_on_its_way_is_an_unknown_outcome(bench: Bench) -> None:
+def test_stop_gives_commands_in_flight_an_unknown_outcome(bench: Bench) -> None:
     bench.open_route()
     _, sent = bench.add()
     bench.proposals.stop()
     assert isinstance(sent.outcome, OutcomeUnknown)
 
 
-def test_a_removed_member_answers_every_waiter_and_may_come_back(bench: Bench) -> None:
+def test_removed_member_fails_pending_proposals_and_can_rejoin(bench: Bench) -> None:
     _, unsent = bench.add()
     bench.proposals.exclude("this member was removed from the cluster")
     assert isinstance(unsent.outcome, NoLeader)
@@ -268,7 +268,7 @@ def test_a_removed_member_answers_every_waiter_and_may_come_back(bench: Bench) -
     assert isinstance(sent.outcome, OutcomeUnknown)
 
 
-def test_poll_asks_to_be_called_at_the_next_event(bench: Bench) -> None:
+def test_poll_returns_the_time_of_the_next_event(bench: Bench) -> None:
     bench.open_route()
     assert bench.proposals.poll(bench.now_s) == float("inf")
     bench.add(deadline_s=7)

@@ -43,7 +43,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_barriers_of_one_turn_share_a_request(bench: Bench) -> None:
+def test_read_barriers_of_one_loop_iteration_share_a_request(bench: Bench) -> None:
     answers = [bench.add() for _ in range(100)]
     bench.reads.flush()
     assert len(bench.asked) == 1
@@ -52,7 +52,7 @@ def test_barriers_of_one_turn_share_a_request(bench: Bench) -> None:
     assert len(bench.reads) == 0
 
 
-def test_a_barrier_that_comes_after_the_request_left_needs_its_own(bench: Bench) -> None:
+def test_read_barrier_does_not_reuse_a_request_already_sent(bench: Bench) -> None:
     early = bench.add()
     bench.reads.flush()
     late = bench.add()
@@ -63,7 +63,7 @@ def test_a_barrier_that_comes_after_the_request_left_needs_its_own(bench: Bench)
     assert not late.done()
 
 
-def test_a_barrier_returns_only_when_the_index_is_applied_here(bench: Bench) -> None:
+def test_read_barrier_waits_until_the_index_is_applied_locally(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.flush()
     bench.reads.on_response(bench.asked[0][0], 7, b"")
@@ -73,7 +73,7 @@ def test_a_barrier_returns_only_when_the_index_is_applied_here(bench: Bench) -> 
     assert answer.outcome == b""
 
 
-def test_notes_are_not_shared_and_their_answers_come_back(bench: Bench) -> None:
+def test_leader_queries_are_sent_separately_and_get_their_replies(bench: Bench) -> None:
     plain, first, second = bench.add(), bench.add(b"a"), bench.add(b"b")
     bench.reads.flush()
     assert [note for _, note in bench.asked] == [b"", b"a", b"b"]
@@ -82,7 +82,7 @@ def test_notes_are_not_shared_and_their_answers_come_back(bench: Bench) -> None:
     assert (plain.outcome, first.outcome, second.outcome) == (b"", b"A", b"B")
 
 
-def test_a_refused_request_is_repeated_until_five_seconds_have_passed(bench: Bench) -> None:
+def test_rejected_request_is_retried_for_five_seconds(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.flush()
     bench.reads.on_response(bench.asked[-1][0], None, b"")
@@ -95,7 +95,7 @@ def test_a_refused_request_is_repeated_until_five_seconds_have_passed(bench: Ben
 
 
 @pytest.mark.parametrize("leader_confirms", [False, True])
-def test_a_read_that_fails_does_so_before_its_callers_deadline(bench: Bench, leader_confirms: bool) -> None:
+def test_read_fails_before_the_callers_deadline(bench: Bench, leader_confirms: bool) -> None:
     answer = bench.add(deadline_s=2)
     bench.reads.flush()
     if leader_confirms:
@@ -106,7 +106,7 @@ def test_a_read_that_fails_does_so_before_its_callers_deadline(bench: Bench, lea
     assert isinstance(answer.outcome, Behind if leader_confirms else NoLeader)
 
 
-def test_a_member_that_lags_says_so_after_five_seconds(bench: Bench) -> None:
+def test_read_on_a_lagging_member_fails_after_five_seconds(bench: Bench) -> None:
     answer = bench.add(deadline_s=30)
     bench.reads.flush()
     bench.reads.on_response(bench.asked[0][0], 99, b"")
@@ -116,7 +116,7 @@ def test_a_member_that_lags_says_so_after_five_seconds(bench: Bench) -> None:
     assert isinstance(answer.outcome, Behind)
 
 
-def test_a_leader_change_asks_the_new_leader(bench: Bench) -> None:
+def test_read_is_resent_after_a_leader_change(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.flush()
     bench.reads.route_changed(is_open=False)
@@ -130,7 +130,7 @@ def test_a_leader_change_asks_the_new_leader(bench: Bench) -> None:
     assert (answer.outcome, late.outcome) == (b"", b"")
 
 
-def test_a_caller_that_leaves_leaves_nothing_behind(bench: Bench) -> None:
+def test_cancelled_caller_leaks_no_state(bench: Bench) -> None:
     answer = Recorder()
     number = bench.reads.add(note=b"", deadline_s=9, future=answer)
     bench.reads.drop(number, answer)
@@ -143,14 +143,14 @@ def test_a_caller_that_leaves_leaves_nothing_behind(bench: Bench) -> None:
     assert fresh.outcome == b""
 
 
-def test_too_many_waiting_reads_are_refused_at_once(bench: Bench) -> None:
+def test_too_many_waiting_reads_are_rejected_at_once(bench: Bench) -> None:
     for _ in range(limits.FORWARDED_PER_PEER_MAX):
         bench.add()
     with pytest.raises(Overloaded):
         bench.add()
 
 
-def test_a_stop_answers_every_waiting_read(bench: Bench) -> None:
+def test_stop_completes_all_pending_reads(bench: Bench) -> None:
     answer = bench.add()
     bench.reads.stop()
     assert isinstance(answer.outcome, NoLeader)

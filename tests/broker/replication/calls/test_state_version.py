@@ -36,7 +36,7 @@ class Case:
         self.state.apply(1, 1, encode_request(0, 0, 0, RaiseVersion(versions.KNOWN)))
 
 
-def test_the_leader_raises_the_version_once_all_members_know_it() -> None:
+def test_leader_raises_the_version_once_all_members_support_it() -> None:
     case = Case()
     case.members.known_versions = {3: 1}
     assert case.version.to_raise(0.0) is None
@@ -49,20 +49,20 @@ def test_the_leader_raises_the_version_once_all_members_know_it() -> None:
     assert case.version.to_raise(10 * CHECK_INTERVAL_S) is None
 
 
-def test_a_member_that_is_not_connected_may_come_back_with_an_older_program() -> None:
+def test_disconnected_member_blocks_the_version_upgrade() -> None:
     case = Case()
     case.members.heard_ages_s = {2: math.inf}
     assert case.version.to_raise(0.0) is None
     assert held_back_because(case.members.membership()) == "member 2 (m2) is not connected"
 
 
-def test_a_leader_of_the_first_release_is_named_alone_because_it_knows_nothing_of_the_others() -> None:
+def test_only_the_leader_is_reported_as_too_old_if_it_runs_release_0_1() -> None:
     case = Case()
     case.members.known_versions = {1: 0, 2: 0, 3: 0}
     assert held_back_because(case.members.membership()) == "member 1 (m1) runs an earlier version of Sybline"
 
 
-async def test_a_call_that_needs_a_later_version_is_refused_with_the_members_that_are_too_old() -> None:
+async def test_call_needing_a_later_version_is_rejected_and_lists_the_old_members() -> None:
     case = Case()
     case.members.known_versions = {2: 1, 3: 1}
     with pytest.raises(MembersTooOld) as refused:
@@ -72,7 +72,7 @@ async def test_a_call_that_needs_a_later_version_is_refused_with_the_members_tha
     )
 
 
-async def test_a_call_is_carried_out_at_once_when_its_version_is_in_force() -> None:
+async def test_call_runs_immediately_once_its_version_is_active() -> None:
     case = Case()
     case.raise_version()
     await case.version.wait_for(Newer(), deadline_s=0.0)

@@ -110,7 +110,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_each_case_has_its_verdict(name: str) -> None:
+def test_each_cluster_state_gets_the_expected_stop_verdict(name: str) -> None:
     member, members, reason = CASES[name]
     verdict = judge(member, seen_by_leader(1, *members))
     assert verdict.reason is reason, verdict.text
@@ -129,35 +129,35 @@ def test_a_member_beyond_a_limit_is_not_healthy(beyond: Seen) -> None:
     assert not judge(2, seen_by_leader(1, Seen(1), Seen(2), beyond)).allowed
 
 
-def test_what_was_heard_ages_with_the_view() -> None:
+def test_last_contact_age_includes_the_age_of_the_view() -> None:
     members = (Seen(1), Seen(2), Seen(3, heard_age_s=0.7))
     view = seen_by_leader(1, *members)
     assert judge(2, view).allowed
     assert judge(2, structs.replace(view, view_age_s=0.4)).reason is StopReason.TOO_FEW_HEALTHY
 
 
-def test_an_old_view_refuses_whatever_it_shows() -> None:
+def test_stale_view_denies_the_stop() -> None:
     view = structs.replace(seen_by_leader(1, *THREE), view_age_s=1.1)
     assert judge(2, view).reason is StopReason.VIEW_STALE
 
 
-def test_an_unconfirmed_view_refuses_whatever_it_shows() -> None:
+def test_unconfirmed_view_denies_the_stop() -> None:
     assert judge(2, seen_by_leader(1, *THREE), is_confirmed=False).reason is (StopReason.VIEW_UNCONFIRMED)
     assert judge(2, seen_by_leader(None, *THREE)).reason is StopReason.VIEW_UNCONFIRMED
 
 
-def test_a_view_without_all_members_refuses() -> None:
+def test_incomplete_view_denies_the_stop() -> None:
     view = seen_by_leader(1, *FIVE)
     view = structs.replace(view, members=view.members[:-1])
     assert judge(2, view).reason is StopReason.VIEW_INCOMPLETE
 
 
-def test_a_pending_change_refuses() -> None:
+def test_pending_membership_change_denies_the_stop() -> None:
     view = seen_by_leader(1, *THREE, committed=False)
     assert judge(2, view).reason is StopReason.CHANGE_PENDING
 
 
-def test_the_leader_is_told_to_hand_over_to_the_fit_voter_with_most_of_the_log() -> None:
+def test_leader_is_advised_to_transfer_to_the_most_up_to_date_healthy_voter() -> None:
     members = (Seen(1), Seen(2, lag=5), Seen(3, lag=2), down(4), learner(5))
     view = seen_by_leader(1, *members)
     verdict = judge(1, view)
@@ -168,13 +168,13 @@ def test_the_leader_is_told_to_hand_over_to_the_fit_voter_with_most_of_the_log()
     assert "to member 3" in verdict.text
 
 
-def test_a_leader_that_is_no_voter_any_more_does_not_count() -> None:
+def test_non_voting_leader_does_not_count_toward_the_quorum() -> None:
     view = seen_by_leader(9, Seen(1), Seen(2), Seen(3))
     assert judge(2, view).allowed
     assert judge(2, seen_by_leader(9, Seen(1), Seen(2), down(3))).reason is (StopReason.TOO_FEW_HEALTHY)
 
 
-def test_the_evidence_counts_what_the_verdict_counted() -> None:
+def test_reported_counts_match_the_verdict() -> None:
     evidence = judge(2, seen_by_leader(1, *FIVE[:4], down(5), learner(6))).evidence
     assert (evidence.voters, evidence.quorum) == (5, 3)
     assert evidence.fit_without_it == (1, 3, 4)
@@ -207,7 +207,7 @@ def fit_voters(members: Iterable[Seen], leader: int) -> set[int]:
     is_confirmed=st.booleans(),
     view_age_s=st.sampled_from((0.0, 5.0)),
 )
-def test_a_yes_leaves_a_quorum_of_fit_voters_and_a_leader(
+def test_allowed_stop_leaves_a_healthy_quorum_and_a_leader(
     members: list[Seen], leader: int, asked: int, committed: bool, is_confirmed: bool, view_age_s: float
 ) -> None:
     view = structs.replace(seen_by_leader(leader, *members, committed=committed), view_age_s=view_age_s)

@@ -24,19 +24,19 @@ def peer_directory(table: Table, member: int, *, is_authenticated: bool) -> Peer
     )
 
 
-def test_where_nothing_is_proved_a_stranger_cannot_tell_a_lone_member_that_it_was_removed() -> None:
+def test_single_member_ignores_an_unauthenticated_removal_notice() -> None:
     table = Table(1)
     table.nodes[1].tick()
     peer_directory(table, 1, is_authenticated=False).rejected_by(9, REMOVED)
     assert not table.nodes[1].is_removed
 
 
-def test_where_nothing_is_proved_a_stranger_cannot_end_a_blank_member_either() -> None:
+def test_new_member_ignores_an_unauthenticated_removal_notice() -> None:
     peer_directory(Table(1), 1, is_authenticated=False).rejected_by(9, LOST_DISK)  # FailStop would fail it
 
 
 @pytest.mark.parametrize(("by", "is_authenticated"), [(2, False), (9, True)])
-def test_a_known_or_proved_member_is_believed_that_this_one_was_removed(by: int, is_authenticated: bool) -> None:
+def test_removal_notice_from_a_known_or_authenticated_peer_is_trusted(by: int, is_authenticated: bool) -> None:
     table = formed(1, 2, 3)
     peer_directory(table, 1, is_authenticated=is_authenticated).rejected_by(by, REMOVED)
     assert table.nodes[1].is_removed

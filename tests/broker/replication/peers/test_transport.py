@@ -133,7 +133,7 @@ async def test_frames_arrive_whole_and_in_order_both_ways(ports: dict[int, int])
     assert one.inbox.frames == [(3, KIND + 1, body) for body in bodies]
 
 
-async def test_many_small_frames_in_one_turn_are_joined_and_arrive(ports: dict[int, int]) -> None:
+async def test_small_frames_are_coalesced_and_delivered(ports: dict[int, int]) -> None:
     async with listening(1, ports) as one, listening(2, ports) as two:
         await connected(one, two)
         for number in range(20_000):
@@ -158,7 +158,7 @@ async def test_a_write_that_closes_the_connection_ends_the_flush(ports: dict[int
         await until(lambda: one.inbox.events.count(("connected", 2)) == 2, "connected again")
 
 
-async def test_a_peer_that_comes_back_is_connected_again(ports: dict[int, int]) -> None:
+async def test_restarted_peer_is_reconnected(ports: dict[int, int]) -> None:
     async with listening(3, ports) as three:
         for _ in range(2):
             async with listening(1, ports) as one:
@@ -167,14 +167,14 @@ async def test_a_peer_that_comes_back_is_connected_again(ports: dict[int, int]) 
     assert three.inbox.events == [("connected", 1), ("disconnected", 1)] * 2
 
 
-async def test_without_a_connection_nothing_is_taken(ports: dict[int, int]) -> None:
+async def test_send_fails_without_a_connection(ports: dict[int, int]) -> None:
     async with listening(1, ports) as one:
         assert not one.transport.send(2, KIND, b"lost")
         assert not one.transport.send(9, KIND, b"lost")
 
 
 @pytest.mark.parametrize(("cluster", "secret"), [("other", b"secret"), ("sybline", b"wrong"), ("sybline", b"")])
-async def test_members_of_another_cluster_or_secret_never_meet(
+async def test_peers_with_another_cluster_id_or_secret_never_connect(
     ports: dict[int, int], cluster: str, secret: bytes
 ) -> None:
     async with listening(1, ports) as one, listening(3, ports, cluster=cluster, secret=secret) as x:
@@ -195,7 +195,7 @@ async def test_members_of_another_cluster_or_secret_never_meet(
         bytes(range(256)) * 64,
     ],
 )
-async def test_a_stranger_is_cut_off_and_nothing_reaches_the_member(ports: dict[int, int], garbage: bytes) -> None:
+async def test_unauthenticated_peer_is_disconnected_before_any_delivery(ports: dict[int, int], garbage: bytes) -> None:
     async with listening(1, ports) as one:
         async with dialled(ports[1]) as (reader, writer):
             writer.write(garbage)
@@ -210,7 +210,7 @@ async def test_a_stranger_is_cut_off_and_nothing_reaches_the_member(ports: dict[
     assert one.inbox.frames == []
 
 
-async def test_a_silent_stranger_is_cut_off_in_time(ports: dict[int, int], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_unauthenticated_peer_times_out(ports: dict[int, int], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transport_module, "HANDSHAKE_TIMEOUT_S", 0.0)  # over before the connection is open
     async with listening(1, ports), dialled(ports[1]) as (reader, _):
         async with asyncio.timeout(DEADLINE_S):
@@ -218,7 +218,7 @@ async def test_a_silent_stranger_is_cut_off_in_time(ports: dict[int, int], monke
                 assert await reader.read() == b""
 
 
-async def test_unproved_connections_are_few(ports: dict[int, int]) -> None:
+async def test_unauthenticated_connections_are_bounded(ports: dict[int, int]) -> None:
     many = transport_module.OPENINGS_MAX + 20
     async with listening(1, ports) as one, dialled_often(ports[1], many) as strangers:
         closed = [reader for reader, _ in strangers]
@@ -226,14 +226,14 @@ async def test_unproved_connections_are_few(ports: dict[int, int]) -> None:
         assert len(one.transport._openings) <= transport_module.OPENINGS_MAX
 
 
-async def test_silent_strangers_do_not_keep_a_member_out(ports: dict[int, int]) -> None:
+async def test_idle_unauthenticated_connections_do_not_block_a_member(ports: dict[int, int]) -> None:
     async with listening(1, ports) as one, dialled_often(ports[1], transport_module.OPENINGS_MAX):
         await until(lambda: len(one.transport._openings) == transport_module.OPENINGS_MAX, "no room")
         async with listening(3, ports) as three:
             await connected(one, three)
 
 
-async def test_the_oldest_stranger_makes_room_and_never_an_own_dial(
+async def test_oldest_unauthenticated_inbound_connection_is_evicted_first(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport_module, "OPENINGS_MAX", 3)
@@ -251,7 +251,7 @@ async def test_the_oldest_stranger_makes_room_and_never_an_own_dial(
                 assert not dial.is_closing
 
 
-async def test_strangers_do_not_fill_the_log_whatever_they_say(
+async def test_unauthenticated_peers_cannot_flood_the_log(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     most = rare_warnings.LINES_MAX
@@ -276,7 +276,7 @@ async def test_strangers_do_not_fill_the_log_whatever_they_say(
     assert [line["left_out"] for line in lines] == [0] * most + [3 * most]
 
 
-async def test_strangers_do_not_keep_from_the_log_why_a_member_refuses_this_one(
+async def test_unauthenticated_peers_cannot_suppress_rejection_logs(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     why = Rejection(RejectionKind.LOST_DISK, "your disk is empty")
@@ -294,7 +294,7 @@ async def test_strangers_do_not_keep_from_the_log_why_a_member_refuses_this_one(
     assert any(f"refused by member 1: {why.text}" in line.get("reason", "") for line in lines)
 
 
-async def test_what_a_proved_member_does_wrong_is_always_logged(ports: dict[int, int]) -> None:
+async def test_errors_of_an_authenticated_peer_are_always_logged(ports: dict[int, int]) -> None:
     times = rare_warnings.LINES_MAX + 1
     async with listening(1, ports) as one, listening(3, ports) as three:
         await connected(one, three)
@@ -305,7 +305,7 @@ async def test_what_a_proved_member_does_wrong_is_always_logged(ports: dict[int,
     assert [line["peer"] for line in lines if line["event"] == "peer_frame_refused"] == [3] * times
 
 
-async def test_an_oversize_frame_is_refused_before_its_bytes_are_waited_for(ports: dict[int, int]) -> None:
+async def test_oversized_frame_is_rejected_by_its_header(ports: dict[int, int]) -> None:
     async with listening(1, ports) as one, listening(3, ports) as three:
         await connected(one, three)
         raw = three.transport._live[1]._transport
@@ -328,7 +328,7 @@ async def test_a_frame_the_member_cannot_read_closes_the_connection(ports: dict[
     assert one.counters.peer_frames_rejected == 1
 
 
-async def test_a_peer_that_reads_nothing_is_cut_off_at_the_bound(
+async def test_peer_that_does_not_read_is_disconnected_at_the_buffer_limit(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PEER_WRITE_BUFFER_BYTES_MAX", 4 * limits.MIB)
@@ -347,7 +347,7 @@ async def test_a_peer_that_reads_nothing_is_cut_off_at_the_bound(
         await until(lambda: one.inbox.events.count(("connected", 3)) == 2, "connected again")
 
 
-async def test_the_newest_connection_of_a_peer_counts(ports: dict[int, int]) -> None:
+async def test_newest_connection_of_a_peer_replaces_the_old_one(ports: dict[int, int]) -> None:
     async with listening(1, ports) as one, listening(3, ports) as three:
         await connected(one, three)
         first = one.transport._live[3]
@@ -398,7 +398,7 @@ async def test_a_connection_accepted_while_the_member_stops_is_closed(
             assert [connection.fileno() for connection in accepted] == [-1]
 
 
-async def test_a_connection_without_traffic_is_kept_and_a_dead_one_is_not(
+async def test_idle_connection_is_kept_and_a_dead_one_is_closed(
     ports: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport_module, "CHECK_INTERVAL_S", 0.02)

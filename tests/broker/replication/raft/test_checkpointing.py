@@ -100,7 +100,7 @@ def with_absent_follower() -> tuple[Member, Progress]:
     return member, member.lose_follower()
 
 
-def test_the_log_grows_little_for_a_follower_when_a_snapshot_is_small() -> None:
+def test_little_log_is_retained_for_a_follower_if_the_snapshot_is_small() -> None:
     member = Member()
     member.lose_follower()
     assert member.apply(500) < 120 * KIB
@@ -115,7 +115,9 @@ def test_the_log_is_retained_for_an_absent_follower_until_it_is_larger_than_a_sn
 
 
 @pytest.mark.parametrize("responds", [False, True])
-def test_only_an_absent_follower_has_a_fixed_limit(responds: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fixed_retention_limit_applies_only_to_an_absent_follower(
+    responds: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "ABSENT_LOG_BYTES_MAX", 150 * KIB)
     member, follower = with_absent_follower()
     if responds:
@@ -137,7 +139,7 @@ def test_retained_log_is_released_without_further_traffic(reason: str) -> None:
     assert member.journal.log_bytes < 60 * KIB
 
 
-def test_while_log_is_retained_the_disk_is_not_measured_at_every_turn() -> None:
+def test_disk_usage_checks_are_rate_limited_while_log_is_retained() -> None:
     member, _ = with_absent_follower()
     member.apply(200)
     with mock.patch.object(member.disk, "free_bytes", return_value=KIB**3) as measure:
@@ -146,7 +148,7 @@ def test_while_log_is_retained_the_disk_is_not_measured_at_every_turn() -> None:
     assert measure.call_count <= 1
 
 
-def test_a_checkpoint_that_found_the_disk_full_is_written_once_there_is_room() -> None:
+def test_checkpoint_is_retried_once_disk_space_is_free() -> None:
     member = Member()
 
     def refuse_checkpoints(step: str) -> None:

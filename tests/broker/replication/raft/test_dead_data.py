@@ -28,7 +28,7 @@ def follower(own=FULL, other=SOUND, leader_bytes=GB, own_bytes=10 * GB, commit=2
     )
 
 
-def test_dead_data_is_deleted_after_a_wait() -> None:
+def test_unreferenced_data_is_deleted_after_a_delay() -> None:
     watch = DeadDataWatch(node := follower())
     for _ in range(DISCARD_AFTER_CHECKS - 1):
         watch.check()
@@ -50,7 +50,7 @@ DOUBTS = {
 
 
 @pytest.mark.parametrize("doubt", DOUBTS)
-def test_the_data_stays_if(doubt: str) -> None:
+def test_data_is_kept_unless_every_deletion_condition_holds(doubt: str) -> None:
     watch = DeadDataWatch(node := follower(**DOUBTS[doubt]))
     for _ in range(2 * DISCARD_AFTER_CHECKS):
         watch.check()

@@ -178,7 +178,7 @@ def cut_between_records(member, position):
     harm(member, file.sidecar_path, 0, "delete")
 
 
-def test_a_hole_is_found_by_log_verify_and_is_not_copied_by_a_snapshot():
+def test_missing_body_is_found_by_log_verify_and_not_spread_by_a_snapshot():
     scene = Scene()
     leader, (holder, lagging) = scene.leader, scene.followers
     lagging.stop()
@@ -222,7 +222,7 @@ def test_a_follower_catches_up_although_the_leader_cannot_read_its_next_entry():
     scene.require_everything()
 
 
-def test_a_repair_needs_no_quorum_and_the_alert_outlasts_a_restart():
+def test_a_repair_needs_no_quorum_and_the_alert_survives_a_restart():
     scene = Scene(size=5)
     damaged, holder, *others = scene.members
     for member in (holder, *others):
@@ -247,7 +247,7 @@ def test_a_repair_needs_no_quorum_and_the_alert_outlasts_a_restart():
     ],
     ids=["of another term", "without a needed body"],
 )
-def test_an_unsuitable_copy_is_passed_over(forge, monkeypatch):
+def test_unsuitable_copy_is_skipped(forge, monkeypatch):
     scene = Scene()
     damaged, first_asked = scene.followers
     stored = first_asked.journal.stored
@@ -259,7 +259,7 @@ def test_an_unsuitable_copy_is_passed_over(forge, monkeypatch):
     scene.require_everything()
 
 
-def test_the_scrub_finds_an_entry_that_compaction_has_thinned_too_much(monkeypatch):
+def test_scrub_finds_a_live_body_that_compaction_removed(monkeypatch):
     scene = Scene()
     member, rewrites = scene.followers[0], scene.followers[0].journal.cold.rewrites
     with monkeypatch.context() as patch:
@@ -360,7 +360,7 @@ def test_the_only_voter_without_damage_is_not_removed():
     node.change_members(Remove(damaged.number), **arguments)
 
 
-def test_backup_verify_finds_a_hole_that_no_checksum_shows(tmp_path):
+def test_backup_verify_finds_a_missing_body_despite_valid_checksums(tmp_path):
     scene, repository, uid = Scene(size=1), Repository(open_store(str(tmp_path))), "0" * 16
     [member] = scene.members
 
@@ -381,7 +381,7 @@ def test_backup_verify_finds_a_hole_that_no_checksum_shows(tmp_path):
     assert "messages are missing" in verify_backup()[0]
 
 
-def test_a_single_member_takes_back_a_missing_file_after_further_checkpoints():
+def test_single_member_accepts_a_restored_file_after_further_checkpoints():
     scene = Scene(size=1)
     [member] = scene.members
     path, _ = scene.place(member, "compacted")
@@ -399,7 +399,7 @@ def test_a_single_member_takes_back_a_missing_file_after_further_checkpoints():
 
 
 @pytest.mark.slow
-def test_members_that_all_start_with_another_damaged_page_of_a_stream_index_keep_their_checkpoints():
+def test_members_with_different_damaged_stream_index_pages_keep_their_checkpoints():
     scene = Scene(3)
     for page, member in enumerate(scene.members):
         place = scene.place(member, "index", page)
@@ -442,7 +442,7 @@ def test_a_single_member_repairs_an_entry_that_it_still_has_in_memory():
     scene.require_everything()
 
 
-def test_members_without_any_usable_checkpoint_go_on_once_a_file_is_put_back():
+def test_members_without_a_usable_checkpoint_recover_once_a_file_is_restored():
     scene = Scene()
     for member in scene.members:
         path, _ = scene.place(member, "pages")

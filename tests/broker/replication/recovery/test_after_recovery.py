@@ -16,9 +16,7 @@ MESSAGES = 5
 
 
 @pytest.mark.slow
-async def test_a_member_that_joins_after_a_recovery_belongs_to_the_new_cluster_also_after_its_restart(
-    tmp_path: Path,
-) -> None:
+async def test_member_that_joins_after_recovery_stays_in_the_new_cluster_across_a_restart(tmp_path: Path) -> None:
     async with running(Group(tmp_path)) as group:
         old = await group.formed()
         root = await Root.create(await group.leader())

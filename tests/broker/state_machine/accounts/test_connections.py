@@ -70,7 +70,7 @@ def queues(replicas: Replicas) -> list[str]:
 
 
 # --- connections ---
-def test_a_connection_ends_15_s_after_the_last_renewal_of_its_own_process(replicas: Replicas) -> None:
+def test_connection_expires_15_s_after_its_last_renewal(replicas: Replicas) -> None:
     renewed, forgotten = connect(replicas, "a"), connect(replicas, "b", process=OTHER_PROCESS)
     declare(replicas, renewed, "kept")
     declare(replicas, forgotten, "lost")
@@ -86,7 +86,7 @@ def test_a_connection_ends_15_s_after_the_last_renewal_of_its_own_process(replic
     assert (replicas.machine.has_session(renewed), queues(replicas)) == (False, [])
 
 
-def test_the_consumers_of_a_lapsed_connection_end_with_it_and_count_a_failed_attempt(replicas: Replicas) -> None:
+def test_the_consumers_of_a_expired_connection_end_with_it_and_count_a_failed_attempt(replicas: Replicas) -> None:
     login = connect(replicas, "a")
     replicas.declare("q")
     replicas.publish("q")
@@ -97,7 +97,7 @@ def test_the_consumers_of_a_lapsed_connection_end_with_it_and_count_a_failed_att
 
 
 @pytest.mark.parametrize("way", ["closed", "ended", "new password", "user deleted"])
-def test_exclusive_queues_go_with_their_connection_however_it_ends(replicas: Replicas, way: str) -> None:
+def test_exclusive_queues_are_deleted_however_their_connection_ends(replicas: Replicas, way: str) -> None:
     replicas.user("ann", "ROOT")
     login = connect(replicas, "a", "ann")
     declare(replicas, login)
@@ -116,7 +116,7 @@ def test_exclusive_queues_go_with_their_connection_however_it_ends(replicas: Rep
     assert queues(replicas) == ["other", "shared"]
 
 
-def test_a_tick_ends_lapsed_connections_as_far_as_their_queues_fit_its_budget(
+def test_tick_closes_expired_connections_within_its_work_budget(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscriptions, "ENDED_PER_TICK_MAX", 2)
@@ -156,7 +156,7 @@ def test_a_consumer_is_listed_with_its_connection_while_that_is_open(replicas: R
     assert {each.consumer for each in replicas.machine.sessions()} == {replicas.root.consumer, id_of("stream")}
 
 
-def test_the_new_fields_wait_for_state_version_3(replicas: Replicas) -> None:
+def test_connection_fields_require_state_version_3(replicas: Replicas) -> None:
     root = replicas.root
     for before, now in (
         (OpenSession("root", 1, b"t", b"c", 1), OpenSession("root", 1, b"t", b"c", 1, connection=INFO)),
@@ -167,7 +167,7 @@ def test_the_new_fields_wait_for_state_version_3(replicas: Replicas) -> None:
 
 
 # --- exclusive queues ---
-def test_the_queue_of_a_connection_is_locked_for_other_sessions_of_the_same_user(replicas: Replicas) -> None:
+def test_exclusive_queue_is_locked_for_other_sessions_of_the_same_user(replicas: Replicas) -> None:
     owner = connect(replicas, "a")
     declare(replicas, owner)
     replicas.publish("q")
@@ -181,7 +181,7 @@ def test_the_queue_of_a_connection_is_locked_for_other_sessions_of_the_same_user
     assert isinstance(declare(replicas, owner), Done)
 
 
-def test_a_connection_consumes_and_fetches_from_its_queue_as_often_as_it_likes(replicas: Replicas) -> None:
+def test_connection_may_consume_and_fetch_from_its_exclusive_queue_repeatedly(replicas: Replicas) -> None:
     owner = connect(replicas, "a")
     declare(replicas, owner)
     published = replicas.publish("q", 3)
@@ -190,9 +190,7 @@ def test_a_connection_consumes_and_fetches_from_its_queue_as_often_as_it_likes(r
 
 
 @pytest.mark.parametrize("auto_delete", [False, True])
-def test_the_queue_of_a_connection_needs_no_consumer_unless_it_is_auto_delete(
-    replicas: Replicas, *, auto_delete: bool
-) -> None:
+def test_exclusive_queue_needs_no_consumer_unless_it_is_auto_delete(replicas: Replicas, *, auto_delete: bool) -> None:
     owner = connect(replicas, "a")
     declare(replicas, owner, auto_delete=auto_delete)
     replicas.now_ms += limits.UNCLAIMED_QUEUE_MS
@@ -203,7 +201,7 @@ def test_the_queue_of_a_connection_needs_no_consumer_unless_it_is_auto_delete(
     assert queues(replicas) == ([] if auto_delete else ["q"])
 
 
-def test_a_connection_leaves_alone_a_later_queue_of_the_same_name(replicas: Replicas) -> None:
+def test_closing_a_connection_spares_a_recreated_queue(replicas: Replicas) -> None:
     first = connect(replicas, "a")
     declare(replicas, first)
     replicas.apply(DeleteQueue(first, "q"))
@@ -213,7 +211,7 @@ def test_a_connection_leaves_alone_a_later_queue_of_the_same_name(replicas: Repl
 
 
 @pytest.mark.parametrize("name", [limits.SERVER_NAMED_PREFIX + "abc", limits.DIRECT_REPLY_TO + ".abc"])
-def test_a_plain_producer_reads_replies_from_a_queue_that_its_member_names(replicas: Replicas, name: str) -> None:
+def test_producer_role_can_read_replies_from_a_server_named_queue(replicas: Replicas, name: str) -> None:
     replicas.user("asker", "PRODUCER")
     asker, server = connect(replicas, "a", "asker"), replicas.user("server", "CONSUMER")
     assert reason_of(declare(replicas, asker, "amq.other")) is Reason.FORBIDDEN
@@ -222,7 +220,7 @@ def test_a_plain_producer_reads_replies_from_a_queue_that_its_member_names(repli
 
 
 # --- sole consumers ---
-def test_a_sole_consumer_keeps_others_away_from_an_ordinary_queue_until_it_ends(replicas: Replicas) -> None:
+def test_exclusive_consumer_locks_out_others_until_it_ends(replicas: Replicas) -> None:
     root = replicas.root
     replicas.declare("q")
     first, second, third = replicas.publish("q", 3)
@@ -238,7 +236,7 @@ def test_a_sole_consumer_keeps_others_away_from_an_ordinary_queue_until_it_ends(
 
 
 @pytest.mark.parametrize("name", ["", "first"], ids=["new", "takeover"])
-def test_no_consumer_becomes_the_sole_one_beside_another_subscription(replicas: Replicas, name: str) -> None:
+def test_exclusive_consume_fails_while_another_subscription_exists(replicas: Replicas, name: str) -> None:
     root = replicas.root
     replicas.apply(DeclareQueue(root, "q", "q", 10, -1, False, features=QueueFeatures(expires_ms=60_000)))
     assert subscribe(replicas, root, "one", "first") == subscribe(replicas, root, "two") == Done()

@@ -45,22 +45,20 @@ def change_password(replicas: Replicas, caller: Caller) -> None:
     assert replicas.apply(ChangePassword(caller, PASSWORD, credential.epoch)) == Done()
 
 
-def test_only_users_that_exist_are_admitted_and_only_from_version_2_on() -> None:
+def test_external_sessions_need_an_existing_user_and_state_version_2() -> None:
     new, old = Replicas(), Replicas(version=versions.FIRST)
     assert is_admitted(new, began(new))
     assert not is_admitted(new, began(new, "unknown"))
     assert not is_admitted(old, began(old))
 
 
-def test_an_id_of_a_session_in_the_log_stands_for_no_session_outside(replicas: Replicas) -> None:
+def test_logged_out_session_id_is_not_accepted_as_an_external_session(replicas: Replicas) -> None:
     caller = replicas.session("short")
     replicas.logout(caller)
     assert not is_admitted(replicas, caller)
 
 
-def test_all_sessions_that_began_before_a_change_of_the_password_end_except_the_one_that_asked(
-    replicas: Replicas,
-) -> None:
+def test_password_change_ends_all_earlier_sessions_except_the_callers(replicas: Replicas) -> None:
     """In one millisecond: a clock that stands still, or goes back, must not let an ended session in."""
     before = [began(replicas) for _ in range(3)]
     change_password(replicas, before[0])
@@ -71,7 +69,7 @@ def test_all_sessions_that_began_before_a_change_of_the_password_end_except_the_
     assert [is_admitted(replicas, caller) for caller in (*before, after)] == [False, False, False, True]
 
 
-def test_a_new_user_gets_no_session_of_an_earlier_one_of_its_name(replicas: Replicas) -> None:
+def test_recreated_user_inherits_no_sessions(replicas: Replicas) -> None:
     replicas.user("ann")
     change_password(replicas, replicas.root)
     old = began(replicas, "ann")
@@ -82,7 +80,7 @@ def test_a_new_user_gets_no_session_of_an_earlier_one_of_its_name(replicas: Repl
     assert is_admitted(replicas, began(replicas, "ann"))
 
 
-def test_a_logout_counts_until_no_token_can_exist_and_gives_messages_back(replicas: Replicas) -> None:
+def test_logout_requeues_messages_and_is_remembered_until_all_tokens_expire(replicas: Replicas) -> None:
     caller = began(replicas)
     quiet = replicas.machine.next_due_ms()
     replicas.publish("q")
@@ -96,13 +94,13 @@ def test_a_logout_counts_until_no_token_can_exist_and_gives_messages_back(replic
     assert replicas.machine.next_due_ms() == quiet, "nothing of it is left (S-9)"
 
 
-def test_end_sessions_ends_those_that_the_log_does_not_know_too(replicas: Replicas) -> None:
+def test_ending_all_sessions_includes_external_ones(replicas: Replicas) -> None:
     own, other = began(replicas), began(replicas)
     assert replicas.apply(EndSessions(own, "root")) == Moved(1)  # that of the fixture
     assert [is_admitted(replicas, each) for each in (own, other, replicas.root)] == [True, False, False]
 
 
-def test_a_session_that_leases_messages_can_be_ended_alone(replicas: Replicas) -> None:
+def test_session_with_leases_can_be_ended_individually(replicas: Replicas) -> None:
     one, other = began(replicas), began(replicas)
     replicas.publish("q", 2)
     for caller in (one, other):
@@ -112,7 +110,7 @@ def test_a_session_that_leases_messages_can_be_ended_alone(replicas: Replicas) -
     assert replicas.machine.ready_messages("q") == 1
 
 
-def test_a_lease_ends_at_its_time_and_the_session_goes_on(replicas: Replicas) -> None:
+def test_lease_expiry_does_not_end_the_session(replicas: Replicas) -> None:
     caller = began(replicas)
     before = replicas.machine.session_count()
     replicas.publish("q", 2)
@@ -125,7 +123,7 @@ def test_a_lease_ends_at_its_time_and_the_session_goes_on(replicas: Replicas) ->
     assert len(replicas.fetch(caller, "q", 1)) == 1
 
 
-def test_leases_need_a_place_among_the_sessions(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leasing_counts_toward_the_session_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", replicas.machine.session_count())
     replicas.publish("q")
     caller = began(replicas)
@@ -133,16 +131,16 @@ def test_leases_need_a_place_among_the_sessions(replicas: Replicas, monkeypatch:
     assert replicas.machine.ready_messages("q") == 1
 
 
-def test_a_logout_that_could_not_be_remembered_is_rejected(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logout_is_rejected_when_the_revocation_table_is_full(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "ENDED_SESSIONS_MAX", 1)
     first, second = began(replicas), began(replicas)
     assert replicas.apply(CloseSession(first)) == Done()
     assert reason_of(replicas.apply(CloseSession(second))) is Reason.LIMIT
 
 
-def test_the_logouts_of_one_user_leave_a_reserve_for_others(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_one_user_cannot_fill_the_revocation_table(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ENDED_SESSIONS_MAX", 8)
     replicas.user("ann")
     for user, allowed in (("root", 8), ("ann", 2)):

@@ -29,7 +29,7 @@ def replicas():
     return Replicas()
 
 
-def test_a_producer_reads_the_reply_of_a_consumer_and_nobody_else_does(replicas):
+def test_only_the_requester_can_read_its_replies(replicas):
     asker, server = replicas.user("asker", "PRODUCER"), replicas.user("server", "CONSUMER")
     assert reason_of(replicas.apply(batch(server, (NAME, b"early")))) is Reason.KEY_NOT_FOUND
     assert replicas.apply(declaration(asker)) == Done()
@@ -52,12 +52,12 @@ def test_a_producer_reads_the_reply_of_a_consumer_and_nobody_else_does(replicas)
         {"features": QueueFeatures(exclusive=True, dead_letter_routing_key="orders")},
     ],
 )
-def test_a_producer_declares_nothing_but_a_reply_queue(replicas, fields):
+def test_producer_can_declare_only_reply_queues(replicas, fields):
     asker = replicas.user("asker", "PRODUCER")
     assert reason_of(replicas.apply(declaration(asker, **fields))) is Reason.FORBIDDEN
 
 
-def test_a_reply_name_leads_to_no_other_queue(replicas):
+def test_reply_queue_name_cannot_route_to_another_queue(replicas):
     server = replicas.user("server", "CONSUMER")
     replicas.declare("orders")
     replicas.apply(Bind(replicas.root, "orders", NAME))
@@ -66,7 +66,7 @@ def test_a_reply_name_leads_to_no_other_queue(replicas):
     assert reason_of(replicas.apply(batch(server, (NAME, b"x")))) is Reason.FORBIDDEN
 
 
-def test_a_deny_or_the_lack_of_any_permission_closes_reply_queues(replicas):
+def test_reply_queues_are_denied_by_an_explicit_deny_or_without_any_permission(replicas):
     replicas.apply(declaration(replicas.root))
     nobody, server = replicas.user("nobody"), replicas.user("server", "CONSUMER")
     assert reason_of(replicas.apply(batch(nobody, (NAME, b"x")))) is Reason.FORBIDDEN

@@ -36,14 +36,14 @@ def test_a_login_is_known_to_every_replica_at_once(replicas: Replicas) -> None:
     assert replicas.holder_of("new") == Caller("root", consumer)
 
 
-def test_a_token_stands_for_its_own_user_only(replicas: Replicas) -> None:
+def test_token_is_valid_only_for_its_user(replicas: Replicas) -> None:
     replicas.user("ann")
     assert replicas.holder_of("ann", "ann") is not None
     assert replicas.holder_of("ann", "root") is None
     assert replicas.holder_of("unknown", "ann") is None
 
 
-def test_a_token_ends_to_the_millisecond_even_without_a_call(replicas: Replicas) -> None:
+def test_token_expires_on_time_without_a_call(replicas: Replicas) -> None:
     caller = replicas.login("root", "short", token_ms=TOKEN_MS)
     replicas.tick(TOKEN_MS - 1)
     assert replicas.holder_of("short") == caller
@@ -60,7 +60,7 @@ def test_a_login_with_an_outdated_or_unknown_credential_is_rejected(replicas: Re
     assert replicas.holder_of("t") is None
 
 
-def test_a_login_without_identity_or_with_one_in_use_is_a_bug_and_no_session(replicas: Replicas) -> None:
+def test_login_with_a_missing_or_duplicate_id_is_an_internal_error(replicas: Replicas) -> None:
     credential = replicas.machine.credential("root")
     assert credential is not None
     for token, consumer in (
@@ -75,7 +75,7 @@ def test_a_login_without_identity_or_with_one_in_use_is_a_bug_and_no_session(rep
 
 
 # --- logout (S-5) ---
-def test_logging_out_of_the_newer_session_ends_it_everywhere_and_only_it(replicas: Replicas) -> None:
+def test_logout_ends_only_its_own_session_on_all_replicas(replicas: Replicas) -> None:
     older, newer = replicas.session("older"), replicas.session("newer")
     replicas.logout(newer)
     assert replicas.holder_of("newer") is None
@@ -86,7 +86,7 @@ def test_logging_out_of_the_newer_session_ends_it_everywhere_and_only_it(replica
     assert reason_of(replicas.apply(again)) is Reason.UNAUTHENTICATED
 
 
-def test_a_logout_returns_leases_at_once_and_counts_no_failure(replicas: Replicas) -> None:
+def test_logout_requeues_immediately_without_counting_a_failure(replicas: Replicas) -> None:
     caller = replicas.session("consumer")
     sent = replicas.publish("q", 2)
     replicas.fetch(caller, "q")
@@ -96,7 +96,7 @@ def test_a_logout_returns_leases_at_once_and_counts_no_failure(replicas: Replica
     assert replicas.fetch(replicas.root, "q") == sent
 
 
-def test_a_deleted_user_s_sessions_end_without_counting(replicas: Replicas) -> None:
+def test_deleting_a_user_ends_its_sessions_without_counting_a_failure(replicas: Replicas) -> None:
     callers = replicas.user("ann", "CONSUMER"), replicas.login("ann", "ann-2")
     replicas.publish("q", 2)
     for caller in callers:
@@ -106,7 +106,7 @@ def test_a_deleted_user_s_sessions_end_without_counting(replicas: Replicas) -> N
     assert all(refusal(replicas, caller) is Reason.UNAUTHENTICATED for caller in callers)
 
 
-def test_a_deleted_user_with_many_leases_is_gone_at_once_and_ticks_return_them(
+def test_user_with_many_leases_is_deleted_immediately_and_ticks_requeue_them(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One command that returned 200,000 leases held every member for 5 s."""
@@ -128,7 +128,7 @@ def test_a_deleted_user_with_many_leases_is_gone_at_once_and_ticks_return_them(
 
 
 # --- expiry (S-4, S-9) ---
-def test_leases_outlive_their_token_and_a_resumed_session_has_them(replicas: Replicas) -> None:
+def test_resumed_session_keeps_leases_after_token_expiry(replicas: Replicas) -> None:
     caller = replicas.login("root", "short", token_ms=1_000)
     sent = replicas.publish("q", 2)
     replicas.fetch(caller, "q", lease_ms=200_000)
@@ -139,7 +139,7 @@ def test_leases_outlive_their_token_and_a_resumed_session_has_them(replicas: Rep
     assert replicas.fetch(caller, "q", repeated=True) == sent[1:]
 
 
-def test_a_lease_runs_to_its_own_deadline_after_the_token_ended(replicas: Replicas) -> None:
+def test_lease_keeps_its_deadline_after_token_expiry(replicas: Replicas) -> None:
     caller = replicas.login("root", "short", token_ms=1_000)
     replicas.publish("q")
     replicas.fetch(caller, "q", lease_ms=50_000)
@@ -149,7 +149,7 @@ def test_a_lease_runs_to_its_own_deadline_after_the_token_ended(replicas: Replic
     assert replicas.counts("q-dlq") == (1, 0, 0), "a failed attempt at the limit of one"
 
 
-def test_leases_that_outlast_the_resume_window_end_with_it_and_count(replicas: Replicas) -> None:
+def test_leases_expire_with_the_resume_window_and_count_as_failures(replicas: Replicas) -> None:
     caller = replicas.login("root", "short", token_ms=1_000)
     replicas.publish("q")
     replicas.fetch(caller, "q", lease_ms=3_000_000)
@@ -175,7 +175,7 @@ def test_expired_sessions_leave_no_trace(replicas: Replicas, monkeypatch: pytest
 
 
 # --- resume (S-6, S-7) ---
-def test_a_resume_keeps_the_identity_and_the_retry_memory(replicas: Replicas) -> None:
+def test_resume_keeps_the_consumer_id_and_retry_records(replicas: Replicas) -> None:
     caller = replicas.login("root", "t1")
     sent = replicas.publish("q")
     replicas.fetch(caller, "q")
@@ -188,7 +188,7 @@ def test_a_resume_keeps_the_identity_and_the_retry_memory(replicas: Replicas) ->
     assert failures_of(replicas.settle(new, "q", sent)) == {sent[0]: Reason.MESSAGE_NOT_FOUND}
 
 
-def test_after_a_resume_the_old_token_works_for_a_while_though_it_had_expired(replicas: Replicas) -> None:
+def test_expired_token_works_for_a_grace_period_after_a_resume(replicas: Replicas) -> None:
     caller = replicas.login("root", "old", token_ms=1_000)
     sent = replicas.publish("q", 2)
     replicas.fetch(caller, "q", lease_ms=1_000_000)
@@ -204,7 +204,7 @@ def test_after_a_resume_the_old_token_works_for_a_while_though_it_had_expired(re
     assert replicas.holder_of("new") == caller
 
 
-def test_an_old_token_that_would_live_longer_than_the_grace_does(replicas: Replicas) -> None:
+def test_resume_does_not_shorten_the_old_tokens_lifetime(replicas: Replicas) -> None:
     long_ms = limits.OLD_TOKEN_GRACE_MS + 50_000
     caller = replicas.login("root", "old", token_ms=long_ms)
     replicas.login("root", "new", resume="old")
@@ -249,9 +249,7 @@ def test_a_session_is_resumed_up_to_the_end_of_its_window(replicas: Replicas) ->
     assert replicas.holder_of("new") is None
 
 
-def test_the_oldest_token_of_a_session_ends_when_there_are_too_many(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_oldest_token_is_evicted_at_the_per_session_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "TOKENS_PER_SESSION_MAX", 3)
     caller = replicas.login("root", "t0")
     for number in range(1, 5):
@@ -261,9 +259,7 @@ def test_the_oldest_token_of_a_session_ends_when_there_are_too_many(
     assert replicas.machine.session_count() == 2
 
 
-def test_the_token_that_resumed_a_session_is_not_the_one_that_goes(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_token_used_to_resume_is_not_evicted(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     """Old clients keep showing their first pair for some methods (wire §5 row 4)."""
     monkeypatch.setattr(limits, "TOKENS_PER_SESSION_MAX", 3)
     replicas.login("root", "t0")
@@ -272,9 +268,7 @@ def test_the_token_that_resumed_a_session_is_not_the_one_that_goes(
         assert replicas.holder_of("t0") is not None
 
 
-def test_a_session_whose_longest_token_was_pushed_out_ends_with_the_others(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_session_expiry_ignores_evicted_tokens(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "TOKENS_PER_SESSION_MAX", 1)
     monkeypatch.setattr(limits, "OLD_TOKEN_GRACE_MS", 10)
     replicas.login("root", "long", token_ms=10**9)
@@ -301,9 +295,7 @@ def test_in_version_1_a_login_over_the_limits_is_rejected(monkeypatch: pytest.Mo
     assert replicas.login("ann", "ann-3")
 
 
-def test_the_session_that_was_idle_for_longest_and_leases_nothing_makes_room(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_longest_idle_session_without_leases_is_evicted(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     """Jobs that never log out do not lock out their user, nor the administrator (S-8)."""
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", 4)
     replicas.publish("q")
@@ -336,9 +328,7 @@ def test_a_login_is_rejected_if_all_sessions_of_the_user_lease_messages(
     assert replicas.holder_of("second") is None
 
 
-def test_if_the_cluster_has_too_many_sessions_any_user_makes_room(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_cluster_session_limit_evicts_sessions_of_any_user(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SESSIONS_MAX", 3)
     replicas.user("ann")
     replicas.now_ms += 60_000

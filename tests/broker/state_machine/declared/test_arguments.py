@@ -66,13 +66,13 @@ def test_an_error_names_the_argument_and_the_remedy() -> None:
             arguments.queue_options({name: value})
 
 
-def test_a_consumer_has_a_priority_but_no_offset() -> None:
+def test_consumer_arguments_accept_a_priority_but_no_offset() -> None:
     assert (arguments.consumer_priority({}), arguments.consumer_priority({"x-priority": -5})) == (0, -5)
     with pytest.raises(ValueError, match=r"invalid arg 'x-stream-offset': .*not a stream"):
         arguments.check_queue_consumer({"x-stream-offset": 5})
 
 
-def test_only_a_positive_number_is_a_delay() -> None:
+def test_delay_must_be_a_positive_number() -> None:
     for value in (7, 6.5, "7"):
         assert arguments.delay_ms({"x-delay": value}) == 7
     for value in (None, -7, "PT5S", "inf", float("nan"), True, [7], b"\xff"):
@@ -87,7 +87,7 @@ VALUES = (
 
 
 @given(st.dictionaries(st.sampled_from(arguments.COMPARED_ARGUMENTS), VALUES, max_size=2))
-def test_any_arguments_are_rejected_or_give_options_within_their_ranges(values: dict[str, Any]) -> None:
+def test_arbitrary_arguments_are_rejected_or_give_valid_options(values: dict[str, Any]) -> None:
     try:
         options, refusal = arguments.queue_options(values), ""
     except ValueError as error:
@@ -96,7 +96,7 @@ def test_any_arguments_are_rejected_or_give_options_within_their_ranges(values: 
     options.check()
 
 
-def test_an_exchange_has_its_type_or_its_delayed_type() -> None:
+def test_exchange_kind_comes_from_its_type_or_x_delayed_type() -> None:
     for kind in ("direct", "fanout", "topic"):
         assert arguments.exchange_kind(kind, {"x-delayed-type": "other"}) == kind
         assert arguments.exchange_kind("x-delayed-message", {"x-delayed-type": kind}) == kind
@@ -105,7 +105,7 @@ def test_an_exchange_has_its_type_or_its_delayed_type() -> None:
             arguments.exchange_kind(name, {})
 
 
-def test_an_alternate_exchange_is_no_default_exchange() -> None:
+def test_default_exchange_cannot_be_an_alternate_exchange() -> None:
     assert arguments.alternate_exchange({}) == arguments.alternate_exchange({"alternate-exchange": ""}) == ""
     assert arguments.alternate_exchange({"alternate-exchange": "other"}) == "other"
     for name in ("sybline", BY_QUEUE_NAME, 5):

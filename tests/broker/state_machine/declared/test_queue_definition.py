@@ -85,7 +85,7 @@ def test_an_export_reads_back_as_the_same_definitions():
         assert read_request(request).define(DEFAULTS) == log.machine.queue_definition(request.name)
 
 
-def test_ticks_upgrade_the_queues_of_the_fourth_release_and_keep_their_messages():
+def test_ticks_upgrade_the_queues_of_release_0_4_and_keep_their_messages():
     machine = replay_pinned()
     vhost = machine.vhost(machine.vhost_number("pinned"))
     before = {name: machine.queue(vhost.key(name)) for name in vhost.queue_names()}

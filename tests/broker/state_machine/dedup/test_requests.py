@@ -33,7 +33,7 @@ def test_a_duplicate_publish_is_stored_once_and_gets_the_first_reply(replicas: R
     assert replicas.machine.replies_of(ORIGIN)[1] == first
 
 
-def test_a_duplicate_fetch_leases_nothing_more(replicas: Replicas) -> None:
+def test_duplicate_fetch_leases_no_further_messages(replicas: Replicas) -> None:
     replicas.publish("q", 5)
     fetch = LeaseMessages(replicas.root, "q", 2, limits.MESSAGE_BYTES_MAX, 1_000)
     first = replicas.apply(fetch, origin=ORIGIN, sequence=1, answered_below=1)
@@ -50,13 +50,13 @@ def test_a_duplicate_gets_the_first_rejection_even_if_it_would_succeed_now(repli
     assert replicas.apply(late, origin=ORIGIN, sequence=1, answered_below=1) == first
 
 
-def test_processes_do_not_share_numbers(replicas: Replicas) -> None:
+def test_sequence_numbers_are_per_process(replicas: Replicas) -> None:
     publish(replicas, 1)
     publish(replicas, 1, origin=ORIGIN + 1)
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_below_what_a_process_waits_for_nothing_is_applied_any_more(replicas: Replicas) -> None:
+def test_requests_below_the_acknowledged_sequence_are_rejected(replicas: Replicas) -> None:
     publish(replicas, 1)
     publish(replicas, 3, answered_below=3)
     for sequence in (1, 2):  # one that was applied and one that was not, which cannot be distinguished
@@ -64,7 +64,7 @@ def test_below_what_a_process_waits_for_nothing_is_applied_any_more(replicas: Re
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_stored_replies_are_bounded_and_the_oldest_go_first(
+def test_stored_replies_are_bounded_and_evicted_oldest_first(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "REPLY_WEIGHT_MAX", 3)
@@ -74,9 +74,7 @@ def test_stored_replies_are_bounded_and_the_oldest_go_first(
     assert replicas.counts("q") == (5, 0, 0)
 
 
-def test_a_silent_process_is_forgotten_in_time_and_when_there_are_too_many(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_idle_processes_are_evicted_by_age_and_count(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "REQUEST_ORIGINS_MAX", 2)
     for origin in (1, 2, 1, 3):
         publish(replicas, replicas.index, origin=origin)

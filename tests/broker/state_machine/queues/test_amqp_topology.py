@@ -62,7 +62,7 @@ def apply_all(replicas: Replicas, *commands: AnyCommand) -> None:
 
 
 # --- by queue name ---
-def test_a_message_by_name_enters_only_that_queue_whatever_the_routing_keys_say(replicas: Replicas) -> None:
+def test_publish_by_queue_name_ignores_routing_key_bindings(replicas: Replicas) -> None:
     replicas.declare("a", key="b")
     replicas.declare("b", key="other")
     assert publish(replicas, BY_QUEUE_NAME, "b") is None
@@ -79,7 +79,7 @@ def test_a_batch_distinguishes_equal_keys_of_different_exchanges(replicas: Repli
 
 
 @pytest.mark.parametrize("queue", ["q", "q-dlq"])
-def test_publishing_by_name_gets_around_no_deny_and_no_access_list(replicas: Replicas, queue: str) -> None:
+def test_publish_by_queue_name_respects_denies_and_access_lists(replicas: Replicas, queue: str) -> None:
     replicas.declare("q", key="secret", dead_letter=True)
     denied = user_with(replicas, "denied", Permission(PUBLISH, ("*",), ("secret",)))
     allowed = user_with(replicas, "allowed", Permission(PUBLISH, ("secret",), ()))
@@ -90,7 +90,7 @@ def test_publishing_by_name_gets_around_no_deny_and_no_access_list(replicas: Rep
     assert replicas.stats(queue).ready == 2
 
 
-def test_a_queue_that_has_its_name_as_a_key_needs_the_permission_on_that_key(replicas: Replicas) -> None:
+def test_queue_bound_to_its_own_name_needs_permission_on_that_key(replicas: Replicas) -> None:
     replicas.declare("q")
     apply_all(replicas, Bind(replicas.root, "q", "other"))
     user = user_with(replicas, "ann", Permission(PUBLISH, ("other",), ()))
@@ -131,7 +131,7 @@ def test_the_first_binding_to_a_predeclared_fanout_needs_the_permission_on_all_i
     assert reason_of(replicas.apply(AddBinding(user, "amq.fanout", "k", "q"))) is Reason.FORBIDDEN
 
 
-def test_an_auto_delete_exchange_goes_with_its_last_binding(replicas: Replicas) -> None:
+def test_auto_delete_exchange_is_deleted_with_its_last_binding(replicas: Replicas) -> None:
     root = replicas.root
     replicas.declare("q")
     apply_all(replicas, *(DeclareExchange(root, name, "direct", auto_delete=True) for name in ("unused", "x")))
@@ -157,7 +157,7 @@ def test_deleting_a_queue_deletes_the_chain_of_auto_delete_exchanges_that_led_to
     assert replicas.machine.vhost(0).exchange_names() == ["kept"]
 
 
-def test_deleting_an_exchange_ends_a_cycle_of_auto_delete_exchanges(replicas: Replicas) -> None:
+def test_deleting_an_exchange_removes_a_cycle_of_auto_delete_exchanges(replicas: Replicas) -> None:
     root = replicas.root
     apply_all(replicas, *(DeclareExchange(root, name, "fanout", auto_delete=True) for name in "abc"))
     apply_all(replicas, *(AddBinding(root, source, "", target, True) for source, target in ("aa", "ab", "bc", "ca")))
@@ -177,14 +177,14 @@ def test_an_internal_exchange_gets_messages_only_from_another_exchange(replicas:
 
 
 @pytest.mark.parametrize("name", ["plain", "amq.fanout"])
-def test_an_exchange_that_accepts_publishes_does_not_match_an_internal_one(replicas: Replicas, name: str) -> None:
+def test_redeclaration_with_another_internal_flag_is_a_conflict(replicas: Replicas, name: str) -> None:
     apply_all(replicas, DeclareExchange(replicas.root, "plain", "fanout"))
     reply = replicas.apply(DeclareExchange(replicas.root, name, "fanout", is_internal=True))
     assert reason_of(reply) is Reason.EXCHANGE_EXISTS
 
 
 # --- queues ---
-def test_each_death_remembers_how_the_message_first_came_to_its_queue(replicas: Replicas) -> None:
+def test_each_dead_letter_history_entry_keeps_its_original_route(replicas: Replicas) -> None:
     root = replicas.root
     apply_all(replicas, DeclareExchange(root, "retry", "direct", is_internal=True))
     declare(replicas, "work", dead_letter_exchange="retry")
@@ -200,7 +200,7 @@ def test_each_death_remembers_how_the_message_first_came_to_its_queue(replicas: 
     assert history == [("wait", 2, ("retry", "work")), ("work", 2, None)]
 
 
-def test_if_empty_counts_all_messages_but_the_leased_ones(replicas: Replicas) -> None:
+def test_delete_if_empty_ignores_only_leased_messages(replicas: Replicas) -> None:
     root, deletion = replicas.root, DeleteQueue(replicas.root, "q", if_empty=True)
     replicas.declare("q")
     first, _ = replicas.publish("q", 2)

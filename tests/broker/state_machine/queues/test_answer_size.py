@@ -25,12 +25,12 @@ def fetch(replicas: Replicas, amount: int = 100, *, repeated: bool = False) -> l
     return replicas.fetch(replicas.root, "q", amount, answer_bytes=ANSWER_BYTES, repeated=repeated)
 
 
-def test_an_answer_ends_before_the_message_that_does_not_fit(replicas: Replicas) -> None:
+def test_response_stops_before_the_message_that_exceeds_its_limit(replicas: Replicas) -> None:
     publish(replicas, *[SMALL] * 20)
     assert len(fetch(replicas)) == ANSWER_BYTES // encoded_bytes(len(SMALL))
 
 
-def test_a_message_larger_than_an_answer_comes_alone(replicas: Replicas) -> None:
+def test_oversized_message_is_returned_alone(replicas: Replicas) -> None:
     publish(replicas, LARGE, LARGE, SMALL)
     first = fetch(replicas)
     assert len(first) == 1
@@ -42,7 +42,7 @@ def test_a_message_larger_than_an_answer_comes_alone(replicas: Replicas) -> None
     assert fetch(replicas) == second, "a returned one comes alone as well"
 
 
-def test_a_large_message_behind_small_ones_waits_for_an_answer_of_its_own(replicas: Replicas) -> None:
+def test_large_message_after_small_ones_goes_in_the_next_response(replicas: Replicas) -> None:
     publish(replicas, SMALL, LARGE)
     small = fetch(replicas)
     assert len(small) == 1
@@ -50,6 +50,6 @@ def test_a_large_message_behind_small_ones_waits_for_an_answer_of_its_own(replic
     assert len(fetch(replicas)) == 1
 
 
-def test_the_largest_body_is_one_that_every_member_applies(replicas: Replicas) -> None:
+def test_every_member_applies_the_largest_body(replicas: Replicas) -> None:
     publish(replicas, bytes(limits.BODY_BYTES_MAX))
     assert replicas.counts("q") == (1, 0, 0)

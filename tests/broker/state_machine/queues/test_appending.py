@@ -116,7 +116,7 @@ class Twins:
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [versions.JOINED_PUBLISHES - 1, versions.KNOWN])
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
-def test_joined_publishes_fare_as_separate_ones_do(seed: int, version: int) -> None:
+def test_merged_publishes_behave_like_separate_ones(seed: int, version: int) -> None:
     rng, replicas = random.Random(seed), Replicas(version=version)
     declare_at_random(replicas, rng)
     root = replicas.root
@@ -138,7 +138,7 @@ def test_joined_publishes_fare_as_separate_ones_do(seed: int, version: int) -> N
     check_live_bodies(twins.fast)
 
 
-def test_ordinary_publishes_share_a_run_under_a_policy_a_quota_and_expressions() -> None:
+def test_plain_publishes_share_a_run_despite_policy_quota_and_permissions() -> None:
     replicas = Replicas()
     root, app = replicas.root, replicas.user("app")
     replicas.declare("q")
@@ -157,7 +157,7 @@ def test_ordinary_publishes_share_a_run_under_a_policy_a_quota_and_expressions()
 
 
 @pytest.mark.parametrize("has_options", [False, True])
-def test_a_frame_that_overflows_needs_few_decisions(monkeypatch: pytest.MonkeyPatch, has_options: bool) -> None:
+def test_overflowing_frame_needs_few_admission_checks(monkeypatch: pytest.MonkeyPatch, has_options: bool) -> None:
     replicas = Replicas()
     root = replicas.root
     replicas.apply(DeclareQueue(root, "latest", "key", 10, 3, False, 0, QueueFeatures(overflow="drop_oldest")))

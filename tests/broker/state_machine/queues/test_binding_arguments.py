@@ -34,7 +34,7 @@ def test_an_unbind_of_another_protocol_removes_all_arguments() -> None:
     assert not routes_after_unbind(replicas, None)
 
 
-def test_a_binding_from_before_the_upgrade_matches_any_unbind_that_matches_no_other() -> None:
+def test_binding_from_before_the_upgrade_is_the_fallback_match_for_unbind() -> None:
     replicas = bound(3)
     replicas.apply(RaiseVersion(4))
     assert replicas.apply(AddBinding(replicas.root, *BINDING)) == Done(changed=False)

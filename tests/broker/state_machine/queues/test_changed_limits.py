@@ -9,7 +9,7 @@ def configure(replicas: Replicas, queue: str, size: int, retry_limit: int = 3) -
     assert replicas.apply(ConfigureQueue(replicas.root, queue, size, retry_limit, 0)) == Done()
 
 
-def test_a_raised_limit_makes_room_and_a_lowered_one_keeps_what_is_there() -> None:
+def test_raised_limit_admits_more_and_lowered_limit_keeps_messages() -> None:
     replicas = Replicas()
     replicas.declare("q", size=1)
     replicas.publish("q")
@@ -22,7 +22,7 @@ def test_a_raised_limit_makes_room_and_a_lowered_one_keeps_what_is_there() -> No
     assert reason_of(replicas.apply(one_more)) is Reason.QUEUE_FULL
 
 
-def test_programs_that_declare_the_first_or_the_new_limits_go_on_and_others_hear_of_the_new_ones() -> None:
+def test_redeclaration_accepts_original_or_current_limits_and_reports_conflicts() -> None:
     replicas = Replicas()
     replicas.declare("q", size=1)
     configure(replicas, "q", 7)
@@ -33,7 +33,7 @@ def test_programs_that_declare_the_first_or_the_new_limits_go_on_and_others_hear
     assert replicas.stats("q").size == 8
 
 
-def test_a_larger_dead_letter_queue_takes_what_waited_for_room_and_never_limits_attempts() -> None:
+def test_enlarged_dead_letter_queue_admits_parked_messages_and_has_no_attempt_limit() -> None:
     replicas = Replicas()
     replicas.declare("q", size=2, dead_letter=True)
     for _ in range(2):

@@ -50,7 +50,7 @@ def drain(replicas, name):
     return ids
 
 
-def test_a_full_target_that_skips_publishes_parks_dead_letters(replicas):
+def test_dead_letters_are_parked_when_a_target_with_overflow_skip_is_full(replicas):
     declare(replicas, "late", 2, overflow="skip")
     declare(replicas, "orders", message_ttl_ms=100, dead_letter_routing_key="late")
     ids = replicas.publish("orders", 5)
@@ -60,7 +60,7 @@ def test_a_full_target_that_skips_publishes_parks_dead_letters(replicas):
 
 
 @pytest.mark.parametrize(("has_other", "parked"), [(True, 0), (False, 1)])
-def test_a_full_temporary_subscriber_misses_a_dead_letter_only_if_another_queue_takes_it(replicas, has_other, parked):
+def test_full_temporary_queue_is_skipped_only_if_another_takes_the_dead_letter(replicas, has_other, parked):
     declare(replicas, "viewer", 1, key="dead", overflow="skip", auto_delete=True)
     declare(replicas, "archive", key="dead" if has_other else "elsewhere")
     declare(replicas, "q", dead_letter_routing_key="dead")
@@ -69,7 +69,7 @@ def test_a_full_temporary_subscriber_misses_a_dead_letter_only_if_another_queue_
     assert (replicas.counts("q"), replicas.stats("archive").ready) == ((0, 0, parked), 2 * has_other)
 
 
-def test_queues_get_the_room_of_a_shared_target_in_turns(replicas):
+def test_queues_share_a_dead_letter_target_round_robin(replicas):
     declare(replicas, "dead", 1)
     replicas.publish("dead")
     ids = {}
@@ -82,7 +82,7 @@ def test_queues_get_the_room_of_a_shared_target_in_turns(replicas):
 
 
 @pytest.mark.parametrize("delay_ms", [0, 500])
-def test_a_queue_does_not_expire_with_messages_that_were_due_before_it(replicas, delay_ms):
+def test_queue_expiry_waits_for_messages_that_expired_earlier(replicas, delay_ms):
     declare(replicas, "work")
     declare(replicas, "wait", message_ttl_ms=1_000, expires_ms=2_000, dead_letter_routing_key="work")
     job = publish(replicas, "wait", c.DeliveryOptions(delay_ms=delay_ms))
@@ -101,7 +101,7 @@ def test_a_queue_does_not_expire_with_parked_dead_letters(replicas):
     assert replicas.fetch(replicas.root, "work") == ids
 
 
-def test_a_redrive_stops_at_a_full_queue_that_drops_its_oldest(replicas):
+def test_redrive_stops_at_a_full_drop_oldest_queue(replicas):
     declare(replicas, "orders", dead_letter=True)
     declare(replicas, "review", 3, overflow="drop_oldest")
     dead, waiting = replicas.publish("orders", 5), replicas.publish("review", 2)

@@ -35,9 +35,7 @@ def dead_letter_info_of(replicas: Replicas, queue: str) -> list[DeadLetterInfo |
 
 
 # --- the limit (N-3) ---
-def test_without_dead_letter_queue_an_expiry_at_the_limit_keeps_the_message_and_a_nack_removes_it(
-    replicas: Replicas,
-) -> None:
+def test_at_max_attempts_without_a_target_lease_expiry_keeps_and_nack_drops(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1)
     sent = replicas.publish("q")
     for _ in range(3):
@@ -51,7 +49,7 @@ def test_without_dead_letter_queue_an_expiry_at_the_limit_keeps_the_message_and_
 
 
 @pytest.mark.parametrize(("version", "left"), [(1, 0), (2, 3)])
-def test_a_nack_deletes_no_message_of_a_queue_that_was_made_without_a_limit(version: int, left: int) -> None:
+def test_nack_never_drops_without_max_attempts(version: int, left: int) -> None:
     replicas = Replicas(version=version)
     replicas.declare("q", retry_limit=0)
     replicas.publish("q", 3)
@@ -60,7 +58,7 @@ def test_a_nack_deletes_no_message_of_a_queue_that_was_made_without_a_limit(vers
     assert replicas.counts("q") == (left, 0, 0)
 
 
-def test_a_queue_without_a_limit_that_is_older_than_version_2_keeps_its_messages_from_then_on() -> None:
+def test_old_queue_without_max_attempts_keeps_messages_from_version_2() -> None:
     replicas = Replicas(version=1)
     replicas.declare("q", retry_limit=0)
     sent = replicas.publish("q")
@@ -90,7 +88,7 @@ def test_messages_removed_without_an_ack_are_reported_once_with_queue_and_reason
     assert replicas.machine.take_losses() == {}
 
 
-def test_messages_behind_a_poisonous_one_keep_flowing(replicas: Replicas) -> None:
+def test_poison_message_does_not_block_later_messages(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=3, dead_letter=True)
     poison, *others = replicas.publish("q", 4)
     for other in others:
@@ -103,7 +101,7 @@ def test_messages_behind_a_poisonous_one_keep_flowing(replicas: Replicas) -> Non
 
 
 @pytest.mark.parametrize(("version", "good_ones_lost"), [(1, 9), (2, 0)])
-def test_a_message_that_kills_its_consumers_takes_no_other_along(version: int, good_ones_lost: int) -> None:
+def test_poison_message_does_not_dead_letter_its_batch(version: int, good_ones_lost: int) -> None:
     """A consumer fetches ten, dies at the poisonous one, and starts again (N-5)."""
     replicas = Replicas(version=version)
     replicas.declare("q", retry_limit=3, dead_letter=True)
@@ -121,7 +119,7 @@ def test_a_message_that_kills_its_consumers_takes_no_other_along(version: int, g
     assert sorted(done) == [message for message in good if message not in dead]
 
 
-def test_messages_that_came_back_together_come_in_ever_smaller_groups(replicas: Replicas) -> None:
+def test_messages_that_expire_together_are_redelivered_in_shrinking_batches(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q", 250)
     for group in (250, 25, 2, 1):
@@ -130,7 +128,7 @@ def test_messages_that_came_back_together_come_in_ever_smaller_groups(replicas: 
     assert replicas.fetch(replicas.root, "q-dlq") == sent[:1]
 
 
-def test_the_last_unacked_message_of_a_fetch_is_the_one_that_failed(replicas: Replicas) -> None:
+def test_failure_is_attributed_to_the_last_unacked_message_of_a_fetch(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q", 3)
     replicas.fetch(replicas.root, "q")
@@ -139,7 +137,7 @@ def test_the_last_unacked_message_of_a_fetch_is_the_one_that_failed(replicas: Re
     assert replicas.fetch(replicas.root, "q-dlq") == [sent[1]]
 
 
-def test_no_message_counts_as_the_only_one_because_a_tick_ended_before_it(
+def test_lease_expiry_split_over_ticks_blames_no_single_message(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 4)
@@ -152,7 +150,7 @@ def test_no_message_counts_as_the_only_one_because_a_tick_ended_before_it(
         replicas.apply(Purge(replicas.root, "q"))
 
 
-def test_dead_letters_that_are_only_looked_at_come_together_again(replicas: Replicas) -> None:
+def test_dead_letters_with_expired_leases_are_redelivered_in_one_batch(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = bury(replicas, "q", 5)
     for _ in range(3):
@@ -161,7 +159,7 @@ def test_dead_letters_that_are_only_looked_at_come_together_again(replicas: Repl
 
 
 @pytest.mark.parametrize("dead_letter", [True, False])
-def test_a_discarded_message_leaves_at_once_and_is_counted(replicas: Replicas, dead_letter: bool) -> None:
+def test_rejected_message_is_removed_immediately_and_counted(replicas: Replicas, dead_letter: bool) -> None:
     replicas.declare("q", retry_limit=9, dead_letter=dead_letter)
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
@@ -175,7 +173,7 @@ def test_a_discarded_message_leaves_at_once_and_is_counted(replicas: Replicas, d
     assert replicas.counts("q") == (0, 0, 0)
 
 
-def test_a_dead_letter_knows_where_it_came_from_why_and_when(replicas: Replicas) -> None:
+def test_dead_letter_records_source_reason_and_time(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=2, dead_letter=True)
     sent = replicas.publish("q")
     times = []
@@ -187,7 +185,7 @@ def test_a_dead_letter_knows_where_it_came_from_why_and_when(replicas: Replicas)
     assert dead_letter_info_of(replicas, "q-dlq") == [DeadLetterInfo("q", "delivery_limit", 2, *times)]
 
 
-def test_dead_letters_stand_in_the_order_in_which_they_died(replicas: Replicas) -> None:
+def test_dead_letters_keep_the_order_of_their_failures(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q", 3)
     replicas.fetch(replicas.root, "q")
@@ -197,7 +195,7 @@ def test_dead_letters_stand_in_the_order_in_which_they_died(replicas: Replicas) 
 
 
 # --- a full dead-letter queue (D-4) ---
-def test_parked_messages_move_in_order_however_little_room_a_later_one_needs(replicas: Replicas) -> None:
+def test_smaller_parked_message_does_not_overtake_a_larger_one(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True, max_bytes=100)
     first = bury(replicas, body=b"x" * 60)
     large = bury(replicas, body=b"x" * 60)
@@ -209,7 +207,9 @@ def test_parked_messages_move_in_order_however_little_room_a_later_one_needs(rep
     assert replicas.fetch(replicas.root, "q-dlq") == large + small
 
 
-def test_room_that_somebody_took_before_the_tick_is_no_room_on_any_member(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_replicas_keep_a_message_parked_if_its_target_refills_before_the_tick(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """In version 3, only a member that was not restarted remembers that there was room; see `unparking.poll`."""
     replicas = Replicas(version=3)
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
@@ -231,7 +231,7 @@ def test_room_that_somebody_took_before_the_tick_is_no_room_on_any_member(monkey
     assert replicas.counts("q") == (0, 0, 1)
 
 
-def test_many_messages_of_one_range_are_moved_by_several_commands(
+def test_large_range_is_dead_lettered_over_several_commands(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
@@ -244,7 +244,7 @@ def test_many_messages_of_one_range_are_moved_by_several_commands(
     assert replicas.fetch(replicas.root, "q-dlq") == positions
 
 
-def test_many_messages_that_die_together_are_moved_by_several_commands(
+def test_mass_failure_is_dead_lettered_over_several_commands(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """However they were published, because a command cannot be interrupted."""
@@ -258,7 +258,7 @@ def test_many_messages_that_die_together_are_moved_by_several_commands(
     assert replicas.fetch(replicas.root, "q-dlq") == positions
 
 
-def test_a_letter_that_stays_does_not_collect_what_all_later_ones_died_of() -> None:
+def test_remaining_dead_letter_does_not_retain_metadata_of_removed_ones() -> None:
     moves = MoveRecords(Paged())
     for number in range(70_000):  # more than the numbers of one chunk
         moves.add(number + 1, number, DeadLetterInfo("q", "delivery_limit", 1, number, number))
@@ -269,7 +269,7 @@ def test_a_letter_that_stays_does_not_collect_what_all_later_ones_died_of() -> N
     assert len(moves._chunks[0].dead_letter_info) < 100
 
 
-def test_a_purge_of_the_dead_letter_queue_lets_parked_messages_in(replicas: Replicas) -> None:
+def test_purging_the_dead_letter_queue_admits_parked_messages(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     bury(replicas, count=2)
     parked = bury(replicas, count=2)
@@ -278,7 +278,7 @@ def test_a_purge_of_the_dead_letter_queue_lets_parked_messages_in(replicas: Repl
     assert replicas.fetch(replicas.root, "q-dlq") == parked
 
 
-def test_a_purge_takes_parked_messages_and_their_queue_has_room_again(replicas: Replicas) -> None:
+def test_purge_removes_parked_messages_and_frees_capacity(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     dead = bury(replicas, count=2)
     bury(replicas, count=2)
@@ -290,7 +290,7 @@ def test_a_purge_takes_parked_messages_and_their_queue_has_room_again(replicas: 
     assert replicas.publish("q", 2)
 
 
-def test_a_deleted_queue_takes_parked_messages_with_it_and_leaves_its_dead_letters(replicas: Replicas) -> None:
+def test_deleting_a_queue_drops_parked_messages_and_keeps_dead_letters(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
     dead = bury(replicas, count=2)
     bury(replicas)
@@ -302,7 +302,7 @@ def test_a_deleted_queue_takes_parked_messages_with_it_and_leaves_its_dead_lette
 
 
 # --- the queue without its owner, and with another (Q-5, D-6) ---
-def test_an_empty_dead_letter_queue_goes_with_its_owner(replicas: Replicas) -> None:
+def test_empty_dead_letter_queue_is_deleted_with_its_source_queue(replicas: Replicas) -> None:
     replicas.declare("q", dead_letter=True)
     replicas.apply(Bind(replicas.root, "q-dlq", "letters"))
     assert replicas.apply(DeleteQueue(replicas.root, "q")) == Done()
@@ -317,7 +317,7 @@ def test_a_dead_letter_queue_may_lose_its_last_binding(replicas: Replicas) -> No
     assert replicas.machine.vhost(0).queues_of("letters") is None
 
 
-def test_an_adopted_queue_above_its_new_size_takes_dead_letters_again_once_it_is_drained(replicas: Replicas) -> None:
+def test_overfull_adopted_queue_accepts_dead_letters_once_drained(replicas: Replicas) -> None:
     replicas.declare("q", size=5, retry_limit=1, dead_letter=True)
     old = bury(replicas, count=3)
     replicas.apply(DeleteQueue(replicas.root, "q"))
@@ -332,7 +332,7 @@ def test_an_adopted_queue_above_its_new_size_takes_dead_letters_again_once_it_is
     assert replicas.fetch(replicas.root, "q-dlq") == new
 
 
-def test_dead_letters_of_a_deleted_queue_are_not_those_of_a_new_one_without_dead_letters(replicas: Replicas) -> None:
+def test_recreated_queue_without_dead_lettering_does_not_own_old_dead_letters(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     bury(replicas)
     replicas.apply(DeleteQueue(replicas.root, "q"))
@@ -356,7 +356,7 @@ def test_a_purge_keeps_leased_messages_by_default(replicas: Replicas) -> None:
 
 
 # --- redrive (D-7) ---
-def test_redriven_messages_begin_anew_at_the_tail_oldest_first(replicas: Replicas) -> None:
+def test_redriven_messages_are_reset_and_appended_oldest_first(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=2, dead_letter=True)
     dead = replicas.publish("q", 3)
     for _ in range(2):
@@ -369,7 +369,7 @@ def test_redriven_messages_begin_anew_at_the_tail_oldest_first(replicas: Replica
     assert replicas.counts("q") == (2, 1, 0), "one failed attempt of two"
 
 
-def test_redrives_with_one_key_move_no_more_than_the_first_was_to(replicas: Replicas) -> None:
+def test_retried_redrive_moves_no_more_than_the_original_count(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     replicas.declare("small", size=2)
     dead = bury(replicas, count=5)
@@ -398,7 +398,7 @@ def test_a_redrive_into_a_queue_without_room_loses_nothing(replicas: Replicas) -
     assert replicas.fetch(replicas.root, "q-dlq") == dead[2:]
 
 
-def test_a_message_that_its_target_holds_already_stays_there_once(replicas: Replicas) -> None:
+def test_redrive_does_not_duplicate_a_message_already_in_the_target(replicas: Replicas) -> None:
     replicas.declare("q", key="k", retry_limit=1, dead_letter=True)
     replicas.apply(Bind(replicas.root, "q-dlq", "k"))
     sent = replicas.publish("k", 2)
@@ -445,7 +445,7 @@ def test_a_full_queue_drops_only_one_message_for_its_own_parked_dead_letter(repl
     assert replicas.fetch(root, "q") == [kept, *rejected]
 
 
-def test_dead_letters_whose_queue_is_gone_need_a_named_one(replicas: Replicas) -> None:
+def test_redrive_needs_an_explicit_target_if_the_source_queue_is_deleted(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     dead = bury(replicas)
     replicas.apply(DeleteQueue(replicas.root, "q"))
@@ -455,7 +455,7 @@ def test_dead_letters_whose_queue_is_gone_need_a_named_one(replicas: Replicas) -
     assert replicas.fetch(replicas.root, "other") == dead
 
 
-def test_a_tick_goes_on_where_one_command_may_move_no_more(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tick_continues_moves_beyond_the_per_command_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
     replicas.declare("q", size=5, retry_limit=1, dead_letter=True)
     bury(replicas, count=5)

@@ -138,7 +138,7 @@ def test_scattered_due_messages_of_mixed_sizes_keep_their_order_and_sizes_throug
     assert replicas.stats("q").bytes == sum(sizes[7:]) - sizes[10]
 
 
-def test_no_expired_message_is_leased_while_more_have_expired_than_one_entry_removes(replicas):
+def test_expired_messages_are_never_leased_while_their_removal_is_pending(replicas):
     declare(replicas, "q", dead_letter=True)
     _, ids = publish(replicas, "q", *[(1, DeliveryOptions(ttl_ms=100))] * 10, (1, DeliveryOptions()))
     replicas.now_ms += 100
@@ -164,7 +164,7 @@ def test_a_message_behind_a_batch_that_has_expired_is_delivered_at_once(replicas
     assert replicas.fetch(replicas.root, "q-dlq") == ids[:50]
 
 
-def test_a_queue_that_drops_its_oldest_takes_bursts_above_the_budget_while_its_target_has_room(replicas):
+def test_drop_oldest_queue_accepts_large_bursts_while_its_dead_letter_target_has_space(replicas):
     declare(replicas, "dead", 38)
     declare(replicas, "q", 2, overflow="drop_oldest", dead_letter_routing_key="dead")
     (first, ids), (second, more) = (publish(replicas, "q", (20, DeliveryOptions())) for _ in range(2))
@@ -177,7 +177,7 @@ def test_a_queue_that_drops_its_oldest_takes_bursts_above_the_budget_while_its_t
 
 
 @pytest.mark.parametrize(("acked", "dropped"), [(0, 10), (5, 5)])
-def test_ticks_drop_what_a_publish_could_not_unless_consumers_make_room(replicas, monkeypatch, acked, dropped):
+def test_ticks_finish_deferred_overflow_drops_unless_consumers_free_space(replicas, monkeypatch, acked, dropped):
     monkeypatch.setattr(overflow, "DROPPED_PER_ENTRY_MAX", 2)
     monkeypatch.setattr(overflow, "_INSPECTED_MAX", 2)
     declare(replicas, "q", 10, overflow="drop_oldest")
@@ -218,7 +218,7 @@ def test_the_exclusive_queues_of_a_connection_are_deleted_over_several_ticks(rep
     assert (counts, replicas.machine.session_count()) == ([3, 1, 0], 1)
 
 
-def test_a_cycle_longer_than_the_history_is_stopped(replicas, monkeypatch):
+def test_dead_letter_cycle_longer_than_the_history_is_stopped(replicas, monkeypatch):
     monkeypatch.setattr(limits, "DEATHS_MAX", 2)
     for name, following in ("ab", "bc", "ca"):
         declare(replicas, name, message_ttl_ms=100, dead_letter_routing_key=following)

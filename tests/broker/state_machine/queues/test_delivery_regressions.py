@@ -59,7 +59,7 @@ def test_a_queue_that_is_its_own_target_does_not_drop_the_messages_that_are_bein
 
 
 @pytest.mark.parametrize("version", [3, 4])
-def test_the_consumers_of_a_temporary_queue_and_of_its_dead_letter_queue_lapse_together(version: int) -> None:
+def test_consumers_of_a_temporary_queue_and_its_dead_letter_queue_expire_together(version: int) -> None:
     replicas = Replicas(version=version)
     heavy_loads.declare(replicas, "q", dead_letter=True, auto_delete=True, overflow="skip")
     for consumer, queue in (b"consumer", "q"), (b"observer", "q-dlq"):
@@ -79,7 +79,7 @@ def test_a_queue_drops_its_oldest_again_once_its_dead_letter_route_is_removed() 
     assert replicas.stats("q").parked == 1
 
 
-def test_a_dead_letter_moves_once_its_full_target_may_miss_it() -> None:
+def test_parked_dead_letter_moves_once_its_full_target_can_be_skipped() -> None:
     replicas = Replicas()
     declare(replicas, "free", 9, QueueFeatures())
     declare(replicas, "full", 1, QueueFeatures(overflow="drop_oldest", auto_delete=True))
@@ -95,7 +95,7 @@ def test_a_dead_letter_moves_once_its_full_target_may_miss_it() -> None:
     assert replicas.fetch(replicas.root, "free") == letters
 
 
-def test_an_exclusive_queue_is_without_its_owner_until_a_tick_deletes_it() -> None:
+def test_orphaned_exclusive_queue_has_no_owner_until_a_tick_deletes_it() -> None:
     log = PlainLog()
     connection = heavy_loads.connect(log, "client")
     last = heavy_loads.declare_many(log, RETIRED_PER_ENTRY_MAX + 1, by=connection, exclusive=True)[-1]

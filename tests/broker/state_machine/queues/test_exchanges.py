@@ -53,7 +53,7 @@ def route(replicas: Replicas, exchange: str, key: str) -> str | None:
     ("kind", "routes"),
     [("direct", ["b", "c", "", ""]), ("fanout", ["abc"] * 4), ("topic", ["abc", "ac", "ac", "a"])],
 )
-def test_each_kind_matches_its_way_and_a_queue_is_routed_to_once_in_order_of_creation(
+def test_each_exchange_kind_routes_to_each_matching_queue_once_in_creation_order(
     replicas: Replicas, kind: ExchangeKind, routes: list[str]
 ) -> None:
     declare(replicas, "x", kind)
@@ -78,7 +78,7 @@ def test_a_chain_of_exchanges_may_be_longer_than_the_recursion_limit() -> None:
     assert table.route("0", "k") == ()
 
 
-def test_the_alternate_gets_only_what_matches_no_own_binding(replicas: Replicas) -> None:
+def test_alternate_exchange_gets_only_unmatched_messages(replicas: Replicas) -> None:
     declare(replicas, "x", "direct", alternate="rest")
     declare(replicas, "empty", "direct")
     bind(replicas, "x", "k", "a")
@@ -98,7 +98,7 @@ def test_a_redeclaration_succeeds_unless_it_differs(replicas: Replicas) -> None:
     assert declare(replicas, "x", "topic", "y") == Rejected(Reason.EXCHANGE_EXISTS, "x", ("alternate", "rest", "y"))
 
 
-def test_binding_and_unbinding_are_idempotent_but_need_both_ends(replicas: Replicas) -> None:
+def test_bind_and_unbind_are_idempotent_and_need_source_and_destination(replicas: Replicas) -> None:
     root = replicas.root
     declare(replicas, "x", "topic")
     assert [bind(replicas, "x", "#", queue) for queue in "aab"] == [Done(), Done(changed=False), Done()]
@@ -138,7 +138,7 @@ def test_only_a_topic_exchange_limits_the_wildcards_of_a_pattern(replicas: Repli
         assert bind(replicas, "topic", pattern, "a") == Done()
 
 
-def test_each_count_has_a_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exchange_and_binding_counts_are_limited(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"EXCHANGES": 2, "TOPIC_PATTERNS": 1, "BINDINGS_PER_KEY": 2, "BINDINGS": 9}.items():
         monkeypatch.setattr(limits, f"{name}_MAX", value)
     declare(replicas, "t", "topic")
@@ -207,9 +207,7 @@ def test_a_key_whose_route_takes_too_many_steps_is_rejected(
     assert replicas.stats("a").ready == 1
 
 
-def test_a_frame_routes_no_more_keys_once_it_has_used_its_steps(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_frame_stops_routing_when_its_step_budget_is_spent(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     replicas.declare("d", size=10)
     declare(replicas, "x", "topic")
     replicas.apply(AddBinding(replicas.root, "x", "#", "d", False))
@@ -223,7 +221,7 @@ def test_a_frame_routes_no_more_keys_once_it_has_used_its_steps(
     assert ("x", "3", b"") not in replicas.machine._state.vhosts[0].exchanges._cache
 
 
-def test_an_exchange_does_not_get_around_the_access_list_of_a_queue(replicas: Replicas) -> None:
+def test_an_exchange_does_not_bypass_the_access_list_of_a_queue(replicas: Replicas) -> None:
     declare(replicas, "x", "fanout")
     for queue in "ab":
         bind(replicas, "x", "", queue)

@@ -26,7 +26,7 @@ def send(
     return replicas.apply(command)
 
 
-def test_a_key_that_is_refused_spoils_no_other_of_its_frame(replicas: Replicas) -> None:
+def test_rejected_routing_key_does_not_fail_the_rest_of_its_frame(replicas: Replicas) -> None:
     replicas.declare("small", size=1)
     reply = send(replicas, 1, ("q", b"1"), ("nowhere", b"2"), ("small", b"3"), ("small", b"4"), ("q", b"5"))
     assert isinstance(reply, PartlyEnqueued)
@@ -40,9 +40,7 @@ def test_a_key_that_is_refused_spoils_no_other_of_its_frame(replicas: Replicas) 
     assert replicas.stats("small").counters.refused == {"queue_full": 1}
 
 
-def test_the_first_messages_of_a_frame_are_stored_as_far_as_all_queues_of_their_key_have_room(
-    replicas: Replicas,
-) -> None:
+def test_frame_is_stored_up_to_the_length_limit_of_its_queues(replicas: Replicas) -> None:
     replicas.declare("wide", key="k", size=5)
     replicas.declare("narrow", key="k", size=3)
     replicas.declare("other", size=5)
@@ -57,7 +55,7 @@ def test_the_first_messages_of_a_frame_are_stored_as_far_as_all_queues_of_their_
     assert replicas.stats("narrow").counters.refused == {"queue_full": 2}
 
 
-def test_messages_of_different_sizes_are_stored_as_far_as_there_is_room_for_their_bytes(replicas: Replicas) -> None:
+def test_frame_is_stored_up_to_the_byte_limit(replicas: Replicas) -> None:
     replicas.declare("small", max_bytes=10)
     reply = send(replicas, 1, *(("small", b"x" * size) for size in (3, 1, 4, 2, 5)))
     assert isinstance(reply, PartlyEnqueued)
@@ -69,7 +67,7 @@ def test_messages_of_different_sizes_are_stored_as_far_as_there_is_room_for_thei
     assert (replicas.counts("small"), replicas.stats("small").bytes) == ((2, 1, 0), 7)
 
 
-def test_a_frame_that_is_sent_again_is_stored_once_and_gets_the_same_refusals(replicas: Replicas) -> None:
+def test_resent_frame_is_stored_once_and_gets_the_same_rejections(replicas: Replicas) -> None:
     whole = (("q", b"1"), ("q", b"2"))
     assert isinstance(send(replicas, 1, *whole), Enqueued)
     partly = send(replicas, 3, ("q", b"3"), ("nowhere", b"4"))
@@ -78,7 +76,7 @@ def test_a_frame_that_is_sent_again_is_stored_once_and_gets_the_same_refusals(re
     assert replicas.counts("q") == (3, 0, 0)
 
 
-def test_a_frame_does_not_overtake_one_that_is_missing(replicas: Replicas) -> None:
+def test_frame_after_a_sequence_gap_is_rejected(replicas: Replicas) -> None:
     send(replicas, 1, ("q", b"1"))
     assert send(replicas, 3, ("q", b"3")) == Rejected(Reason.FRAME_MISSING, values=(1, 2))
     assert isinstance(send(replicas, 2, ("q", b"2")), Enqueued)
@@ -86,7 +84,7 @@ def test_a_frame_does_not_overtake_one_that_is_missing(replicas: Replicas) -> No
     assert replicas.counts("q") == (3, 0, 0)
 
 
-def test_producers_of_two_users_and_frames_without_a_producer_are_apart(replicas: Replicas) -> None:
+def test_deduplication_is_per_user_and_skips_frames_without_a_producer(replicas: Replicas) -> None:
     ann = replicas.user("ann", "PRODUCER")
     for by in (replicas.root, ann):
         assert isinstance(send(replicas, 1, ("q", b"1"), by=by), Enqueued)
@@ -95,7 +93,7 @@ def test_producers_of_two_users_and_frames_without_a_producer_are_apart(replicas
     assert replicas.counts("q") == (4, 0, 0)
 
 
-def test_a_producer_is_forgotten_after_a_day_and_with_its_user(replicas: Replicas) -> None:
+def test_producer_state_expires_after_a_day_or_with_its_user(replicas: Replicas) -> None:
     ann = replicas.user("ann", "PRODUCER")
     for by in (replicas.root, ann):
         send(replicas, 1, ("q", b"1"), by=by)
@@ -107,7 +105,7 @@ def test_a_producer_is_forgotten_after_a_day_and_with_its_user(replicas: Replica
     assert isinstance(send(replicas, 1, ("q", b"1")), Enqueued)
 
 
-def test_the_oldest_producer_makes_room(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_producer_is_evicted_at_the_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PRODUCERS_MAX", 2)
     for name, number in ((b"a", 1), (b"b", 1), (b"a", 2), (b"c", 1)):  # `b` is silent for longest
         send(replicas, number, ("q", b"1"), producer=name)
@@ -115,7 +113,7 @@ def test_the_oldest_producer_makes_room(replicas: Replicas, monkeypatch: pytest.
     assert reason_of(send(replicas, 2, ("q", b"1"), producer=b"b")) is Reason.FRAME_MISSING
 
 
-def test_a_session_without_rights_gets_nothing_stored(replicas: Replicas) -> None:
+def test_session_without_permission_stores_nothing(replicas: Replicas) -> None:
     consumer = replicas.user("ann", "CONSUMER")
     reply = send(replicas, 1, ("q", b"1"), by=consumer)
     assert isinstance(reply, PartlyEnqueued)
@@ -125,7 +123,7 @@ def test_a_session_without_rights_gets_nothing_stored(replicas: Replicas) -> Non
     assert replicas.counts("q") == (0, 0, 0)
 
 
-def test_a_consumer_that_renews_keeps_its_messages(replicas: Replicas) -> None:
+def test_renewing_leases_keeps_the_messages(replicas: Replicas) -> None:
     replicas.publish("q", 3)
     one, other = replicas.session("one"), replicas.session("other")
     replicas.fetch(one, "q", 2)

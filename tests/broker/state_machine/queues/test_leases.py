@@ -26,7 +26,7 @@ def deliveries(replicas: Replicas, amount: int = 10, *, repeated: bool = False) 
 
 # --- what a fetch brings (L-1, L-2) ---
 @pytest.mark.parametrize(("version", "second"), [(1, [0, 1, 2, 3]), (2, [2, 3])])
-def test_a_fetch_brings_what_the_session_has_not_got_yet(version: int, second: list[int]) -> None:
+def test_fetch_returns_only_messages_that_the_session_does_not_hold(version: int, second: list[int]) -> None:
     """So workers that share a session each get their own messages, and one that is not settled blocks no other."""
     replicas = Replicas(version=version)
     replicas.declare("q")
@@ -43,9 +43,7 @@ def test_a_session_that_has_all_messages_polls_without_log_entries(replicas: Rep
     assert replicas.machine.has_work("q", consumer, is_repeated=True)
 
 
-def test_messages_that_never_reached_the_session_are_ready_again_at_once_and_have_not_failed(
-    replicas: Replicas,
-) -> None:
+def test_undelivered_messages_are_requeued_without_counting_a_failure(replicas: Replicas) -> None:
     sent = replicas.publish("q", 3)
     replicas.fetch(replicas.root, "q")
     replicas.settle(replicas.root, "q", sent[:1])
@@ -70,7 +68,7 @@ def test_a_retried_fetch_returns_the_same_messages_first_and_counts_no_new_deliv
     assert replicas.settle(replicas.root, "q", [second]) == AckResult(1)
 
 
-def test_a_fetch_renews_no_more_than_it_returns(replicas: Replicas) -> None:
+def test_fetch_renews_only_the_leases_that_it_returns(replicas: Replicas) -> None:
     sent = replicas.publish("q", 5)
     replicas.fetch(replicas.root, "q")
     replicas.now_ms += 1_000
@@ -79,7 +77,7 @@ def test_a_fetch_renews_no_more_than_it_returns(replicas: Replicas) -> None:
     assert replicas.counts("q") == (3, 2, 0)
 
 
-def test_a_shorter_lease_does_not_cut_a_longer_one(replicas: Replicas) -> None:
+def test_renewal_never_shortens_a_lease(replicas: Replicas) -> None:
     replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.fetch(replicas.root, "q", lease_ms=1_000, repeated=True)
@@ -87,7 +85,7 @@ def test_a_shorter_lease_does_not_cut_a_longer_one(replicas: Replicas) -> None:
     assert replicas.counts("q") == (0, 1, 0)
 
 
-def test_a_lease_ends_at_its_deadline_as_a_failed_attempt_in_its_old_place(replicas: Replicas) -> None:
+def test_expired_lease_requeues_in_place_and_counts_a_failure(replicas: Replicas) -> None:
     first, second = replicas.publish("q", 2)
     deliveries(replicas, 1)
     replicas.tick(LEASE_MS - 1)
@@ -97,7 +95,7 @@ def test_a_lease_ends_at_its_deadline_as_a_failed_attempt_in_its_old_place(repli
     assert deliveries(replicas) == (Delivery(second, 1, 4, 0, 1),)
 
 
-def test_fetching_again_holds_a_message_for_an_hour_and_no_longer(replicas: Replicas) -> None:
+def test_refetching_extends_a_lease_for_at_most_an_hour(replicas: Replicas) -> None:
     other = replicas.session("other")
     sent = replicas.publish("q")
     for _ in range(12):
@@ -113,7 +111,7 @@ def test_fetching_again_holds_a_message_for_an_hour_and_no_longer(replicas: Repl
 
 
 # --- afterwards (L-6) ---
-def test_the_former_holder_may_still_ack_until_somebody_else_has_the_message(replicas: Replicas) -> None:
+def test_former_holder_may_ack_until_the_message_is_leased_again(replicas: Replicas) -> None:
     other = replicas.session("other")
     late, lost = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q")
@@ -124,7 +122,7 @@ def test_the_former_holder_may_still_ack_until_somebody_else_has_the_message(rep
     assert failures_of(replicas.settle(replicas.root, "q", [lost])) == {lost: Reason.LEASE_LOST}
 
 
-def test_a_nack_after_the_expiry_counts_no_second_time(replicas: Replicas) -> None:
+def test_nack_after_lease_expiry_counts_no_second_failure(replicas: Replicas) -> None:
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.tick(LEASE_MS)
@@ -133,7 +131,7 @@ def test_a_nack_after_the_expiry_counts_no_second_time(replicas: Replicas) -> No
 
 
 # --- a nacked message and its nacker (N-6) ---
-def test_a_nacked_message_goes_to_somebody_else_for_ten_seconds(replicas: Replicas) -> None:
+def test_nacked_message_prefers_another_consumer_for_ten_seconds(replicas: Replicas) -> None:
     other = replicas.session("other")
     first, second = replicas.publish("q", 2)
     replicas.fetch(replicas.root, "q", 1)
@@ -142,7 +140,7 @@ def test_a_nacked_message_goes_to_somebody_else_for_ten_seconds(replicas: Replic
     assert replicas.fetch(other, "q") == [first]
 
 
-def test_a_nacked_message_that_nobody_else_takes_comes_back_after_ten_seconds(replicas: Replicas) -> None:
+def test_nacked_message_returns_to_the_same_consumer_after_ten_seconds(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.give_back(replicas.root, "q", sent, others_polling=True)
@@ -152,7 +150,7 @@ def test_a_nacked_message_that_nobody_else_takes_comes_back_after_ten_seconds(re
     assert replicas.fetch(replicas.root, "q") == sent
 
 
-def test_a_queue_with_nothing_but_what_the_poller_nacked_has_no_work_for_it(replicas: Replicas) -> None:
+def test_queue_looks_empty_to_the_poller_that_nacked_all_its_messages(replicas: Replicas) -> None:
     """Or each of its polls would write a log entry that leases nothing (Q-8)."""
     root, other, machine = replicas.root, replicas.session("other"), replicas.machine
     sent = replicas.publish("q")
@@ -167,9 +165,7 @@ def test_a_queue_with_nothing_but_what_the_poller_nacked_has_no_work_for_it(repl
     assert machine.has_work("q", root.consumer, until_ms - 1)
 
 
-def test_a_queue_withholds_only_so_many_messages_from_their_nacker(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_messages_withheld_after_a_nack_are_bounded(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each of its polls would pass over all of them."""
     monkeypatch.setattr(limits, "RETURNED_AVOIDING_MAX", 2)
     sent = [position for _ in range(4) for position in replicas.publish("q")]
@@ -178,7 +174,7 @@ def test_a_queue_withholds_only_so_many_messages_from_their_nacker(
     assert replicas.fetch(replicas.root, "q") == sent[2:]
 
 
-def test_a_lone_session_gets_what_it_nacked_at_once(replicas: Replicas) -> None:
+def test_sole_session_gets_its_nacked_message_back_immediately(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.give_back(replicas.root, "q", sent)
@@ -215,7 +211,7 @@ def test_a_message_that_is_leased_again_can_be_nacked_again(replicas: Replicas) 
         assert replicas.give_back(replicas.root, "q", sent) == AckResult(1)
 
 
-def test_an_ack_in_a_deleted_queue_is_not_remembered_for_a_new_one_of_its_name(replicas: Replicas) -> None:
+def test_recreated_queue_does_not_inherit_ack_records(replicas: Replicas) -> None:
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.settle(replicas.root, "q", sent)
@@ -225,7 +221,7 @@ def test_an_ack_in_a_deleted_queue_is_not_remembered_for_a_new_one_of_its_name(r
 
 
 # --- many at once (B-3, B-4) ---
-def test_a_batch_ack_acks_every_valid_id_whatever_else_it_names(replicas: Replicas) -> None:
+def test_batch_ack_applies_valid_ids_despite_invalid_ones(replicas: Replicas) -> None:
     other = replicas.session("other")
     sent = replicas.publish("q", 10)
     assert replicas.fetch(replicas.root, "q", 6) == sent[:6]

@@ -42,7 +42,7 @@ def hold(replicas: Replicas, consumer: Caller, messages: int) -> list[int]:
 
 @ROOM_FOR_ONE
 @pytest.mark.parametrize("overflow", ["reject", "skip", "drop_oldest"])
-def test_leased_messages_leave_room_and_ready_ones_do_not(
+def test_limit_counts_ready_but_not_leased_messages(
     replicas: Replicas, ann: Caller, overflow: Overflow, size: int, max_bytes: int
 ) -> None:
     declare(replicas, size, max_bytes, overflow=overflow)
@@ -54,7 +54,7 @@ def test_leased_messages_leave_room_and_ready_ones_do_not(
     assert (replicas.fetch(ann, "q") == first) == (overflow != "drop_oldest")
 
 
-def test_a_rejection_names_only_what_counts(replicas: Replicas, ann: Caller) -> None:
+def test_rejection_reports_only_messages_that_count_toward_the_limit(replicas: Replicas, ann: Caller) -> None:
     declare(replicas, 2, 6)
     hold(replicas, ann, 3)
     replicas.publish("q")
@@ -95,7 +95,7 @@ def test_a_requeue_keeps_all_messages_above_the_limit(
 
 
 @ROOM_FOR_ONE
-def test_a_publish_brings_a_queue_that_drops_back_to_its_limit(
+def test_publish_trims_a_drop_oldest_queue_back_to_its_limit(
     replicas: Replicas, ann: Caller, size: int, max_bytes: int
 ) -> None:
     declare(replicas, size, max_bytes, dead_letter=True, overflow="drop_oldest")
@@ -106,7 +106,7 @@ def test_a_publish_brings_a_queue_that_drops_back_to_its_limit(
     assert (replicas.fetch(ann, "q"), replicas.fetch(ann, "q-dlq")) == (newest, held)
 
 
-def test_one_log_entry_drops_only_so_many_additional_messages(replicas: Replicas, ann: Caller) -> None:
+def test_overflow_drops_per_log_entry_are_bounded(replicas: Replicas, ann: Caller) -> None:
     size = 3 * TRIMMED_PER_ENTRY_MAX
     declare(replicas, size, 0, overflow="drop_oldest")
     replicas.publish("q", size)

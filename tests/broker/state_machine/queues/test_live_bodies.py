@@ -55,7 +55,7 @@ def told_in_slices(machine: StateMachine, first: int, end: int, runs_max: int) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
-def test_every_slice_tells_what_the_whole_state_holds(seed: int) -> None:
+def test_incremental_scan_finds_exactly_the_live_bodies(seed: int) -> None:
     rng = random.Random(seed)
     machine = StateMachine()
     for number, (meta, command) in enumerate(build_log(seed, 400)):
@@ -82,7 +82,7 @@ def test_a_message_in_several_queues_counts_once() -> None:
     assert (told, total) == (positions, 35)
 
 
-def test_moved_messages_keep_the_bodies_of_where_they_were_published() -> None:
+def test_moved_messages_keep_their_original_bodies_live() -> None:
     replicas = Replicas()
     replicas.declare("a", dead_letter=True)
     positions = replicas.publish("a", 6, body=b"12345")
@@ -93,7 +93,7 @@ def test_moved_messages_keep_the_bodies_of_where_they_were_published() -> None:
 
 
 @pytest.mark.parametrize("streams", [1, 2, 10])
-def test_interleaved_streams_fill_each_slice_and_read_few_pages(streams: int) -> None:
+def test_scan_of_interleaved_streams_fills_each_batch_and_reads_few_pages(streams: int) -> None:
     def read_page(number: int) -> bytes:
         reads.append(number)
         return pages[number]

@@ -67,7 +67,7 @@ class DelayQueue(Replicas):
 
 
 @pytest.mark.parametrize("by", ["key", "header", "cc"])
-def test_others_pass_an_unroutable_dead_letter_and_its_route_keeps_its_order(by: str) -> None:
+def test_unroutable_dead_letter_blocks_only_its_own_route(by: str) -> None:
     delays = DelayQueue(by)
     delays.declare("mail")
     ids = delays.send("report", "mail", "report", "mail")
@@ -79,7 +79,7 @@ def test_others_pass_an_unroutable_dead_letter_and_its_route_keeps_its_order(by:
     assert delays.take("reports") == ids[::2] + later
 
 
-def test_others_pass_those_for_a_full_queue_which_gets_all_its_keys_in_order() -> None:
+def test_full_target_blocks_only_its_own_dead_letters_and_gets_them_in_order() -> None:
     delays = DelayQueue()
     delays.declare("small", size=1)
     for route, queue in (("a", "small"), ("b", "small"), ("c", "small"), ("mail", "mail")):
@@ -91,7 +91,7 @@ def test_others_pass_those_for_a_full_queue_which_gets_all_its_keys_in_order() -
     assert received + [each for _ in range(4) for each in delays.take("small")] == ids
 
 
-def test_the_upgrade_releases_what_waited_behind_an_unroutable_dead_letter() -> None:
+def test_upgrade_releases_messages_blocked_by_an_unroutable_dead_letter() -> None:
     delays = DelayQueue(version=versions.DEAD_LETTER_LANES - 1)
     delays.bind("mail", "mail")
     _, mail = delays.send("report", "mail")
@@ -100,7 +100,7 @@ def test_the_upgrade_releases_what_waited_behind_an_unroutable_dead_letter() -> 
     assert delays.take("mail") == [mail]
 
 
-def test_beyond_the_limit_of_routes_all_wait_until_one_is_purged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_above_the_route_limit_dead_letters_wait_until_a_route_is_purged(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PARKED_ROUTES_MAX", 2)
     delays = DelayQueue()
     delays.bind("mail", "mail")
@@ -127,7 +127,7 @@ def test_a_purge_within_a_parked_range_keeps_the_order(monkeypatch: pytest.Monke
     assert delays.take("mail") == [each for each in ids if each not in purged]
 
 
-def test_a_temporary_queue_outlives_the_dead_letters_that_can_move(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_temporary_queue_is_deleted_only_after_its_routable_dead_letters_move(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
     delays = DelayQueue(auto_delete=True, overflow="skip")
     delays.apply(c.Subscribe(delays.root, "q", delays.root.consumer, ""))
@@ -141,7 +141,7 @@ def test_a_temporary_queue_outlives_the_dead_letters_that_can_move(monkeypatch: 
 
 
 @pytest.mark.slow
-def test_an_entry_tries_a_bounded_number_of_routes_and_constant_changes_starve_none(monkeypatch) -> None:
+def test_route_retries_per_entry_are_bounded_and_fair(monkeypatch) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 10)
     delays = DelayQueue()
     ids = delays.send(*map(str, range(100)))
@@ -159,7 +159,7 @@ def test_an_entry_tries_a_bounded_number_of_routes_and_constant_changes_starve_n
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
-def test_each_route_keeps_its_order_while_bindings_and_room_come_and_go(seed: int, monkeypatch) -> None:
+def test_each_route_keeps_its_order_while_bindings_and_capacity_change(seed: int, monkeypatch) -> None:
     rng = random.Random(seed)
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", rng.choice((2, 5, 1_000)))
     delays = DelayQueue(("key", "header", "cc")[seed % 3])

@@ -35,7 +35,7 @@ def test_all_queues_of_a_key_get_the_same_ids_in_the_same_order(replicas: Replic
     assert replicas.fetch(replicas.root, "a") == [first, first + 2]
 
 
-def test_a_queue_full_by_bytes_refuses_and_a_fan_out_with_it_stores_nothing(replicas: Replicas) -> None:
+def test_queue_at_its_byte_limit_rejects_the_whole_fanout(replicas: Replicas) -> None:
     replicas.declare("small", key="k", max_bytes=10)
     replicas.apply(Bind(replicas.root, "q", "k"))
     assert replicas.publish("k", body=b"x" * 6)
@@ -45,7 +45,7 @@ def test_a_queue_full_by_bytes_refuses_and_a_fan_out_with_it_stores_nothing(repl
     assert replicas.stats("small").counters.refused == {"queue_bytes_full": 1}
 
 
-def test_a_batch_counts_whole_however_its_messages_differ(replicas: Replicas) -> None:
+def test_batch_of_mixed_messages_counts_toward_limits_as_a_whole(replicas: Replicas) -> None:
     replicas.declare("small", size=3, max_bytes=9)
     mixed = (("small", b"1"), ("small", b"22"), ("small", b"1"))
     replicas.publish("small")
@@ -54,9 +54,7 @@ def test_a_batch_counts_whole_however_its_messages_differ(replicas: Replicas) ->
     assert replicas.apply(batch(replicas.root, *heavy)) == Rejected(Reason.QUEUE_BYTES_FULL, "small", (9, 4, 6))
 
 
-def test_a_batch_that_would_hold_up_every_member_is_refused(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_batch_above_the_work_limit_is_rejected(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 6)
     for name in ("a", "b", "c"):
         replicas.declare(name, key="k")
@@ -68,7 +66,7 @@ def test_a_batch_that_would_hold_up_every_member_is_refused(
     assert replicas.counts("a") == replicas.counts("c") == (102, 0, 0)
 
 
-def test_the_first_of_several_reasons_is_told(replicas: Replicas) -> None:
+def test_first_of_several_rejection_reasons_is_reported(replicas: Replicas) -> None:
     """Repeat, existence, access list, room (P-1); permission before all of them is in `test_access`."""
     replicas.declare("full", size=1)
     replicas.publish("full")
@@ -80,7 +78,7 @@ def test_the_first_of_several_reasons_is_told(replicas: Replicas) -> None:
     assert reason_of(replicas.apply(batch(replicas.root, ("full", b"x")))) is Reason.QUEUE_FULL
 
 
-def test_runs_that_do_not_describe_the_bodies_are_a_bug_and_no_messages(replicas: Replicas) -> None:
+def test_runs_inconsistent_with_the_bodies_are_an_internal_error(replicas: Replicas) -> None:
     good = batch(replicas.root, ("q", b"four"))
     for runs in ((EnqueueRun(0, 1, 5),), (EnqueueRun(0, 2, 4),), (EnqueueRun(1, 1, 4),), (EnqueueRun(0, -1, -4),), ()):
         bad = type(good)(good.caller, good.routing_keys, runs, good.bodies, True)
@@ -89,7 +87,7 @@ def test_runs_that_do_not_describe_the_bodies_are_a_bug_and_no_messages(replicas
 
 
 # --- idempotency keys (P-8) ---
-def test_a_key_stores_once_for_five_minutes_to_the_millisecond(replicas: Replicas) -> None:
+def test_idempotency_key_deduplicates_for_exactly_five_minutes(replicas: Replicas) -> None:
     assert not publish(replicas)
     replicas.now_ms += limits.IDEMPOTENCY_WINDOW_MS - 1
     assert publish(replicas)
@@ -100,7 +98,7 @@ def test_a_key_stores_once_for_five_minutes_to_the_millisecond(replicas: Replica
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_a_repeat_is_ok_when_the_queue_is_full_or_gone_with_its_key(replicas: Replicas) -> None:
+def test_duplicate_publish_succeeds_even_if_the_queue_is_full_or_deleted(replicas: Replicas) -> None:
     replicas.declare("small", size=1)
     assert not publish(replicas, to="small")
     assert publish(replicas, to="small")
@@ -111,14 +109,14 @@ def test_a_repeat_is_ok_when_the_queue_is_full_or_gone_with_its_key(replicas: Re
     assert replicas.counts("small") == (0, 0, 0)
 
 
-def test_a_key_with_other_content_is_refused_and_keeps_what_it_stands_for(replicas: Replicas) -> None:
+def test_idempotency_key_reused_with_other_content_is_rejected_and_kept(replicas: Replicas) -> None:
     publish(replicas)
     other = batch(replicas.root, ("q", b"other"), key="once")
     assert replicas.apply(other) == Rejected(Reason.IDEMPOTENCY_CONFLICT, "once")
     assert publish(replicas)
 
 
-def test_a_refused_publish_does_not_use_up_its_key(replicas: Replicas) -> None:
+def test_rejected_publish_does_not_consume_its_idempotency_key(replicas: Replicas) -> None:
     replicas.declare("small", size=1)
     sent = replicas.publish("small")
     refused = replicas.apply(batch(replicas.root, ("small", b"x"), key="once"))
@@ -128,7 +126,7 @@ def test_a_refused_publish_does_not_use_up_its_key(replicas: Replicas) -> None:
     assert not publish(replicas, to="small")
 
 
-def test_a_key_belongs_to_its_user_in_all_sessions(replicas: Replicas) -> None:
+def test_idempotency_key_is_scoped_to_its_user_across_sessions(replicas: Replicas) -> None:
     publish(replicas)
     ann = replicas.user("ann", "PRODUCER")
     by_ann = replicas.apply(batch(ann, ("q", b"other"), key="once"))
@@ -138,7 +136,7 @@ def test_a_key_belongs_to_its_user_in_all_sessions(replicas: Replicas) -> None:
     assert publish(replicas)
 
 
-def test_above_the_limit_new_keys_are_refused_and_old_ones_hold(
+def test_at_the_idempotency_key_limit_new_keys_are_rejected_and_old_ones_work(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "IDEMPOTENCY_KEYS_MAX", 2)

@@ -16,7 +16,7 @@ def replicas() -> Replicas:
     return Replicas()
 
 
-def test_a_nack_at_the_limit_without_dead_letter_queue_removes_and_counts(replicas: Replicas) -> None:
+def test_nack_at_max_attempts_without_a_target_drops_and_counts_the_message(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1)
     replicas.publish("q", 3)
     first, *_ = replicas.fetch(replicas.root, "q")
@@ -26,7 +26,7 @@ def test_a_nack_at_the_limit_without_dead_letter_queue_removes_and_counts(replic
     assert replicas.publish("q")
 
 
-def test_a_queue_has_room_again_after_batch_acks_of_its_whole_size(replicas: Replicas) -> None:
+def test_batch_acks_free_the_whole_queue_capacity(replicas: Replicas) -> None:
     replicas.declare("q", size=4)
     for _ in range(5):
         replicas.publish("q", 4)
@@ -64,7 +64,7 @@ def test_a_batch_ack_with_an_unknown_id_keeps_the_order(replicas: Replicas) -> N
     assert replicas.fetch(replicas.root, "q", repeated=True) == [sent[0], sent[2], sent[3]]
 
 
-def test_a_batch_nack_returns_the_messages(replicas: Replicas) -> None:
+def test_batch_nack_requeues_the_messages(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=5)
     sent = replicas.publish("q", 3)
     replicas.fetch(replicas.root, "q")
@@ -74,7 +74,7 @@ def test_a_batch_nack_returns_the_messages(replicas: Replicas) -> None:
     assert replicas.stats("q").counters.settled == 0
 
 
-def test_unbinding_a_key_that_does_not_hold_the_queue_changes_nothing(replicas: Replicas) -> None:
+def test_unbinding_an_unbound_key_changes_nothing(replicas: Replicas) -> None:
     replicas.declare("a")
     replicas.declare("b")
     for key in ("b", "never-seen"):
@@ -84,7 +84,7 @@ def test_unbinding_a_key_that_does_not_hold_the_queue_changes_nothing(replicas: 
 
 
 @pytest.mark.parametrize("dead_letter", [True, False])
-def test_a_batch_nack_at_the_limit_moves_only_what_it_names(replicas: Replicas, dead_letter: bool) -> None:
+def test_batch_nack_at_max_attempts_dead_letters_only_the_given_ids(replicas: Replicas, dead_letter: bool) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=dead_letter)
     sent = replicas.publish("q", 6)
     replicas.fetch(replicas.root, "q")
@@ -115,7 +115,7 @@ def test_a_publish_to_a_full_queue_is_rejected(replicas: Replicas) -> None:
     assert replicas.counts("q") == (2, 0, 0)
 
 
-def test_a_batch_never_overshoots(replicas: Replicas) -> None:
+def test_batch_never_exceeds_the_queue_limit(replicas: Replicas) -> None:
     replicas.declare("q", size=5)
     replicas.publish("q", 4)
     two = [("q", b"x")] * 2
@@ -135,7 +135,7 @@ def test_a_deleted_queue_leaves_no_binding(replicas: Replicas) -> None:
         assert reply == Rejected(Reason.KEY_NOT_FOUND, key, (key,))
 
 
-def test_a_queue_created_again_is_a_new_one(replicas: Replicas) -> None:
+def test_recreated_queue_inherits_nothing(replicas: Replicas) -> None:
     replicas.declare("q", key="old")
     sent = replicas.publish("old", 2)
     replicas.fetch(replicas.root, "q", 1)
@@ -160,7 +160,7 @@ def test_a_dead_letter_queue_without_owner_can_be_deleted(replicas: Replicas) ->
     assert replicas.machine.queue("q-dlq") is None
 
 
-def test_a_dead_letter_queue_left_behind_is_adopted_with_its_messages(replicas: Replicas) -> None:
+def test_orphaned_dead_letter_queue_is_adopted_with_its_messages(replicas: Replicas) -> None:
     replicas.declare("a", size=10, retry_limit=1, dead_letter=True)
     sent = replicas.publish("a", 3)
     replicas.fetch(replicas.root, "a")
@@ -173,7 +173,7 @@ def test_a_dead_letter_queue_left_behind_is_adopted_with_its_messages(replicas: 
     assert replicas.fetch(replicas.root, "a-dlq") == sent
 
 
-def test_an_ordinary_queue_of_that_name_is_never_replaced(replicas: Replicas) -> None:
+def test_dead_letter_queue_never_replaces_an_ordinary_queue_of_its_name(replicas: Replicas) -> None:
     replicas.declare("a-dlq")
     sent = replicas.publish("a-dlq", 2)
     reply = replicas.declare("a", dead_letter=True)
@@ -193,14 +193,14 @@ def test_a_message_whose_consumers_die_is_dead_lettered_after_the_limit(replicas
     assert replicas.fetch(replicas.root, "q-dlq") == poison
 
 
-def test_binding_a_pair_twice_gives_one_copy(replicas: Replicas) -> None:
+def test_duplicate_binding_delivers_one_copy(replicas: Replicas) -> None:
     replicas.declare("q", key="k")
     assert replicas.apply(Bind(replicas.root, "q", "k")) == Done(changed=False)
     sent = replicas.publish("k")
     assert replicas.fetch(replicas.root, "q") == sent
 
 
-def test_an_ack_without_identity_removes_nothing(replicas: Replicas) -> None:
+def test_ack_without_a_consumer_id_removes_nothing(replicas: Replicas) -> None:
     replicas.declare("q")
     sent = replicas.publish("q", 2)
     nobody = Caller("root", b"")
@@ -257,7 +257,7 @@ def test_a_message_at_the_limit_is_parked_while_the_dead_letter_queue_is_full(re
     assert replicas.fetch(replicas.root, "q-dlq") == new
 
 
-def test_a_nack_inside_a_dead_letter_queue_never_removes(replicas: Replicas) -> None:
+def test_nack_in_a_dead_letter_queue_keeps_the_message(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     sent = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
@@ -268,7 +268,7 @@ def test_a_nack_inside_a_dead_letter_queue_never_removes(replicas: Replicas) -> 
     assert replicas.counts("q-dlq") == (1, 0, 0)
 
 
-def test_a_fan_out_with_one_full_queue_stores_nothing(replicas: Replicas) -> None:
+def test_a_fanout_with_one_full_queue_stores_nothing(replicas: Replicas) -> None:
     replicas.declare("a", key="k", size=10)
     replicas.declare("b", key="k", size=1)
     assert replicas.publish("k")

@@ -25,7 +25,7 @@ def matches(pattern: list[str], key: list[str]) -> bool:
 @settings(max_examples=150)
 @given(toggled=st.lists(PATTERNS, max_size=12), keys=st.lists(KEYS, min_size=1, max_size=8), data=st.data())
 @pytest.mark.slow
-def test_the_trie_matches_like_a_naive_matcher_while_patterns_come_and_go(
+def test_trie_agrees_with_a_naive_matcher_under_inserts_and_deletes(
     toggled: list[str], keys: list[str], data: st.DataObject
 ) -> None:
     trie, present = TopicTrie(), set[str]()

@@ -39,7 +39,7 @@ def expire_one(replicas: Replicas, key: str = "q") -> list[int]:
 
 
 @pytest.mark.parametrize("is_own_key", [False, True])
-def test_a_costly_route_counts_as_several_moves(
+def test_expensive_route_uses_more_of_the_move_budget(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch, is_own_key: bool
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 4)
@@ -87,7 +87,7 @@ def test_a_deleted_queue_does_not_stall_a_shared_retry_queue(replicas: Replicas,
     assert replicas.counts("q") == (0, 0, 0 if drops else 1)
 
 
-def test_a_dead_letter_that_lacks_room_is_parked_until_its_target_is_deleted(replicas: Replicas) -> None:
+def test_dead_letter_for_a_full_target_is_parked_until_the_target_is_deleted(replicas: Replicas) -> None:
     declare(replicas, "dead", 1)
     declare(replicas, "q", drops=True, message_ttl_ms=TTL_MS, dead_letter_routing_key="dead")
     replicas.publish("dead")
@@ -105,7 +105,7 @@ def test_a_cycle_is_not_counted_as_unroutable(replicas: Replicas) -> None:
 
 
 @pytest.mark.parametrize("drops", [True, False])
-def test_a_full_queue_drops_its_oldest_without_a_route_only_with_the_option(replicas: Replicas, drops: bool) -> None:
+def test_overflow_drops_unroutable_messages_only_with_the_option(replicas: Replicas, drops: bool) -> None:
     declare(replicas, "q", 1, drops=drops, overflow="drop_oldest", dead_letter_exchange="missing")
     first = replicas.publish("q")
     assert isinstance(replicas.apply(batch(replicas.root, ("q", b"body"))), Enqueued if drops else Rejected)
@@ -114,7 +114,7 @@ def test_a_full_queue_drops_its_oldest_without_a_route_only_with_the_option(repl
     assert (replicas.fetch(replicas.root, "q") != first) == drops
 
 
-def test_ticks_drop_what_was_parked_before_within_their_budget(
+def test_ticks_drop_previously_parked_messages_within_their_budget(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)

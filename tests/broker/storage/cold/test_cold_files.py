@@ -85,7 +85,7 @@ def settled_down(broker: LoneBroker) -> None:
 
 
 @pytest.mark.parametrize("compress", [False, True], ids=["plain", "compressed"])
-def test_the_disk_follows_the_live_bytes_although_each_batch_leaves_a_stuck_message(compress: bool) -> None:
+def test_disk_usage_tracks_live_bytes_despite_one_unacked_message_per_batch(compress: bool) -> None:
     options = JournalOptions(
         segment_bytes=4096, recent_bytes=0, margin_entries=4, margin_bytes=4096, compress_cold=compress
     )
@@ -121,7 +121,7 @@ def test_a_short_queue_leaves_no_cold_files_behind() -> None:
     assert sum(name.startswith("log-") for name in names) < 12
 
 
-def test_a_start_reads_the_log_and_the_sidecars_but_no_cold_body(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_startup_reads_the_log_and_sidecars_but_no_cold_bodies(monkeypatch: pytest.MonkeyPatch) -> None:
     broker = broker_on()
     positions = {p: body_of(n) for n in range(120) for p in broker.publish(*[body_of(n)] * 20)}
     settled_down(broker)
@@ -156,7 +156,7 @@ def open_and_scrub(disk: SimulatedDisk) -> Journal | CorruptData:
     return journal
 
 
-def test_every_flipped_byte_of_a_cold_file_is_noticed_and_of_a_sidecar_harmless() -> None:
+def test_corruption_is_detected_in_cold_files_and_harmless_in_sidecars() -> None:
     broker = broker_on()
     stuck = publish_and_settle_most(broker, 30, count=6)
     settled_down(broker)
@@ -196,7 +196,7 @@ def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file
                 check_file(*arguments)
 
 
-def test_a_lost_sidecar_is_made_again() -> None:
+def test_lost_sidecar_is_rebuilt() -> None:
     broker = broker_on()
     expected = {p: body_of(n) for n in range(60) for p in broker.publish(*[body_of(n)] * 20)}
     expected |= publish_and_settle_most(broker, 30)
@@ -248,9 +248,7 @@ def test_removed_files_that_come_back_after_a_power_loss_change_nothing() -> Non
         assert not back & set(disk.names(GENERATION))
 
 
-def test_with_many_queues_one_turn_of_the_loop_checks_one_file(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_with_many_queues_one_file_is_checked_per_loop_iteration(monkeypatch: pytest.MonkeyPatch) -> None:
     """With 10,000 queues each file takes 20 ms, even if there are few messages."""
     ask = MachineState.live_bodies
     looks: list[float] = []  # the times when the state was asked
@@ -309,7 +307,7 @@ def checkpoint_only_when_wanted(broker: LoneBroker) -> None:
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_files_that_one_entry_made_dead_go_all_together_without_another_entry() -> None:
+def test_files_freed_by_one_entry_are_all_deleted_without_further_writes() -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 80)
     checkpoint_only_when_wanted(broker)
@@ -320,9 +318,7 @@ def test_files_that_one_entry_made_dead_go_all_together_without_another_entry() 
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_dead_files_go_although_the_last_one_of_a_round_went_before_it_was_looked_at(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_dead_files_are_deleted_even_if_a_file_vanishes_during_the_scan(monkeypatch: pytest.MonkeyPatch) -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 40)
     checkpoint_only_when_wanted(broker)
@@ -362,7 +358,7 @@ def test_files_that_an_open_snapshot_holds_cause_no_checkpoint_loop() -> None:
 
 
 @pytest.mark.usefixtures("little_may_be_dead")
-def test_dead_files_go_although_there_is_no_room_to_rewrite_others() -> None:
+def test_dead_files_are_deleted_without_space_for_compaction() -> None:
     broker = broker_on()
     positions = publish_all_then_lease(broker, 60)
 
@@ -382,7 +378,7 @@ def test_dead_files_go_although_there_is_no_room_to_rewrite_others() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_rewrite_that_finds_the_disk_full_keeps_what_was_and_works_later(seed: int) -> None:
+def test_compaction_on_a_full_disk_keeps_the_data_and_succeeds_later(seed: int) -> None:
     broker = broker_on(seed)
     stuck = publish_and_settle_most(broker, 24)
     rng = random.Random(seed)
@@ -431,7 +427,7 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
 
 
 @pytest.mark.slow
-def test_files_with_many_live_runs_do_not_delay_the_survey_of_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fragmented_files_do_not_delay_the_scan_of_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sybline.replication.raft.upkeep.ROUND_RUNS_MAX", 20)
     monkeypatch.setattr(limits, "SURVEY_RUNS", 16)
     broker = broker_on()

@@ -27,7 +27,7 @@ def written() -> tuple[SimulatedDisk, ColdFile]:
     return disk, cold
 
 
-def test_entries_are_found_with_little_memory() -> None:
+def test_index_lookups_use_little_memory() -> None:
     disk, cold = written()
     tracemalloc.start()
     loaded = load_sidecar(disk, PATH, OWNER, NAME, seed=7, size=SIZE)
@@ -42,7 +42,7 @@ def test_entries_are_found_with_little_memory() -> None:
         assert (file.next_index, file.at(6_007), file.at(6_010)) == (6_008, 1_999, None)
 
 
-def test_an_index_that_is_damaged_later_is_never_believed() -> None:
+def test_index_damaged_after_opening_is_not_trusted() -> None:
     disk, cold = written()
     disk.poke(cold.sidecar_path, bytes(cold.sidecar_bytes))
     with pytest.raises(CorruptData, match="the index is damaged"):

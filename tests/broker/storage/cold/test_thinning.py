@@ -66,7 +66,7 @@ def runs_of(numbers: list[int]) -> list[tuple[int, int]]:
 
 @settings(deadline=None)
 @given(MESSAGES, st.booleans(), st.data())
-def test_needed_messages_keep_their_numbers_and_bodies(
+def test_live_messages_keep_their_offsets_and_bodies(
     messages: list[tuple[str, bytes]], by_stream: bool, data: st.DataObject
 ) -> None:
     kept = sorted(data.draw(st.sets(st.integers(0, len(messages) - 1), min_size=1)))
@@ -82,7 +82,7 @@ def test_needed_messages_keep_their_numbers_and_bodies(
 
 @settings(deadline=None)
 @given(st.lists(st.sampled_from((b"", b"one", b"two")), min_size=1, max_size=40), st.data())
-def test_needed_messages_keep_their_headers_and_no_others_stay(headers: list[bytes], data: st.DataObject) -> None:
+def test_only_live_messages_keep_their_headers(headers: list[bytes], data: st.DataObject) -> None:
     kept = sorted(data.draw(st.sets(st.integers(0, len(headers) - 1), min_size=1)))
     made = batch(CALLER, *(("a", b"%d" % (n % 20)) for n in range(len(headers))))
     columns = join_headers((1, each) for each in headers)
@@ -152,7 +152,7 @@ def read_back(payload: bytes, messages: list[Published]) -> dict[int, Published]
     st.lists(st.tuples(LABELS, st.sampled_from((b"", b"one")), st.binary(max_size=2)), min_size=1, max_size=12),
     st.data(),
 )
-def test_needed_messages_keep_their_labels_and_an_empty_body_differs_from_a_removed_one(
+def test_live_messages_keep_labels_and_empty_bodies_differ_from_removed_ones(
     messages: list[Published], data: st.DataObject
 ) -> None:
     payload = codec.encode_request(3, 4, 5, EnqueueBatch(tuple(publish_of(*each) for each in messages)))
@@ -165,17 +165,17 @@ def test_needed_messages_keep_their_labels_and_an_empty_body_differs_from_a_remo
 
 
 @pytest.mark.parametrize(("by_stream", "version"), [(False, 1), (True, 2)])
-def test_a_thinned_entry_is_readable_by_the_members_that_could_read_it_whole(by_stream: bool, version: int) -> None:
+def test_compacted_entry_needs_no_newer_version_than_the_original(by_stream: bool, version: int) -> None:
     thinned = codec.thin(published([("a", b"1"), ("b", b"2"), ("c", b"3")], by_stream=by_stream), [(1, 2)])
     assert versions.needed_by(codec.decode_command(thinned)) <= version
 
 
-def test_an_entry_that_is_needed_whole_stays_as_it_is() -> None:
+def test_fully_live_entry_is_unchanged() -> None:
     whole = published([("a", b"one"), ("b", b"two")])
     assert codec.thin(whole, [(0, 2)]) == whole
 
 
-def test_one_stuck_message_of_a_large_batch_keeps_little_more_than_its_body() -> None:
+def test_batch_with_one_live_message_shrinks_to_about_its_body() -> None:
     keys = [f"key-{n}" for n in range(2_000)]
     whole = published([(key, b"x" * (n % 50)) for n, key in enumerate(keys)])
     thinned = codec.thin(whole, [(1_777, 1)])
@@ -183,19 +183,19 @@ def test_one_stuck_message_of_a_large_batch_keeps_little_more_than_its_body() ->
     assert len(thinned) < 150
 
 
-def test_an_entry_without_needed_messages_has_nothing_to_keep() -> None:
+def test_entry_without_live_messages_is_dropped() -> None:
     assert codec.thin(published([("a", b"one")]), []) is None
     assert codec.thin(codec.encode_request(1, 1, 1, Tick()), [(0, 1)]) is None
 
 
 @settings(deadline=None)
 @given(st.binary(max_size=3_000), st.integers(1, 20))
-def test_what_is_packed_is_unpacked(data: bytes, times: int) -> None:
+def test_pack_and_unpack_round_trip(data: bytes, times: int) -> None:
     packed = Packer().pack(data * times)
     assert packed is None or (unpack(packed) == data * times and len(packed) < len(data) * times)
 
 
 @settings(deadline=None)
 @given(st.binary(max_size=200))
-def test_what_was_not_packed_is_rejected(data: bytes) -> None:
+def test_unpack_rejects_invalid_data(data: bytes) -> None:
     assert unpack(data) is None or unpack(data) == b""

@@ -36,7 +36,7 @@ def position(journal: Journal) -> EntryId:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("checkpoint", "is_closed"), [(0, False), (7, True)])
-def test_no_flip_truncation_or_deletion_lowers_what_a_candidate_must_have(checkpoint: int, is_closed: bool) -> None:
+def test_damage_never_lowers_the_log_position_required_for_a_vote(checkpoint: int, is_closed: bool) -> None:
     original = stored_log(checkpoint=checkpoint, is_closed=is_closed)
     for path, data in files_of(original).items():
         places = range(len(data.rstrip(b"\0")))
@@ -49,7 +49,7 @@ def test_no_flip_truncation_or_deletion_lowers_what_a_candidate_must_have(checkp
             assert len(kept(journal)) >= (9 if is_flip_beside_the_seed else 6), (path, damaged)
 
 
-def test_a_power_loss_at_any_step_keeps_the_floor_and_the_intact_entries() -> None:
+def test_power_loss_at_any_step_keeps_the_vote_floor_and_intact_entries() -> None:
     original = stored_log(checkpoint=5)
     flip_entry(original, 3)
     for step in itertools.count(1):
@@ -66,7 +66,7 @@ def test_a_power_loss_at_any_step_keeps_the_floor_and_the_intact_entries() -> No
     assert step > 20
 
 
-def test_more_damage_during_a_recovery_keeps_the_floor() -> None:
+def test_further_damage_during_recovery_keeps_the_vote_floor() -> None:
     disk = stored_log()
     flip_entry(disk, 3)
     start(disk).close()
@@ -78,14 +78,14 @@ def test_more_damage_during_a_recovery_keeps_the_floor() -> None:
 
 @pytest.mark.parametrize("name", ["CURRENT", "MEMBERS"])
 @pytest.mark.parametrize("content", [None, b"{}"], ids=["missing", "damaged"])
-def test_a_small_file_that_other_files_imply_is_restored(name: str, content: bytes | None) -> None:
+def test_derivable_metadata_file_is_restored(name: str, content: bytes | None) -> None:
     disk = stored_log(voters=1, checkpoint=5)
     disk.damage(GROUP / name, content)
     journal = start(disk)
     assert (journal.salvage.floor, kept(journal)) == (LAST, list(range(1, 11)))
 
 
-def test_a_single_member_that_has_lost_an_entry_changes_nothing_and_names_the_way_on() -> None:
+def test_single_member_with_a_lost_entry_changes_nothing_and_advises_recovery() -> None:
     disk = stored_log(voters=1, checkpoint=5)
     flip_entry(disk, 8)
     before = files_of(disk), disk.names(GROUP)
@@ -94,7 +94,7 @@ def test_a_single_member_that_has_lost_an_entry_changes_nothing_and_names_the_wa
     assert (files_of(disk), disk.names(GROUP)) == before
 
 
-def test_a_member_that_began_alone_knows_its_peers_without_its_log() -> None:
+def test_member_bootstrapped_alone_knows_its_peers_without_its_log() -> None:
     disk, grown = stored_log(voters=1), with_learner(static_configuration([1], 9), 2, "second", "localhost:1")
     start(disk).salvage.save_peers(grown)
     for path in files_of(disk):
@@ -131,7 +131,7 @@ def test_a_last_write_that_lacks_a_sector_is_dropped_with_a_warning(sector: int)
     assert [line["event"] for line in lines] == ["last_write_dropped"]
 
 
-def test_runs_of_two_terms_join_only_where_a_member_has_seen_them_side_by_side() -> None:
+def test_entry_ranges_of_two_terms_join_only_if_the_previous_term_matches() -> None:
     earlier = [EntryRun(1, 1, 3, term_before=0), EntryRun(1, 4, 9)]
     assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8)]) == [EntryRun(0, 1, 0), EntryRun(1, 1, 9, 0)]
     assert best_log(NO_ENTRY, [*earlier, EntryRun(3, 7, 8, 2)])[-1].end == (1, 9)
