@@ -7,16 +7,15 @@ concurrent publishes are batched.
 import atexit
 import warnings
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
-from functools import partial
-from typing import Any, Final, Unpack
+from functools import partial, wraps
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar, Unpack
 from weakref import finalize
 
 from sybline.client import compat, forks
 from sybline.client.base_broker import BaseBroker
 from sybline.client.blocking_consumer import BlockingConsumer, BlockingMessage
-from sybline.client.blocking_exchanges import BlockingExchangeMethods
 from sybline.client.errors import BrokerError, ClosedError
 from sybline.client.frame import MESSAGE_COST, Skipped
 from sybline.client.headers import NO_HEADERS, Headers
@@ -24,12 +23,12 @@ from sybline.client.loop_thread import LoopThread
 from sybline.client.payload import Body, to_batch, to_bytes
 from sybline.client.publish_options import PublishKeywords, PublishOptions, read_options
 from sybline.client.publisher import Publisher
-from sybline.client.queue_info import QueueInfo
 from sybline.client.stream_cursor import StreamStart
-from sybline.queue_options import QueueKeywords, QueueOptions
 
 __all__ = ["BlockingBroker", "BlockingConsumer", "BlockingMessage", "BlockingPublisher", "LoopThread"]
 
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 HANDED_BYTES_MAX: Final = 1024 * 1024  # bytes that `send` passes to the loop's thread between backpressure checks
 
 
@@ -144,7 +143,20 @@ def _flush_all() -> None:
         runtime.flush()
 
 
-class BlockingBroker(BlockingExchangeMethods, compat.BrokerAliases):
+def _blocking(
+    method: Callable[Concatenate[BaseBroker, _P], Coroutine[Any, Any, _T]],
+) -> Callable[Concatenate["BlockingBroker", _P], _T]:
+    """Return the blocking form of an asyncio method, with the same signature and docstring."""
+
+    @wraps(method)
+    def call(self: "BlockingBroker", /, *values: _P.args, **options: _P.kwargs) -> _T:
+        result: _T = self._loop.run(getattr(self._here, method.__name__), *values, **options)
+        return result
+
+    return call
+
+
+class BlockingBroker(compat.BrokerAliases):
     """A synchronous connection to a cluster, with automatic failover. Use it in a `with` block, or call `close`.
 
     Its methods are those of `Broker`, which documents their parameters. After a fork, the child process reconnects
@@ -212,10 +224,6 @@ class BlockingBroker(BlockingExchangeMethods, compat.BrokerAliases):
             _runtimes.discard(self._runtime)
             raise
         return self
-
-    def ping(self, *, timeout: float | None = None) -> None:
-        """Return once the cluster has responded to a call that needs its leader."""
-        self._loop.run(self._here.ping, timeout=timeout)
 
     def publish(
         self,
@@ -291,50 +299,21 @@ class BlockingBroker(BlockingExchangeMethods, compat.BrokerAliases):
         )
         return BlockingConsumer(self._loop, consumer, self)
 
-    def create_queue(
-        self,
-        name: str,
-        *,
-        key: str = "",
-        dead_letters: bool = False,
-        queue_type: str = "",
-        arguments: Mapping[str, Any] | None = None,
-        defaults: Mapping[str, int] | None = None,
-        timeout: float | None = None,
-        **options: Unpack[QueueKeywords],
-    ) -> None:
-        """Create a queue unless it exists with these options. See `Broker.create_queue`."""
-        self._loop.run(
-            self._here.create_queue,
-            name,
-            key=key,
-            dead_letters=dead_letters,
-            queue_type=queue_type,
-            arguments=arguments,
-            defaults=defaults,
-            timeout=timeout,
-            **options,
-        )
-
-    def update_queue(self, name: str, *, timeout: float | None = None, **options: Unpack[QueueKeywords]) -> None:
-        """Change options of a queue, and keep the others. See `Broker.update_queue`."""
-        self._loop.run(self._here.update_queue, name, timeout=timeout, **options)
-
-    def queue_defaults(self, *, timeout: float | None = None) -> QueueOptions:
-        """Return the limits that the cluster gives new queues by default."""
-        return self._loop.run(self._here.queue_defaults, timeout=timeout)
-
-    def delete_queue(self, name: str, *, timeout: float | None = None) -> None:
-        """Delete a queue and all its messages. It is not an error if the queue does not exist."""
-        self._loop.run(self._here.delete_queue, name, timeout=timeout)
-
-    def purge(self, queue: str, *, timeout: float | None = None) -> int:
-        """Delete all messages of a queue except unacked ones, and return how many were deleted."""
-        return self._loop.run(self._here.purge, queue, timeout=timeout)
-
-    def queue_info(self, queue: str, *, timeout: float | None = None) -> QueueInfo:
-        """Return the message counts and the options of a queue."""
-        return self._loop.run(self._here.queue_info, queue, timeout=timeout)
+    ping = _blocking(BaseBroker.ping)
+    create_queue = _blocking(BaseBroker.create_queue)
+    update_queue = _blocking(BaseBroker.update_queue)
+    queue_defaults = _blocking(BaseBroker.queue_defaults)
+    delete_queue = _blocking(BaseBroker.delete_queue)
+    purge = _blocking(BaseBroker.purge)
+    queue_info = _blocking(BaseBroker.queue_info)
+    create_exchange = _blocking(BaseBroker.create_exchange)
+    delete_exchange = _blocking(BaseBroker.delete_exchange)
+    exchange_info = _blocking(BaseBroker.exchange_info)
+    bindings = _blocking(BaseBroker.bindings)
+    bind = _blocking(BaseBroker.bind)
+    unbind = _blocking(BaseBroker.unbind)
+    bind_exchange = _blocking(BaseBroker.bind_exchange)
+    unbind_exchange = _blocking(BaseBroker.unbind_exchange)
 
     def close(self) -> None:
         """Flush buffered messages, stop all consumers, log out, and close the connection.
