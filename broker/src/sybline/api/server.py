@@ -9,14 +9,7 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from sybline import limits
 from sybline.addresses import join_address
 from sybline.api.admin.backups import BACKUPS_SERVICE_NAME, BackupsService
-from sybline.api.admin.service import (
-    ACCOUNTS_SERVICE_NAME,
-    ADMIN_SERVICE_NAME,
-    EXCHANGES_SERVICE_NAME,
-    QUEUES_SERVICE_NAME,
-    VHOSTS_SERVICE_NAME,
-    build_admin_services,
-)
+from sybline.api.admin.service import ADMIN_SERVICE_NAMES, build_admin_services
 from sybline.api.dispatch import Dispatcher
 from sybline.api.engines.interface import Listener
 from sybline.api.engines.selection import EngineName, select_engine
@@ -37,11 +30,7 @@ from sybline.util.process import open_files_max
 _HEALTH_NAME: Final = "grpc.health.v1.Health"
 _SERVICES: Final = (
     SERVICE_NAME,
-    ADMIN_SERVICE_NAME,
-    QUEUES_SERVICE_NAME,
-    VHOSTS_SERVICE_NAME,
-    EXCHANGES_SERVICE_NAME,
-    ACCOUNTS_SERVICE_NAME,
+    *ADMIN_SERVICE_NAMES,
     STREAMS_SERVICE_NAME,
     MESSAGING_SERVICE_NAME,
     BACKUPS_SERVICE_NAME,

@@ -29,7 +29,7 @@ class LostMessageMethods:
         self._vhost_name = api_context.vhost_name
         self._gate = gate
 
-    async def list_lost(self, call: Call, _: admin.ListLostMessagesRequest) -> bytes:
+    async def list_lost_messages(self, call: Call, _: admin.ListLostMessagesRequest) -> bytes:
         """Return the lost messages by queue."""
         lost = await self._admit(call)
         return admin.ListLostMessagesResponse(
@@ -38,7 +38,7 @@ class LostMessageMethods:
             damaged_files=lost.damaged_files,
         ).SerializeToString()
 
-    async def discard(self, call: Call, request: admin.DiscardLostMessagesRequest) -> bytes:
+    async def discard_lost_messages(self, call: Call, request: admin.DiscardLostMessagesRequest) -> bytes:
         """Discard the messages that the caller has listed."""
         lost, messages = await self._admit(call), 0
         if request.fingerprint != _fingerprint(lost):
