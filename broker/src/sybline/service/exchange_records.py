@@ -1,10 +1,11 @@
-"""The record of how an exchange was declared, which every interface writes and reads in the same way."""
+"""Declares exchanges for all adapters, and reads back how they were declared."""
 
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from sybline.exchange_kinds import AMQP_TYPES, ExchangeKind
 from sybline.state_machine import versions
+from sybline.state_machine.commands import Caller, DeclareExchange
 from sybline.state_machine.declared.arguments import alternate_exchange, exchange_kind, hashed_value
 from sybline.state_machine.declared.binding_arguments import read_arguments, write_arguments
 from sybline.state_machine.declared.declarations import read_declaration, write_declaration
@@ -21,7 +22,7 @@ class ExchangeRecord(NamedTuple):
     kind: ExchangeKind
     alternate: str
     hashed: Mapping[str, str]  # See `hashed_value`.
-    durable: bool
+    durable: bool | None  # None if a request leaves it out.
     is_delayed: bool  # Every exchange can delay, so only listings read this.
     others: Mapping[str, Any]  # The arguments without an effect.
 
@@ -48,6 +49,11 @@ class ExchangeRecord(NamedTuple):
         )
 
     @property
+    def is_plain(self) -> bool:
+        """Return whether it specifies only the kind and the alternate."""
+        return self.durable is None and not (self.hashed or self.others or self.is_delayed)
+
+    @property
     def amqp_type(self) -> str:
         return _DELAYED_TYPE if self.is_delayed else AMQP_TYPES[self.kind]
 
@@ -56,8 +62,18 @@ class ExchangeRecord(NamedTuple):
         named = {ALTERNATE: self.alternate, _DELAYED_KIND: self.is_delayed and AMQP_TYPES[self.kind], **self.hashed}
         return {**self.others, **{name: value for name, value in named.items() if value}}
 
-    def encode(self, state_version: int) -> bytes:
+    def _encode(self, state_version: int) -> bytes:
         """Return the `declaration` of a command. Members of release 0.4.0 could not list the other arguments."""
         others = write_arguments(self.others) if state_version >= versions.EXCHANGE_ARGUMENTS else b""
         named = self._replace(others={}).amqp_arguments
-        return write_declaration({"durable": self.durable, **named, "arguments": others or None})
+        return write_declaration({"durable": self.durable is not False, **named, "arguments": others or None})
+
+    def build_declaration(
+        self, caller: Caller, name: str, state_version: int, *, auto_delete: bool, internal: bool
+    ) -> DeclareExchange:
+        """Return the command that declares this exchange. The adapter checks the names, to report its own fields.
+
+        A plain exchange stores no record, so that AMQP clients may redeclare it with any flags.
+        """
+        declaration = b"" if self.is_plain and not auto_delete else self._encode(state_version)
+        return DeclareExchange(caller, name, self.kind, self.alternate, auto_delete, internal, declaration)

@@ -29,7 +29,7 @@ from sybline.service.validation import (
     invalid,
     read_json_object,
 )
-from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeclareExchange, DeleteExchange, RemoveBinding
+from sybline.state_machine.commands import AddBinding, ConfigureExchange, DeleteExchange, RemoveBinding
 from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
 from sybline.state_machine.declared.binding_arguments import write_arguments
 from sybline.state_machine.declared.policy_keys import ALTERNATE
@@ -138,15 +138,14 @@ class ExchangeAdministration:
     async def create_exchange(self, call: Call, request: pb.CreateExchangeRequest) -> bytes:
         """Create an exchange."""
         _check_names(request)
-        try:
-            kind = kind_from_proto(request.kind)
-        except ValueError as error:
-            raise invalid("kind", str(error)) from error
-        declaration = _read_declaration(request, kind, self._machine().version)
-        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
-        command = DeclareExchange(
-            call.caller, request.name, kind, request.alternate, request.auto_delete, request.internal, declaration
+        command = _read_record(request).build_declaration(
+            call.caller,
+            request.name,
+            self._machine().version,
+            auto_delete=request.auto_delete,
+            internal=request.internal,
         )
+        await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, command)
         return pb.CreateExchangeResponse(unchanged=reply == Done(changed=False)).SerializeToString()
 
@@ -205,20 +204,23 @@ def describe_exchange(vhost: VhostReads, name: str) -> pb.Exchange:
     )
 
 
-def _read_declaration(request: pb.CreateExchangeRequest, kind: ExchangeKind, state_version: int) -> bytes:
-    """Return the record of a new exchange. A plain one has none, so AMQP clients may declare it with any flags."""
-    hashed, others = _read_hashed(request, kind), read_json_object(request.arguments, field="arguments")
-    if not (hashed or others or request.delayed or request.auto_delete or request.HasField("durable")):
-        return b""
-    durable = request.durable or not request.HasField("durable")
-    record = ExchangeRecord(kind, request.alternate, hashed, durable, request.delayed, others)
+def _read_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
     try:
-        declared = ExchangeRecord.from_amqp(record.amqp_type, record.amqp_arguments, durable=durable)
+        kind = kind_from_proto(request.kind)
+    except ValueError as error:
+        raise invalid("kind", str(error)) from error
+    hashed, others = _read_hashed(request, kind), read_json_object(request.arguments, field="arguments")
+    durable = request.durable if request.HasField("durable") else None
+    record = ExchangeRecord(kind, request.alternate, hashed, durable, request.delayed, others)
+    if record.is_plain and not request.auto_delete:
+        return record
+    try:
+        declared = ExchangeRecord.from_amqp(record.amqp_type, record.amqp_arguments, durable=True)
     except ValueError as error:
         raise invalid("arguments", "{}", Word(escape(str(error)))) from error
     for name in (name for name in others if others[name] and name not in declared.others):
         raise invalid("arguments", "the argument {} has a field of its own", name)
-    return record.encode(state_version)
+    return record
 
 
 def _read_hashed(request: pb.CreateExchangeRequest, kind: ExchangeKind) -> dict[str, str]:

@@ -78,9 +78,9 @@ def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> comman
     check_binding_key(record.hashed.get(arguments.HASH_HEADER, ""), field=arguments.HASH_HEADER)
     if record.alternate:
         check_exchange_name(record.alternate, field="alternate-exchange", what="alternate-exchange")
-    declaration = record.encode(client.machine().version)
-    return commands.DeclareExchange(
-        client.login, name, record.kind, record.alternate, method.auto_delete, method.internal, declaration
+    version = client.machine().version
+    return record.build_declaration(
+        client.login, name, version, auto_delete=method.auto_delete, internal=method.internal
     )
 
 
