@@ -13,6 +13,7 @@ from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, split_ids
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp.intake import AmqpIntake
+from sybline.amqp.locks import outwait_owner
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
 from sybline.amqp.wire import AmqpWire
@@ -50,7 +51,7 @@ class AmqpConnection:
         self._context = context
         self._admit = admit
         self.wire = AmqpWire(self)
-        self.client = Client(context, self.wire, partial(self.fail, method_ids=NO_METHOD))
+        self.client = Client(context, self.wire, partial(self.fail, method_ids=NO_METHOD), outwait_owner)
         self.intake = AmqpIntake(self.client)
         self.publisher = AmqpPublisher(self.client, self.intake)
         self.sender = Sender(self.client)

@@ -3,13 +3,12 @@
 import asyncio
 import math
 from collections import Counter
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, cast
 
 import structlog
 
 from sybline import limits
-from sybline.amqp import locks
 from sybline.amqp.wire import AmqpWire
 from sybline.amqp_codec.method_codec import method_frame
 from sybline.amqp_codec.methods import AmqpMethod
@@ -80,12 +79,19 @@ class _PeerContext:
 class Client(Actor):
     """The client of one connection: who it is, how to write to it, and how to run commands in its name."""
 
-    def __init__(self, context: AmqpContext, wire: AmqpWire, fail: Callable[[Failure], None]) -> None:
-        """`fail` closes the connection with an error."""
+    def __init__(
+        self,
+        context: AmqpContext,
+        wire: AmqpWire,
+        fail: Callable[[Failure], None],
+        outwait_owner: Callable[["Client", QueueKey], Awaitable[None]],
+    ) -> None:
+        """`fail` closes the connection with an error. `outwait_owner` implements the method of that name."""
         super().__init__(context.api_context, context.gate, context.directory)
         self.context = context
         self.wire = wire
         self.fail = fail
+        self._outwait_owner = outwait_owner
         self.properties: Mapping[str, Any] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -120,7 +126,7 @@ class Client(Actor):
         return call
 
     async def outwait_owner(self, queue: QueueKey) -> None:
-        await locks.outwait_owner(self, queue)
+        await self._outwait_owner(self, queue)
 
 
 async def wait_for_cluster(outcome: "asyncio.Future[Any]") -> None:

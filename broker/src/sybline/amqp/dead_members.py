@@ -6,9 +6,10 @@ outlast that. They end early only if the process is known to have exited.
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sybline import limits
+from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp_codec import methods
 from sybline.delivery.consumers import RENEW_S
 from sybline.errors import SyblineError, Unreachable
@@ -17,9 +18,6 @@ from sybline.service.context import ApiContext
 from sybline.state_machine.commands import Caller, CloseSession, KeepExchange, Unsubscribe
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import QueueKey
-
-if TYPE_CHECKING:
-    from sybline.amqp.context import AmqpContext, Client
 
 _OVERDUE_MS: Final = 1000 * RENEW_S + 500
 _RELEASED_AT_ONCE: Final = 50
@@ -32,7 +30,7 @@ def is_overdue(api_context: ApiContext, process: bytes) -> bool:
     return renewed_ms is not None and api_context.log.now_ms() - renewed_ms > _OVERDUE_MS
 
 
-def release_if_exited(context: "AmqpContext", process: bytes) -> None:
+def release_if_exited(context: AmqpContext, process: bytes) -> None:
     """Begin to release the locks of a process if it has exited. All clients that wait for them share one task."""
 
     async def release() -> None:
@@ -79,7 +77,7 @@ async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes
         await api_context.log.propose(Unsubscribe(queue, holder, 0), deadline_s=deadline_s)
 
 
-async def release_earlier_locks(context: "AmqpContext") -> None:
+async def release_earlier_locks(context: AmqpContext) -> None:
     """Release the locks of this member's earlier processes. The other members take it for alive again."""
     api_context = context.api_context
     with suppress(SyblineError):  # They lapse instead.
@@ -89,12 +87,12 @@ async def release_earlier_locks(context: "AmqpContext") -> None:
                 await _release_locks(api_context, process)
 
 
-def _other_processes(context: "AmqpContext") -> dict[bytes, int]:
+def _other_processes(context: AmqpContext) -> dict[bytes, int]:
     own = context.gate.multiplexer.scheduler.process
     return {process: member for process, member in context.machine().connected_processes().items() if process != own}
 
 
-async def declare_exchange(client: "Client", method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
+async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
     """Declare an exchange, and keep it from being auto-deleted with the queues of a dead member (R-9).
 
     Had these ended with their member, this declaration would have created the exchange anew.
@@ -107,7 +105,7 @@ async def declare_exchange(client: "Client", method: methods.ExchangeDeclare) ->
             return reply
 
 
-def _is_endangered(client: "Client", exchange: str) -> bool:
+def _is_endangered(client: Client, exchange: str) -> bool:
     api_context = client.context.api_context
     lapsed_ms = api_context.log.now_ms() + limits.SUBSCRIPTION_MS
     if api_context.machine().version < KeepExchange.since or not client.vhost().may_auto_delete(exchange, lapsed_ms):

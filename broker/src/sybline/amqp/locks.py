@@ -8,16 +8,14 @@ exited. The caller then checks the lock as usual.
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.amqp import dead_members
+from sybline.amqp.context import Client
 from sybline.errors import SyblineError
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.vhosts.names import QueueKey
-
-if TYPE_CHECKING:
-    from sybline.amqp.context import Client
 
 _POLL_S: Final = 0.2
 _PROBES: Final = 3  # A member that has not answered a heartbeat by then is judged by its next renewal.
@@ -31,7 +29,7 @@ class _Holder(NamedTuple):
     member: int | None
 
 
-async def outwait_owner(client: "Client", queue: QueueKey) -> None:
+async def outwait_owner(client: Client, queue: QueueKey) -> None:
     """Wait while a queue is exclusive to a connection that may be dead, or that has ended and is being cleaned up."""
 
     async def find() -> Collection[_Holder]:
@@ -45,7 +43,7 @@ async def outwait_owner(client: "Client", queue: QueueKey) -> None:
                 await asyncio.sleep(_POLL_S)
 
 
-async def outwait_consumers(client: "Client", queue: QueueKey, *, is_exclusive: bool) -> None:
+async def outwait_consumers(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
     """Wait while consumers that may be dead keep a new one away: an exclusive one, or any if the new one is."""
 
     async def find() -> Collection[_Holder]:
@@ -60,12 +58,12 @@ async def outwait_consumers(client: "Client", queue: QueueKey, *, is_exclusive: 
     await _outwait(client, queue, find)
 
 
-def _holders_of(client: "Client", sessions: Collection[bytes]) -> Collection[_Holder]:
+def _holders_of(client: Client, sessions: Collection[bytes]) -> Collection[_Holder]:
     processes = {each[-PROCESS_BYTES:] for each in sessions}
     return [_Holder(each, client.machine().member_of_process(each)) for each in processes]
 
 
-async def _outwait(client: "Client", queue: QueueKey, find: Callable[[], Awaitable[Collection[_Holder]]]) -> None:
+async def _outwait(client: Client, queue: QueueKey, find: Callable[[], Awaitable[Collection[_Holder]]]) -> None:
     holders = await find()
     if not holders or any(each.process == client.context.gate.multiplexer.scheduler.process for each in holders):
         return
@@ -82,7 +80,7 @@ async def _outwait(client: "Client", queue: QueueKey, find: Callable[[], Awaitab
                 await asyncio.sleep(_POLL_S)
 
 
-async def _reaches_any(client: "Client", holders: Collection[_Holder]) -> bool:
+async def _reaches_any(client: Client, holders: Collection[_Holder]) -> bool:
     """Return whether the leader hears from the member of a holder after this call.
 
     A restart may have replaced the process, so that proves nothing for this member, or if a renewal is overdue.
