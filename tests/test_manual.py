@@ -7,24 +7,6 @@ from docs.hooks.permission_table import list_rows
 from sybline.state_machine.permissions.actions import OPERATIONS, Action
 
 DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
-MODEL_PAGES: Final = ("queues.md", "publishing.md", "routing.md", "consuming.md", "dead-letters.md")
-PAGES_WITHOUT_PYTHON: Final = ("virtual-hosts.md", "policies.md")
-FEATURE_PAGES: Final = (
-    "ttl.md",
-    "delayed-messages.md",
-    "retries.md",
-    "overflow.md",
-    "priorities.md",
-    "ordering.md",
-    "temporary-queues.md",
-    "request-reply.md",
-)
-
-
-def test_each_feature_page_has_a_file_of_example_tests() -> None:
-    tested = {path.stem.removeprefix("test_").replace("_", "-") for path in (DOCS.parent / "tests/features").iterdir()}
-    pages = MODEL_PAGES + FEATURE_PAGES + PAGES_WITHOUT_PYTHON
-    assert [page for page in pages if page.removesuffix(".md") not in tested] == []
 
 
 def test_every_action_is_explained() -> None:

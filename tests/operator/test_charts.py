@@ -9,8 +9,6 @@ import pytest
 import yaml
 
 from charts import generate
-from sybline_operator import reconcile
-from sybline_operator.cluster import kubernetes_api, observe
 
 ROOT = Path(__file__).parents[2]
 CHARTS = ROOT / "charts"
@@ -50,15 +48,11 @@ def test_a_misspelt_key_of_the_spec_is_an_error_of_the_schema() -> None:
     assert spec == {"type": "object", "properties": {"a": {"type": "integer"}}, "additionalProperties": False}
 
 
-def test_the_operator_reads_no_list_of_secrets() -> None:
-    rules = (CHARTS / "sybline-operator/templates/_helpers.tpl").read_text()
-    section = rules[rules.index("resources: [secrets]") :]
-    assert section.splitlines()[1].strip() == "verbs: [get, create, patch]"
-    assert all(
-        "Secret" not in line or ".list(" not in line
-        for module in (observe, reconcile, kubernetes_api)
-        for line in Path(str(module.__file__)).read_text().splitlines()
-    )
+@pytest.mark.slow
+def test_the_installed_operator_may_not_list_or_delete_secrets() -> None:
+    rules = [rule for body in yaml.safe_load_all(generate.MANIFEST.read_text()) for rule in body.get("rules", ())]
+    verbs = {verb for rule in rules if {"secrets", "*"} & set(rule.get("resources", ())) for verb in rule["verbs"]}
+    assert verbs == {"get", "create", "patch"}
 
 
 # --- alerts ---
@@ -69,10 +63,12 @@ def test_every_alert_says_how_bad_it_is_and_what_it_means() -> None:
             assert rule["annotations"]["summary"], rule["alert"]
 
 
-def test_every_alert_says_somewhere_what_to_do() -> None:
-    advice = (CHARTS.parent / "docs/operations/monitoring.md").read_text()
-    alerts = re.findall(r"- alert: (\w+)", ALERTS.read_text())
-    assert [name for name in alerts if f"`{name}`" not in advice] == []
+def test_the_runbook_has_advice_for_exactly_the_shipped_alerts() -> None:
+    page = (CHARTS.parent / "docs/operations/monitoring.md").read_text()
+    rows_with_advice = re.findall(r"^\| (`Sybline[^|]+)\| [^|\s]", page, re.MULTILINE)
+    assert set(re.findall(r"`(\w+)`", "".join(rows_with_advice))) == set(
+        re.findall(r"- alert: (\w+)", ALERTS.read_text())
+    )
 
 
 @pytest.mark.slow

@@ -36,6 +36,13 @@ def test_a_changed_statefulset_is_put_right_and_then_left_alone(kube: Kube) -> N
     assert kube.objects[WORKLOAD]["spec"] == intended
 
 
+def test_disruption_budget_covers_the_member_pods_and_allows_no_eviction_before_they_run(kube: Kube) -> None:
+    settle(kube)
+    [budget] = (each["spec"] for path, each in kube.objects.items() if "/poddisruptionbudgets/" in path)
+    assert budget["selector"] == kube.objects[WORKLOAD]["spec"]["selector"]
+    assert budget["minAvailable"] == 3
+
+
 def test_a_step_that_has_to_wait_is_neither_an_event_nor_an_error(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sybline_operator.reconcile.execute_step", lambda *_: "")
     reconcile_once(kube)  # makes the certificate, which comes first

@@ -63,14 +63,23 @@ async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
 
 
 @pytest.mark.parametrize("host", ["::1", "localhost", ""])
-async def test_it_listens_on_the_configured_host(api: Api, host: str) -> None:
+async def test_it_listens_only_on_the_configured_host(api: Api, host: str) -> None:
     server = ApiServer(api.api_context, host=host, port=0, reflection=False, engine=ENGINE)
     await server.start()
     with socket.create_connection((host or "127.0.0.1", server.port), timeout=60):
-        pass
+        has_all_addresses = _is_in_use("127.0.0.2", server.port)
     await server.drain(0.0)
     gc.collect()
     await asyncio.sleep(0)
+    assert has_all_addresses == (host == "")
+
+
+def _is_in_use(host: str, port: int) -> bool:
+    try:
+        socket.create_server((host, port)).close()
+    except OSError as error:
+        return error.errno == errno.EADDRINUSE
+    return False
 
 
 async def test_every_option_is_one_that_grpc_knows(api: Api) -> None:
@@ -218,7 +227,9 @@ async def test_a_drain_ends_with_its_grace_whatever_hangs(api: Api, client: Clie
 
 
 async def test_a_server_that_never_started_drains_at_once(api: Api) -> None:
-    await ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE).drain(10.0)
+    server = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
+    async with asyncio.timeout(0):  # It fails at the first wait, however slow the machine is.
+        await server.drain(10.0)
 
 
 def _accepts(api: Api) -> bool:

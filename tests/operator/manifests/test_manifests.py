@@ -12,7 +12,7 @@ from sybline import limits
 from sybline.http.app import build_app
 from sybline.http.server import HttpServer
 from sybline.telemetry.metrics import Metrics
-from sybline_operator.manifests import configuration, disruption, network, workload
+from sybline_operator.manifests import configuration, network, workload
 from sybline_operator.manifests.configuration import broker_settings
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_made_of
 from sybline_operator.names import HTTP_PORT
@@ -183,12 +183,6 @@ def test_labels_of_users_never_replace_those_that_find_the_pods() -> None:
     labels = workload.pod_template(desired)["metadata"]["labels"]
     assert labels["app.kubernetes.io/name"] == "sybline"
     assert labels["team"] == "shop"
-
-
-def test_the_budget_keeps_so_many_pods_ready() -> None:
-    budget = disruption.disruption_budget(wanted(), pods_needed=2)
-    assert budget["spec"]["minAvailable"] == 2
-    assert budget["spec"]["selector"]["matchLabels"] == wanted().names.selector
 
 
 def test_secrets_outlive_the_resource_as_the_disks_do() -> None:
