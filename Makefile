@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 COMPILE = .venv-tools/bin/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-emit-index-url \
   $(if $(UPGRADE),--upgrade-package $(UPGRADE))
 
-.PHONY: help sync run test quick test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-catch-up bench-repair bench-backups bench-connections bench-neighbour bench-peers bench-survey soak soak-connections examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
+.PHONY: help sync run test test-all slow-timed slow-clockless slow-beside docs check fmt lint types imports proto proto-check lock unit lowest newest test-celery test-amqp fuzz-amqp fuzz-grpc test-grpcio integration explore sim mutations chaos chaos-members power bench bench-catch-up bench-repair bench-backups bench-connections bench-neighbour bench-peers bench-survey soak soak-connections examples pictures e2e manifest image operator-image base release release-sign workflows test-containers test-release clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F':.*## ' '{printf "  make %-14s %s\n", $$1, $$2}'
@@ -48,12 +48,9 @@ sync: $(STAMP)  ## install everything into .venv, from the hashed lock
 run: $(RUNS)  ## three members on loopback: shows a publish, a killed leader and a consume, then serves until Ctrl-C
 	@exec $(BIN)/sybline dev --members 3 --data-dir dev_data --demo --restart
 
-test: lint proto-check  ## lint, types and the quick tests: under 3 minutes on 2 cores, with only Python and make
-	@$(MAKE) --no-print-directory -j2 quick types imports
-
 QUICK := $(wildcard tests/integration/test_smoke.py tests/test_*.py tests/broker tests/features tests/operator \
   tests/simulation tests/release/test_inputs.py)
-quick: sync
+test: sync  ## the quick tests; they need only Python and make
 	$(BIN)/pytest -q -n $(WORKERS) --dist worksteal -m "not slow" --durations=10 $(QUICK)
 
 test-all:  ## all tests but those on Kubernetes; CONTRIBUTING.md lists the tools that they need
@@ -80,7 +77,8 @@ slow-clockless:
 slow-beside:
 	@set -o pipefail; nice -n 10 $(MAKE) --no-print-directory slow-clockless 2>&1 | sed -u 's/^/beside | /'
 
-check: lint types imports proto-check  ## formatting, lint, types, import contracts, generated code
+check: lint proto-check  ## formatting, lint, types, import contracts, generated code
+	@$(MAKE) --no-print-directory -j2 types imports
 
 fmt: sync  ## format the code and correct lint errors where that is possible
 	$(BIN)/ruff check --fix-only . && $(BIN)/ruff format .

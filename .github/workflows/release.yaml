@@ -29,7 +29,7 @@ jobs:
           [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "::error::The tag is $GITHUB_REF_NAME, but pyproject.toml has version $version."; exit 1; }
           [ -f "docs/releases/$version.md" ] || { echo "::error::docs/releases/$version.md is missing."; exit 1; }
           [ -n "$REGISTRY" ] || { echo "::error::Set the repository variable REGISTRY."; exit 1; }
-      - run: make test
+      - run: make check test
   publish:
     needs: check
     runs-on: ubuntu-24.04

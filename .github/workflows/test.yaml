@@ -26,7 +26,7 @@ jobs:
           persist-credentials: false
           fetch-depth: 0  # tests run earlier releases, installed from their commits
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run test docs test-slow
+      - run: .ci/run check test docs test-slow
   lowest:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
