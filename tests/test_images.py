@@ -1,4 +1,4 @@
-"""What the images are built on."""
+"""The dependencies of the container images are pinned."""
 
 import re
 from pathlib import Path

@@ -9,7 +9,7 @@ from sybline.state_machine.permissions.actions import OPERATIONS, Action
 DOCS: Final = Path(__file__).resolve().parents[1] / "docs"
 
 
-def test_every_action_is_explained() -> None:
+def test_every_permission_action_is_documented() -> None:
     page = str(list(list_rows())) + (DOCS / "permissions.md").read_text(encoding="utf-8")
     assert [action for action in Action if f"`{action}`" not in page or action not in OPERATIONS] == []
 

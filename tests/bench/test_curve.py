@@ -1,4 +1,4 @@
-"""The results of a soak from its samples: verdict, CSV, chart."""
+"""The verdict, CSV file and chart that are computed from the samples of a soak test."""
 
 import csv
 import io

@@ -1,4 +1,4 @@
-"""What the long sections read from members and the machine, and how they fill queues."""
+"""Helpers of the long benchmarks: startup timings, disk measurements and batch sizes."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""A member as a whole, in this process: what a start that fails leaves behind."""
+"""An in-process member: readiness, and cleanup after a failed startup."""
 
 import socket
 from pathlib import Path
@@ -16,7 +16,7 @@ from tests.support.ports import free_port
 def test_caught_up_member_stays_ready_while_applying_new_entries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Under load some probes of a healthy follower come just then, and two in a row would take it out of service."""
+    """Under load, probes often arrive during apply, and two failures would take a healthy follower out of service."""
     environment = {"SYBLINE_DEVELOPMENT": "true", "SYBLINE_MEMBER__DATA_DIR": str(tmp_path)}
     broker = MemberProcess(load_settings(None, environment))
     monkeypatch.setattr(broker, "_is_started", True)

@@ -1,6 +1,6 @@
-"""A member that release 0.1.0 began with white space around its secrets: it starts, and its users log in.
+"""A member created by release 0.1.0 with whitespace around its secrets still starts and accepts logins.
 
-That release took a line break at the end of a variable for a part of the secret, and stored hashes made with it.
+That release kept a trailing line break in a secret, and stored hashes that depend on it.
 """
 
 from collections.abc import AsyncIterator, Mapping

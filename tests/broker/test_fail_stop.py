@@ -1,4 +1,4 @@
-"""How a broken member ends: always, whatever else is broken (C-8)."""
+"""A fail-stop always ends the process, even if logging is broken too (C-8)."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""A frame's bodies beside the rest of its message: the same bytes as protobuf reads and writes."""
+"""The codec for large body fields is byte-compatible with protobuf."""
 
 import pytest
 from google.protobuf.message import DecodeError

@@ -1,4 +1,4 @@
-"""What the system tells of a thread."""
+"""Thread timing from the operating system."""
 
 import time
 from pathlib import Path

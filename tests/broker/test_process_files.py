@@ -1,4 +1,4 @@
-"""How many files a process may open, in a process of its own: the limit is of the whole process."""
+"""The open file limit. It is process-wide, so the test uses a subprocess."""
 
 import subprocess
 import sys

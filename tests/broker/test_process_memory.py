@@ -1,4 +1,4 @@
-"""What a member knows and does about its memory; settings of the whole process, in a process of its own."""
+"""Memory usage, cgroup limits and allocator tuning. Process-wide settings are tested in a subprocess."""
 
 import subprocess
 import sys

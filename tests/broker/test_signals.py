@@ -1,4 +1,4 @@
-"""A whole member in this process, and the signals that it gets."""
+"""Signal handling of an in-process member."""
 
 import asyncio
 import os

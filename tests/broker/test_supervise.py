@@ -1,4 +1,4 @@
-"""Background tasks: an unexpected end of one ends the process."""
+"""The process exits when a supervised background task ends unexpectedly."""
 
 import asyncio
 
@@ -9,14 +9,14 @@ from sybline.util.fail_stop import supervise
 from tests.support.waiting import wait_for
 
 
-class Deaths(list[str]):
-    """Stands in for the end of the process."""
+class ExitRecorder(list[str]):
+    """Records process exits instead of exiting."""
 
     def die(self, reason: str) -> None:
         self.append(reason)
 
 
-async def until_first(deaths: Deaths) -> str:
+async def until_first(deaths: ExitRecorder) -> str:
     await wait_for(lambda: deaths, what="the process ends")
     return deaths[0]
 
@@ -29,13 +29,13 @@ async def test_task_error_exits_the_process_and_logs_task_and_reason() -> None:
     async def fail() -> None:
         raise ValueError("no such\nthing")
 
-    deaths = Deaths()
+    deaths = ExitRecorder()
     supervise(fail(), name="timer", die=deaths.die)
     assert await until_first(deaths) == "timer failed: ValueError: no such thing"
 
 
 async def test_returning_task_exits_the_process() -> None:
-    deaths = Deaths()
+    deaths = ExitRecorder()
     supervise(asyncio.sleep(0), name="timer", die=deaths.die)
     assert await until_first(deaths) == "timer ended"
 
@@ -44,13 +44,13 @@ async def test_fail_stop_exits_with_its_own_message() -> None:
     async def fail() -> None:
         raise FailStop("fsync failed")
 
-    deaths = Deaths()
+    deaths = ExitRecorder()
     supervise(fail(), name="timer", die=deaths.die)
     assert await until_first(deaths) == "timer: fsync failed"
 
 
 async def test_cancelling_ends_the_task_and_nothing_else() -> None:
-    deaths = Deaths()
+    deaths = ExitRecorder()
     task = supervise(forever(), name="timer", die=deaths.die)
     await asyncio.sleep(0)
     task.cancel()
@@ -60,7 +60,7 @@ async def test_cancelling_ends_the_task_and_nothing_else() -> None:
 
 
 async def test_a_task_may_be_cancelled_before_it_has_begun() -> None:
-    deaths = Deaths()
+    deaths = ExitRecorder()
     task = supervise(forever(), name="timer", die=deaths.die)
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -75,7 +75,7 @@ async def test_a_cancelled_task_may_return_normally() -> None:
         except asyncio.CancelledError:
             return
 
-    deaths = Deaths()
+    deaths = ExitRecorder()
     task = supervise(tidy(), name="timer", die=deaths.die)
     await asyncio.sleep(0)
     task.cancel()

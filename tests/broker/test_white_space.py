@@ -1,4 +1,4 @@
-"""White space around a value, and inside it."""
+"""Stripping whitespace around values."""
 
 import pytest
 

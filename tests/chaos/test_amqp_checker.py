@@ -1,4 +1,4 @@
-"""The verdict of a chaos run over AMQP finds each kind of broken promise, and excuses what a fault may cause."""
+"""The AMQP chaos checker detects each kind of violation and tolerates the legal effects of faults."""
 
 from collections import Counter
 

@@ -1,4 +1,4 @@
-"""The load on streams and the checker together: a duplicate counts if the client could have prevented it."""
+"""The streaming load with its checker: a duplicate is a violation if the client could have prevented it."""
 
 from collections import Counter
 

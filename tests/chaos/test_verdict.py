@@ -15,7 +15,7 @@ LATE_S = FAILOVER_S_MAX + 0.25
 
 
 def outcome_of(*rounds: Round) -> Outcome:
-    """Return the outcome of a run that did enough and in which the checker found nothing."""
+    """Return the outcome of a run with enough traffic and no findings."""
     load = Load([], LoadSettings(), seed=1)
     chaos = Chaos(cast(Cluster, None), load, QUICK, random.Random(1), rounds=list(rounds))
     return Outcome(Report(findings=[], counts={}), chaos, missing_activity=[])

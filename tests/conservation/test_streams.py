@@ -1,4 +1,4 @@
-"""The checker for streams finds each way to break their promise."""
+"""The stream checker detects each kind of violation."""
 
 import math
 

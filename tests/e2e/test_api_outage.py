@@ -1,6 +1,7 @@
-"""An operator whose connection to the API server is cut, silent or partly refused. It goes on without a restart.
+"""The operator survives a broken, frozen or partly forbidden API connection without a restart.
 
-Needs Kubernetes. A proxy is between the two. No pod ever runs. The tests change a Service, and the operator undoes it.
+Needs Kubernetes. A proxy injects the faults, and no pod runs. The tests change a Service, and the operator reverts
+it.
 """
 
 import os
@@ -53,7 +54,7 @@ def drift(kube: Kube) -> None:
     kube.patch("service", SERVICE, {"spec": {"publishNotReadyAddresses": False}})
 
 
-def is_mended(kube: Kube) -> bool:
+def is_repaired(kube: Kube) -> bool:
     return kube.get("service", SERVICE)["spec"].get("publishNotReadyAddresses") is True
 
 
@@ -84,7 +85,7 @@ def test_changes_during_an_api_server_outage_are_reconciled_afterwards(
         deadline_s=limits.RECONCILE_IDLE_S + 2 * limits.API_TIMEOUT_S,
     )
     proxy.heal()
-    wait_for("the drift is mended", lambda: is_mended(kube), deadline_s=MENDED_S)
+    wait_for("the drift is mended", lambda: is_repaired(kube), deadline_s=MENDED_S)
     wait_for("the new one is seen", lambda: service_of(kube, "invoices"), deadline_s=MENDED_S)
     assert watching.is_running
 
@@ -101,7 +102,7 @@ def test_operator_waits_for_the_api_server_at_startup(kube: Kube, proxy: ApiProx
 
 
 def kubeconfig_of_account(kube: Kube, directory: Path) -> Path:
-    """Return the kubeconfig of an account that has all rights in one namespace, and none elsewhere."""
+    """Return the kubeconfig of an account with full permissions in only one namespace."""
     kube.kubectl("create", "serviceaccount", "narrow")
     account = f"--serviceaccount={kube.namespace}:narrow"
     kube.kubectl("create", "rolebinding", "narrow", "--clusterrole=cluster-admin", account)

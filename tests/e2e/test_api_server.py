@@ -1,6 +1,6 @@
-"""The operator and a real API server: what the schema refuses, what is written, and that nothing is without a change.
+"""The operator against a real API server: schema validation, child objects, and no writes in steady state.
 
-Needs Kubernetes. No pod of these clusters ever runs, so no member is called.
+Needs Kubernetes. No pod runs, so no member is called.
 """
 
 import contextlib
@@ -88,7 +88,7 @@ def test_storage_class_change_is_rejected_with_migration_advice(api: KubernetesA
 
 
 def test_a_pepper_moves_from_the_configuration_into_a_secret(api: KubernetesApi, names: Names) -> None:
-    """An earlier operator accepted it in the configuration. This one refuses it there."""
+    """An earlier operator accepted the pepper in `spec.config`, and this one rejects it."""
     api.apply(cluster(names, image=IMAGE, config={"passwords": {"pepper": "of old"}}))
     reconcile_once(api, names)
     assert "spec.pepperSecretRef" in told(api, names)["SpecValid"]["message"]
@@ -119,7 +119,7 @@ def test_new_cluster_gets_its_child_objects_and_a_bootstrap_seed(api: Kubernetes
 def test_steady_state_causes_no_writes(api: KubernetesApi, names: Names) -> None:
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
-    assert_at_rest(api, names, [NOW] * 5, writes=0)
+    assert_steady_state(api, names, [NOW] * 5, writes=0)
 
 
 def test_steady_state_with_a_foreign_object_causes_no_writes(api: KubernetesApi, names: Names) -> None:
@@ -130,10 +130,10 @@ def test_steady_state_with_a_foreign_object_causes_no_writes(api: KubernetesApi,
     settled(api, names)
     assert told(api, names)["SpecValid"]["status"] == "False"
     hours = [f"2026-01-02T{hour:02}:00:00Z" for hour in range(3)]
-    assert_at_rest(api, names, hours, writes=len(hours))  # Time alone only refreshes status.observedAt.
+    assert_steady_state(api, names, hours, writes=len(hours))  # Time alone only refreshes status.observedAt.
 
 
-def assert_at_rest(api: KubernetesApi, names: Names, times: list[str], *, writes: int) -> None:
+def assert_steady_state(api: KubernetesApi, names: Names, times: list[str], *, writes: int) -> None:
     """Check the writes of some reconciles. The status quotes the scheduler, whose message changes with the nodes."""
     pods = api.list("v1", "Pod", names.namespace, names.selector)
     settled(api, names)
@@ -227,7 +227,7 @@ def test_secret_in_use_is_not_regenerated(api: KubernetesApi, names: Names) -> N
 
 
 def settled(api: KubernetesApi, names: Names) -> None:
-    """Reconcile until nothing is written, and the scheduler has reported of every pod that it fits no node."""
+    """Reconcile until nothing is written and every pod is reported as unschedulable."""
 
     def is_quiet() -> bool:
         before = api.writes
@@ -436,8 +436,8 @@ def test_repeated_event_increments_its_count(api: KubernetesApi, names: Names) -
     assert "Restarting orders-1" in described
 
 
-class Ended(BaseException):
-    """The operator ends here; not an error that it could handle."""
+class SimulatedCrash(BaseException):
+    """A simulated crash, which the operator cannot catch."""
 
 
 def test_operator_converges_despite_crashing_after_every_write(
@@ -445,18 +445,18 @@ def test_operator_converges_despite_crashing_after_every_write(
 ) -> None:
     def ends_after_a_write(point: str) -> None:
         if point == "after-write":
-            raise Ended
+            raise SimulatedCrash
 
     monkeypatch.setattr("sybline_operator.cluster.kubernetes_api.reach", ends_after_a_write)
-    with contextlib.suppress(Ended):
+    with contextlib.suppress(SimulatedCrash):
         api.apply(cluster(names, image=IMAGE))
 
     def is_permitted() -> bool:
-        with contextlib.suppress(Ended):
+        with contextlib.suppress(SimulatedCrash):
             reconcile_once(api, names)
         return api.get("v1", "ConfigMap", names.namespace, names.seed_config_map) is not None
 
     wait_for("the permission to found the cluster", is_permitted, deadline_s=60.0)
-    with contextlib.suppress(Ended):  # as its members would have reported
+    with contextlib.suppress(SimulatedCrash):  # as its members would have reported
         api.patch_status(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster, {"clusterUid": "77"})
     wait_for("the permission is taken back", lambda: not is_permitted(), deadline_s=60.0)

@@ -26,7 +26,7 @@ KIND_NEEDS = ("docker", "kind", "kubectl", "helm")
 # --- the choice of a cluster ---
 @pytest.fixture
 def bare(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> pytest.MonkeyPatch:
-    """Take away everything that gives a cluster."""
+    """Remove every cluster provider from the environment."""
     monkeypatch.delenv(chosen.VARIABLE, raising=False)
     chosen.use_chosen_cluster.cache_clear()
     monkeypatch.setenv("PATH", str(tmp_path))

@@ -191,7 +191,7 @@ def test_disabled_network_policy_is_deleted_and_foreign_ones_are_kept(api: Kuber
 
 
 class _Unique(yaml.SafeLoader):
-    """Refuses a repeated key, as kustomize and so also Flux do."""
+    """Rejects duplicate keys, as kustomize and Flux do."""
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> Json:
         found = super().construct_mapping(node, deep)

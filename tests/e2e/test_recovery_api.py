@@ -31,7 +31,7 @@ NOW = "2026-01-01T00:00:00Z"
 
 
 class Place:
-    """A namespace with a cluster's resource, one pod that runs nowhere and its claim."""
+    """A namespace with a SyblineCluster, one unscheduled pod and its claim."""
 
     def __init__(self, api: KubernetesApi, names: Names) -> None:
         self.api, self.names = api, names

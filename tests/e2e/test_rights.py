@@ -1,4 +1,4 @@
-"""The comparison of rights with an audit log: unneeded rights, missing ones, and those that an apply needs."""
+"""Comparing RBAC rules with an audit log finds unused and missing permissions."""
 
 from tests.e2e.audit import Request
 from tests.e2e.rights import Right, judge

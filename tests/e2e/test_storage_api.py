@@ -1,7 +1,6 @@
-"""Disks with a real API server: they grow or are refused, the StatefulSet is made again, and every crash is survived.
+"""Volume expansion against a real API server, including rejections and operator crashes.
 
-Needs Kubernetes with controllers. No pod of these clusters ever runs, so no member is called. The tests
-stand in for the provisioner.
+Needs Kubernetes with controllers. No pod runs, so no member is called. The tests act as the provisioner.
 """
 
 import secrets
@@ -27,11 +26,11 @@ TEMPLATE = "sybline.io/template"
 
 
 class Crash(BaseException):
-    """The operator ends here; not an error that it could handle."""
+    """A simulated crash, which the operator cannot catch."""
 
 
 class Site:
-    """One cluster whose members' disks are there, in a namespace and with a storage class of its own."""
+    """A cluster with provisioned volumes, in its own namespace and storage class."""
 
     def __init__(self, api: KubernetesApi, names: Names, class_name: str) -> None:
         self.api = api
@@ -47,7 +46,7 @@ class Site:
         reconcile(Context(self.api, "", now=lambda: NOW), self.names.namespace, self.names.cluster)
 
     def found(self) -> None:
-        """Record that the cluster is founded, as the operator does when the first pod runs."""
+        """Record the cluster as bootstrapped, as the operator does when the first pod runs."""
         key = (f"{GROUP}/{VERSION}", KIND, self.names.namespace, self.names.cluster)
         self.api.patch_status(*key, {"clusterUid": "77"})
         wait_for("the StatefulSet is there", self._is_made, deadline_s=SETTLED_S)
@@ -67,7 +66,7 @@ class Site:
         return found
 
     def asked(self) -> list[str]:
-        """Return the sizes that the disks ask for."""
+        """Return the sizes that the claims request."""
         return [self.claim(ordinal)["spec"]["resources"]["requests"]["storage"] for ordinal in range(3)]
 
     def condition(self, kind: str) -> Json:
@@ -188,7 +187,7 @@ def a_site(*, may_grow: bool) -> Iterator[Site]:
 
 @pytest.fixture
 def site() -> Iterator[Site]:
-    """A cluster whose disks may grow."""
+    """A cluster whose volumes can be expanded."""
     with a_site(may_grow=True) as made:
         yield made
 

@@ -1,6 +1,6 @@
-"""Certificates with a real API server: each source, a replacement of the CA, and refusals.
+"""Certificates against a real API server: each source, CA rotation and invalid input.
 
-Needs Kubernetes. No pod of these clusters ever runs, so the operator waits only for clients, by a clock of the test.
+Needs Kubernetes. No pod runs, so the operator waits only for the clients' grace period, on a fake clock.
 """
 
 import base64
@@ -51,7 +51,7 @@ class World:
         return status
 
     def settle(self) -> Json:
-        """Reconcile until everything is in force, and let the time for clients pass."""
+        """Reconcile until everything is applied, advancing the clock past the clients' grace period."""
         for _ in range(LOOKS_MAX):
             status = self.look()
             if status["tls"]["phase"] == "Serving" and self.ready(status)["reason"] == "Serving":
@@ -60,7 +60,7 @@ class World:
         raise AssertionError(status["tls"])
 
     def knows_pods(self) -> bool:
-        """Reconcile, and return whether every pod is reported to fit no node. From then on they do not change."""
+        """Reconcile, and return whether every pod is reported as unschedulable, which is their final state."""
         rows = self.look().get("members", [])
         return len(rows) == REPLICAS and all(row["trouble"] for row in rows)
 

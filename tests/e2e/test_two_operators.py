@@ -1,6 +1,6 @@
-"""Two operator processes and a real API server: one acts, the other takes over, and they never act at the same time.
+"""Leader election between two operator processes against a real API server.
 
-Needs Kubernetes. No pod ever runs. The tests change a Service, and the operator undoes it.
+Needs Kubernetes. No pod runs. The tests change a Service, and the leader reverts it.
 """
 
 import json
@@ -61,7 +61,7 @@ class Pair:
         return self.kube.get("service", SERVICE)["spec"].get("publishNotReadyAddresses") is True
 
     def rests(self, name: str) -> bool:
-        """Return whether an operator has taken no step for a while. A stopped one would end its step afterwards."""
+        """Return whether an operator is idle. One suspended during a step would finish it when resumed."""
         return wall_s() - max(self.times_of_acting(name), default=0.0) > QUIET_S
 
     def times_of_acting(self, name: str) -> list[float]:

@@ -1,4 +1,4 @@
-"""The sessions with grpcurl in the documents, in a shell, as a new user types them. `make examples` runs them."""
+"""Runs the manual's grpcurl examples in a shell, as part of `make examples`."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`sybline bench` on a real cluster: figures as JSON and as text, an early end, and no queue that stays."""
+"""`sybline bench` on a real cluster: JSON and text output, interruption and cleanup."""
 
 import asyncio
 import json
@@ -22,14 +22,14 @@ async def start(cluster: Cluster, *arguments: str) -> Process:
 
 
 async def end(process: Process) -> str:
-    """Return its output. It must succeed and print nothing on standard error."""
+    """Wait for the command, assert success and an empty stderr, and return its output."""
     out, err = await asyncio.wait_for(process.communicate(), HANG_S)
     assert (process.returncode, err) == (0, b"")
     return out.decode()
 
 
 async def queues(cluster: Cluster) -> list[str]:
-    """Return the queues of measurements that exist."""
+    """Return the existing benchmark queues."""
     metrics = await cluster.metrics(await cluster.wait_leader())
     assert metrics, "the leader answers"
     return [name for name in metrics if name.startswith('sybline_queue_messages{queue="sybline-bench-')]

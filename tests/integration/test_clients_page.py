@@ -1,4 +1,4 @@
-"""The Python programs of the documents, as they stand there, against a cluster."""
+"""Runs the manual's Python programs unmodified against a cluster."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 async def run(directory: Path, *arguments: str, password: str = ADMIN_PASSWORD) -> str:
-    """Run Python in a directory and return what it printed; it must end well."""
+    """Run Python in a directory, assert success, and return the output."""
     environment = {"PATH": os.environ["PATH"], "SYB_PASSWORD": password}
     process = await asyncio.create_subprocess_exec(
         sys.executable, *arguments, cwd=directory, env=environment, stdout=PIPE, stderr=STDOUT

@@ -36,12 +36,12 @@ class Service:
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[str]:
-        """Listen for the time of a block, which is given the address."""
+        """Listen and yield the address."""
         async with await asyncio.start_server(self._forward, "127.0.0.1", 0) as server:
             yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
     async def has_all_clients(self) -> bool:
-        """Return whether as many are connected as there are."""
+        """Return whether all clients are connected."""
         return self.clients.total() >= CLIENTS
 
     async def is_balanced(self) -> bool:

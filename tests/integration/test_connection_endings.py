@@ -79,7 +79,7 @@ def shorten_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transport, "HANDSHAKE_TIMEOUT_S", 2.0)
 
 
-async def repeat_if_cut_off(step: Callable[[], Awaitable[None]]) -> None:
+async def retry_if_disconnected(step: Callable[[], Awaitable[None]]) -> None:
     """On a busy machine, a timeout of the member may end a connection before its work is done."""
     for _ in range(10):
         with contextlib.suppress(AssertionError, ConnectionError, EOFError, RuntimeError, ssl.SSLError):
@@ -91,11 +91,11 @@ async def end_connections(directory: Path, rounds: Sequence[Sequence[str]], *, h
     async with serving_all_listeners(directory, has_tls=has_tls) as churn:
         gc.collect()
         before = count_objects() + Counter({f"{Queue.__module__}.Queue": 1})  # That of `prepare`.
-        await repeat_if_cut_off(churn.prepare)
+        await retry_if_disconnected(churn.prepare)
         for endings in rounds:
             cases = product(churn.ports, endings, (False, True))
             visits = [partial(churn.visit, listener, ending, is_busy=is_busy) for listener, ending, is_busy in cases]
-            await asyncio.gather(*map(repeat_if_cut_off, visits))
+            await asyncio.gather(*map(retry_if_disconnected, visits))
             await expect_nothing_beyond(before, " and ".join(endings))
 
 

@@ -1,6 +1,6 @@
-"""`sybline console` in front of real members, some of which die.
+"""`sybline console` against real members, some of which are killed.
 
-Any error of a script, any refusal of the content policy and any request to another place fails the test.
+Any script error, content security policy violation or request to another origin fails the test.
 """
 
 import asyncio

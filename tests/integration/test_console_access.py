@@ -1,4 +1,4 @@
-"""People who see little, or use no mouse or a phone, can use every page of the web console."""
+"""Accessibility of every console page, including keyboard use and small screens."""
 
 import pytest
 from axe_playwright_python.base import AXE_SCRIPT
@@ -32,7 +32,7 @@ async def test_every_page_passes_axe_in_light_dark_and_mobile_views() -> None:
 
 
 async def find_faults(page: Page, name: str) -> list[str]:
-    """Return what axe says against a page in each of its looks. Dark differs from light in nothing but colours."""
+    """Return the axe violations of a page in each view. Dark mode differs only in its colours."""
     found = []
     for look, size, rules in (("light", DESK, None), ("dark", DESK, ["color-contrast"]), ("light", PHONE, None)):
         await page.set_viewport_size(size)

@@ -1,4 +1,4 @@
-"""The web console in Firefox: the pages that everybody opens first, without an error of a script."""
+"""The console's main pages load in Firefox without script errors."""
 
 import json
 from pathlib import Path

@@ -106,7 +106,7 @@ async def test_torn_write_is_truncated_without_data_loss(stored: StoredMember) -
 
 
 async def test_truncated_log_after_a_clean_stop_is_rejected(stored: StoredMember) -> None:
-    """The last record promises all records before it. So zeros in their place are damage, not an unfinished write."""
+    """The last record marks all earlier ones as durable, so zeros there are corruption and not a torn write."""
     newest = by_kind(stored)["log-#"][-1]
 
     def wipe(directory: Path, share: float) -> None:
@@ -122,7 +122,7 @@ async def test_truncated_log_after_a_clean_stop_is_rejected(stored: StoredMember
 
 
 async def test_stale_vote_file_is_rejected(stored: StoredMember) -> None:
-    """A start begins a new term. Then only the vote was restored, from before the start."""
+    """Startup begins a new term. The vote file is then restored from before that startup."""
     [vote] = by_kind(stored)["VOTE"]
     directory = stored.copy()
     assert isinstance(await stored.outcome_on(directory), Served)

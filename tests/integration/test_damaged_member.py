@@ -57,7 +57,7 @@ async def test_members_that_are_all_damaged_in_different_records_recover_without
             assert await client.drain(QUEUE) == bodies
 
 
-def become_new(member: Member) -> None:
+def wipe_and_restart(member: Member) -> None:
     """Empty a directory, and let a new member start on it."""
     shutil.rmtree(member.data_dir)
     member.environment["SYBLINE_MEMBER__BOOTSTRAP"] = "false"
@@ -82,7 +82,7 @@ async def test_member_without_its_vote_file_recovers_by_wipe_and_rejoin(tmp_path
         server = cluster[leader].address
         before = await id_at(server, cluster[broken].peer_address)
         await members(server, "remove", str(before))
-        become_new(cluster[broken])
+        wipe_and_restart(cluster[broken])
         cluster[broken].start()
         await members(server, "add", cluster[broken].peer_address)
         await cluster.wait_serving(broken)
@@ -95,7 +95,7 @@ async def test_member_without_its_vote_file_recovers_by_wipe_and_rejoin(tmp_path
 
 
 async def test_wiped_member_does_not_vote_under_its_old_id(tmp_path: Path) -> None:
-    """Its settings still say that it forms the cluster. With its vote, a member without all entries could lead."""
+    """It is still configured to bootstrap the cluster. Its vote could elect a leader that lacks entries."""
     with Cluster(tmp_path) as cluster:
         leader = await cluster.start_and_wait()
         emptied, behind = sorted({1, 2, 3} - {leader})

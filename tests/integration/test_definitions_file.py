@@ -23,7 +23,7 @@ users:
 """
 
 
-class Defined:
+class ClusterWithDefinitions:
     """A cluster of one member, and its file."""
 
     def __init__(self, make: Callable[..., Cluster], directory: Path) -> None:
@@ -36,12 +36,12 @@ class Defined:
         return await ask(self.cluster[1].address, f"Queues.{method}", request)
 
     async def queues(self) -> dict[str, int]:
-        """Return the queues, with the most messages of each."""
+        """Return the queues with their length limits."""
         listed = await self.ask("ListQueues", pb.ListQueuesRequest())
         return {queue.name: queue.limits.messages for queue in listed.queues}
 
     async def applied(self, times: int) -> None:
-        """Wait until a file has been applied so often."""
+        """Wait until a file has been applied the given number of times."""
         await wait_for(
             lambda: self.cluster[1].log_text().count('"definitions_applied"') == times,
             what=f"{times} files are applied",
@@ -51,7 +51,7 @@ class Defined:
 async def test_a_changed_file_is_applied_at_the_next_start_and_deletes_nothing(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
-    defined = Defined(own_cluster, tmp_path)
+    defined = ClusterWithDefinitions(own_cluster, tmp_path)
     cluster = defined.cluster
     await cluster.start_and_wait()
     await defined.applied(1)
@@ -72,7 +72,7 @@ async def test_a_changed_file_is_applied_at_the_next_start_and_deletes_nothing(
 async def test_conflicting_file_is_reported_and_applied_once_the_conflict_ends(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
-    defined = Defined(own_cluster, tmp_path)
+    defined = ClusterWithDefinitions(own_cluster, tmp_path)
     await defined.cluster.start_and_wait()
     await defined.applied(1)
     await defined.cluster.stop_all()
@@ -94,7 +94,7 @@ async def test_conflicting_file_is_reported_and_applied_once_the_conflict_ends(
 async def test_invalid_file_fails_startup_with_its_location(
     own_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
-    defined = Defined(own_cluster, tmp_path)
+    defined = ClusterWithDefinitions(own_cluster, tmp_path)
     defined.file.write_text("queues: {orders: {size: 5}}")
     member = defined.cluster[1]
     member.start()

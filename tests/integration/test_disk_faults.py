@@ -1,4 +1,4 @@
-"""Disks that fail: a member that cannot trust its disk stops and says why, and the others go on (C-8)."""
+"""A member with a failing disk stops and reports why, while the others continue (C-8)."""
 
 import asyncio
 import errno
@@ -74,7 +74,7 @@ class FaultyCluster:
         await self.cluster.wait_leader()
 
     async def require_all(self) -> None:
-        """Require every acknowledged message once, in order, and settle them; others may be there, too."""
+        """Assert that every confirmed message arrives once and in order, and ack them. Others may arrive too."""
         async with self._client(1, timeout_s=HANG_S) as client:
             found = await client.drain(QUEUE)
         assert len(set(found)) == len(found)

@@ -1,4 +1,4 @@
-"""A member that stops serves its clients for as long as the settings say, because load balancers notice late."""
+"""A stopping member keeps serving for the configured drain time, because load balancers react late."""
 
 import asyncio
 import signal

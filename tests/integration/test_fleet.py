@@ -1,4 +1,4 @@
-"""The load of a fleet, judged by the checker: while members are killed, and during an upgrade."""
+"""The checker verifies a many-client workload while members are killed and during an upgrade."""
 
 import asyncio
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Full file systems: publishes are refused, all other calls work, and nothing acknowledged is lost (Z-5)."""
+"""On a full disk, publishes are rejected, other calls work, and no confirmed message is lost (Z-5)."""
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -54,7 +54,7 @@ class Publisher:
         self.acknowledged.append(body)
 
     async def until_refused_for(self, *members: int) -> None:
-        """Publish until that is refused because the disk of one of these members is almost full."""
+        """Publish until a disk alarm of one of these members causes a rejection."""
         texts = {f"disk is almost full on member {member}" for member in members}
 
         async def is_refused() -> bool:
@@ -68,7 +68,7 @@ class Publisher:
         await wait_until(is_refused, what=f"a refused publish: {texts}")
 
     async def until_accepted(self) -> None:
-        """Publish until one is acknowledged; a full disk and a missing leader are refusals until then."""
+        """Retry a publish through disk alarms and elections until it is confirmed."""
 
         async def is_accepted() -> bool:
             error = await self._error_of_one()

@@ -1,4 +1,4 @@
-"""A member that is far behind, with a full disk: it runs on, says so, and installs the image once there is room."""
+"""A lagging member with a full disk keeps running, and installs the snapshot once space is free."""
 
 import asyncio
 from pathlib import Path
@@ -21,7 +21,7 @@ DISK_BYTES = 768 * MIB
 
 
 async def pass_messages(client: Client, total_bytes: int) -> None:
-    """Publish and settle so much."""
+    """Publish and ack the given amount."""
     body = bytes(range(1, 251)) * (MIB // 250)
     for _ in range(total_bytes // (4 * len(body))):
         await client.publish_batch([(QUEUE, body[:-500]) for _ in range(4)])

@@ -28,7 +28,7 @@ async def test_memory_alarm_rejects_only_publishes(tmp_path: Path) -> None:
         member = cluster[1]
         async with await logged_in(member.address) as client:
             await client.create_queue(QUEUE)
-            await _until_short(cluster)
+            await _until_resource_alarm(cluster)
             with refused("RESOURCE_EXHAUSTED", "memory is almost full on member 1"):
                 await client.publish(QUEUE, b"not taken")
             assert await client.fetch(QUEUE) == []
@@ -46,7 +46,7 @@ async def test_memory_alarm_rejects_only_publishes(tmp_path: Path) -> None:
         assert metrics["process_max_fds"] >= metrics["process_open_fds"] > 0
 
 
-async def _until_short(cluster: Cluster) -> None:
+async def _until_resource_alarm(cluster: Cluster) -> None:
     async def is_short() -> bool:
         metrics = await cluster.metrics(1)
         return metrics.get('sybline_resource_short{resource="memory"}') == 1
@@ -76,7 +76,7 @@ async def test_raised_body_limit_applies_at_every_member_and_after_a_restart(tmp
 
 
 async def _drain_one_by_one(address: str, expected: list[bytes]) -> None:
-    """Require that fetches bring these bodies, the large one alone, and settle them."""
+    """Assert that fetches return these bodies, the large one alone, and ack them."""
     async with await _large_client(address) as client:
         for body in expected:
             [(message_id, found), *_] = await client.fetch(QUEUE, 1)
@@ -85,7 +85,7 @@ async def _drain_one_by_one(address: str, expected: list[bytes]) -> None:
 
 
 async def _large_client(address: str) -> Client:
-    """Return a client with a session that takes answers of any size a member sends."""
+    """Return a logged-in client that accepts the largest response."""
     client = await logged_in(address, timeout_s=HANG_S)
     await client.channel.close()
     client.channel = grpc.aio.insecure_channel(address, options=LARGE_OPTIONS)

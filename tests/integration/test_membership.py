@@ -1,6 +1,4 @@
-"""Members are added and removed under load, by an administrator's commands.
-
-Nothing acknowledged is lost, and nothing settled comes back."""
+"""Adding and removing members under load loses no confirmed message and redelivers no acked one."""
 
 import asyncio
 import signal
@@ -26,7 +24,7 @@ CONFIRMS = 20  # between two steps, so that clients are served during each
 LEASES = {"NODE_TTL": f"{LIGHT.lease_s:g}"}
 
 
-class Growing:
+class ChangingCluster:
     """A cluster under load whose members change."""
 
     def __init__(self, cluster: Cluster, load: Load) -> None:
@@ -77,7 +75,7 @@ class Growing:
         return self.cluster.addresses[0]
 
 
-async def finish(growing: Growing) -> None:
+async def finish(growing: ChangingCluster) -> None:
     """End the load, empty the queues, and check the history."""
     load = growing.load
     await load.stop_publishing()
@@ -97,7 +95,7 @@ async def test_all_three_members_are_replaced_by_new_disks_under_load(tmp_path: 
         followers = [number for number in cluster.members if number != leader]
         load = Load(cluster.addresses, LIGHT, seed=31)
         async with running_load(load):
-            growing = Growing(cluster, load)
+            growing = ChangingCluster(cluster, load)
             await growing.confirms()
             await growing.add()  # a follower that stops cleanly
             await growing.remove(followers[0])

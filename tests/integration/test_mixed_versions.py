@@ -1,4 +1,4 @@
-"""Members of earlier releases and of this program in one cluster: an upgrade under load, and back while possible."""
+"""Mixed-version clusters: rolling upgrade and rollback under load."""
 
 import asyncio
 from collections.abc import Callable
@@ -101,7 +101,7 @@ async def test_upgrade_from_release_0_1_and_rollback_work_under_load(own_cluster
     assert report.is_clean, f"seed {SEED}: {report}"
     assert load.confirmed > 0
     print(f"seed {SEED}: {report.summary()}")
-    await refuses_to_go_back(cluster, first)
+    await assert_rollback_fails(cluster, first)
 
 
 async def test_upgrade_from_release_0_2_and_rollback_work_under_load(own_cluster: Callable[..., Cluster]) -> None:
@@ -126,7 +126,7 @@ async def test_upgrade_from_release_0_2_and_rollback_work_under_load(own_cluster
     report = check(load.history, drained=drained, lease_s=LIGHT.lease_s)
     assert report.is_clean, f"seed {SEED}: {report}"
     assert load.confirmed > 0
-    await refuses_to_go_back(cluster, second)
+    await assert_rollback_fails(cluster, second)
 
 
 @pytest.mark.parametrize(("commit", "version"), [(THIRD, 3), (FOURTH, 4), (FIFTH, 5)])
@@ -208,8 +208,8 @@ async def wait_for_newest_version(cluster: Cluster) -> None:
     await wait_until(risen, what="the version of the state rises")
 
 
-async def refuses_to_go_back(cluster: Cluster, earlier: Release) -> None:
-    """An earlier release ends at its start with the reason, and the member goes on with the later one."""
+async def assert_rollback_fails(cluster: Cluster, earlier: Release) -> None:
+    """Assert that the earlier release fails to start with a reason, and that the later one still works."""
     await wait_for(
         lambda: all("checkpoint_written" in m.log_text().rpartition("--- start")[2] for m in cluster.members.values()),
         what="checkpoints of the new version",

@@ -162,7 +162,10 @@ async def test_nacked_message_prefers_another_consumer_but_returns_to_a_sole_one
 
 
 async def test_a_client_that_starts_as_the_leader_dies_finds_the_next_one(cluster: Cluster) -> None:
-    """It asks each member once, and fails for good if all say no. They may only if an election takes very long."""
+    """The client asks each member once, and gives up if none is the leader.
+
+    Only a very long election may cause that.
+    """
     leader = await cluster.wait_leader()
     cluster[leader].kill()
     async with asyncio.timeout(HANG_S):
@@ -224,14 +227,14 @@ async def test_client_handles_short_token_and_lease_lifetimes(own_cluster: Calla
         for name in ("w3", "w3-gone"):
             await admin.create_queue(name)
     client = build_client(cluster, "w3", "first", login_rule_s=0.3)
-    await _tokens_last(cluster, 3)
+    await _set_token_lifetime(cluster, 3)
     await client.connect(prefer=0)
-    await _tokens_last(cluster, 3600)  # all others
+    await _set_token_lifetime(cluster, 3600)  # all others
     await asyncio.gather(_old_token_after_expiry(cluster, client), _leases_end_and_count(cluster), _poison(cluster))
 
 
-async def _tokens_last(cluster: Cluster, seconds: int) -> None:
-    """Set how long the tokens of further logins at the first member last."""
+async def _set_token_lifetime(cluster: Cluster, seconds: int) -> None:
+    """Set the token lifetime for further logins at the first member."""
     values = {"sessions.token_duration_s": str(seconds)}
     await ask(cluster.addresses[0], "UpdateSettings", admin_pb2.UpdateSettingsRequest(values=values))
 

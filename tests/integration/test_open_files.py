@@ -25,7 +25,7 @@ CONNECTIONS = 80  # what the limit of these tests leaves for clients
 
 @pytest.fixture
 def allow_open_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[int], None]:
-    """Let members that start from now on have so many open files, as `ulimit -n` does."""
+    """Set the open file limit for members started from now on, as `ulimit -n` does."""
 
     def allow(number: int) -> None:
         script = tmp_path / f"sybline-{number}"
@@ -38,7 +38,7 @@ def allow_open_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callabl
 
 @pytest.fixture
 def flood() -> Iterator[Callable[[int, int], list[socket.socket]]]:
-    """Open connections that say nothing."""
+    """Open idle connections."""
     with ExitStack() as opened:
 
         def connect(port: int, count: int) -> list[socket.socket]:

@@ -1,4 +1,4 @@
-"""`make run` on a machine without the calls that only Linux has."""
+"""`make run` on a system without Linux-specific system calls."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""A majority is lost for good: one survivor goes on with its data, and the old members can never join again."""
+"""After permanent quorum loss, one survivor continues with its data, and the old members cannot rejoin."""
 
 import asyncio
 import base64
@@ -33,7 +33,7 @@ def recover(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 async def publish(member: Member) -> None:
-    """Publish through a member, and stop it: then all messages are on its disk. A majority may be without it."""
+    """Publish through a member and stop it, which ensures that its own disk has all the messages."""
     async with await logged_in(member.address) as client:
         await client.create_queue("orders")
         for first in range(0, MESSAGES, 20):
@@ -92,7 +92,7 @@ async def test_recovery_file_is_applied_once_at_startup(tmp_path: Path) -> None:
 
 
 async def own_status(address: str) -> admin.MemberStatusResponse | None:
-    """Return the status that a member reports about itself; None: no answer."""
+    """Return a member's local status, or None if it does not respond."""
     password = base64.b64encode(f"{ADMIN}:{ADMIN_PASSWORD}".encode()).decode()
     async with open_channel(address, CHANNEL_OPTIONS, None) as channel:
         stub = admin_pb2_grpc.AdminStub(channel)

@@ -1,4 +1,4 @@
-"""The sessions with `curl` and `sybline` in the documents, in a shell, as a new user types them."""
+"""Runs the manual's `curl` and `sybline` examples in a shell."""
 
 import re
 import shutil

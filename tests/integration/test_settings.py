@@ -1,4 +1,4 @@
-"""Settings of a running member: a changed file is in force within seconds, or refused, and the member stops cleanly."""
+"""A running member applies or rejects a changed settings file within seconds."""
 
 import asyncio
 from collections.abc import Callable
@@ -42,7 +42,7 @@ async def test_changed_file_is_reloaded_and_an_invalid_one_is_rejected(
         await first.create_queue("q")
         await first.publish("q", b"one")
         old = (await status())["config_sha256"]
-        await _lease_becomes(cluster, 1, "300")
+        await _wait_for_lease_duration(cluster, 1, "300")
 
         volume.update(config("info", 0.1, raft={"heartbeat_s": 0.2}))
         # The last thing that a member does with a new file. The new level of the log counts already.
@@ -52,7 +52,7 @@ async def test_changed_file_is_reloaded_and_an_invalid_one_is_rejected(
         assert told["config_sha256"] != old
         assert told["settings_pending"] == ["raft.heartbeat_s"]
         assert "member_ready" not in cluster[1].log_text(), "the level at the start"
-        await _lease_becomes(cluster, 1, "0.1")
+        await _wait_for_lease_duration(cluster, 1, "0.1")
         assert len(await first.fetch("q")) == 1, "leased for a tenth of a second"
         async with await logged_in(cluster[1].address) as second:
             await wait_until(lambda: _fetched(second), what="the short lease has ended")
@@ -76,21 +76,21 @@ async def test_members_use_the_leaders_common_settings_and_report_differences(
         member.environment["NODE_TTL"] = str(100 + number)
     leader = await cluster.start_and_wait()
     for member in cluster.members:
-        await _lease_becomes(cluster, member, str(100 + leader))
+        await _wait_for_lease_duration(cluster, member, str(100 + leader))
     follower = next(member for member in cluster.members if member != leader)
     [told] = (await members(cluster[follower].address, "status"))["settings_outweighed"]
     assert told.startswith(f"queues.lease_s: {100 + follower} here, {100 + leader} in the cluster")
 
     await members(cluster[leader].address, "transfer-leadership", str(follower))
-    await _lease_becomes(cluster, leader, str(100 + follower))
+    await _wait_for_lease_duration(cluster, leader, str(100 + follower))
     await ask(cluster[follower].address, "UpdateSettings", pb.UpdateSettingsRequest(values={"queues.lease_s": "9"}))
     await asyncio.to_thread(cluster[follower].stop)
     await cluster.restart()
     for member in cluster.members:
-        await _lease_becomes(cluster, member, "9")
+        await _wait_for_lease_duration(cluster, member, "9")
 
 
-async def _lease_becomes(cluster: Cluster, member: int, seconds: str) -> None:
+async def _wait_for_lease_duration(cluster: Cluster, member: int, seconds: str) -> None:
     """Wait until a member leases messages for this time."""
 
     async def is_so() -> bool:

@@ -1,4 +1,4 @@
-"""A client leaves a member that is silent and closes no connection, like one whose node lost its power."""
+"""A client fails over from a member that stops responding without closing its connections."""
 
 import asyncio
 import os

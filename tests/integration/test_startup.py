@@ -1,4 +1,4 @@
-"""Starts, refused starts, and unknown clients at the peer port."""
+"""Successful and failed startups, and unauthenticated clients on the peer port."""
 
 import asyncio
 import contextlib
@@ -35,7 +35,7 @@ def run_until_exit(environment: dict[str, str], *arguments: str, directory: Path
 
 @pytest.fixture
 def environment(tmp_path: Path) -> dict[str, str]:
-    """A single member that could start."""
+    """A valid environment for a single member."""
     return {
         "RAFT_NODE_ID": "1",
         "SERVER_PORT": str(free_port()),

@@ -91,7 +91,7 @@ async def test_a_rotation_of_certificates_and_ca_under_load_fails_no_publish(sec
     assert not load.refusals
     for member in cluster.members:
         assert (await cluster.metrics(member))['sybline_tls_reloads_total{usage="peers"}'] == 3
-    await _see_that_the_old_ca_is_gone(secure, new)
+    await _assert_old_ca_is_rejected(secure, new)
 
 
 def _healthcheck(secure: SecureCluster) -> int:
@@ -119,7 +119,7 @@ async def _run_old_client(secure: SecureCluster) -> None:
     await without.close()
 
 
-async def _see_that_the_old_ca_is_gone(secure: SecureCluster, new: Authority) -> None:
+async def _assert_old_ca_is_rejected(secure: SecureCluster, new: Authority) -> None:
     """With the old CA, neither a client nor a member that comes back is accepted. With the new one, both are."""
     cluster = secure.cluster
     async with Client(cluster.addresses[0], trust=secure.trust(new, issuer=new)) as client:

@@ -24,7 +24,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
         yield cluster
 
 
-async def lease_lasts(holder: Client, other: Client, jump: list[tuple[Clocks, int, int]]) -> float:
+async def measure_lease(holder: Client, other: Client, jump: list[tuple[Clocks, int, int]]) -> float:
     """Lease a message, let clocks jump, and return how long another session waited for it."""
     await holder.publish(QUEUE, b"leased")
     began = time.monotonic()  # before the lease begins, so a late answer does not shorten the time
@@ -52,11 +52,11 @@ async def test_leases_and_sessions_keep_their_length_when_wall_clocks_jump_by_an
             [(clocks, leader, HOUR_S), (clocks, back, -HOUR_S)],
             [(clocks, leader, -2 * HOUR_S), (clocks, ahead, HOUR_S)],
         ):
-            assert await lease_lasts(holder, other, jump) > LEASE_S - 0.5
+            assert await measure_lease(holder, other, jump) > LEASE_S - 0.5
 
         await asyncio.to_thread(cluster[leader].kill)  # the clock of the next leader is wrong by an hour
         await cluster.wait_leader(among={back, ahead})
-        lasted_s = await lease_lasts(holder, other, [(clocks, back, HOUR_S)])
+        lasted_s = await measure_lease(holder, other, [(clocks, back, HOUR_S)])
         assert lasted_s > LEASE_S - 0.5
 
         await cluster.restart(leader)

@@ -1,4 +1,4 @@
-"""What users may add to the operator's objects, what is refused, and which peers may reach the members."""
+"""Sidecars, extra volumes, the NetworkPolicy and the PodMonitor."""
 
 from typing import Any
 

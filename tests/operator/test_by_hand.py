@@ -1,4 +1,4 @@
-"""Typing errors in a spec that the API server would find too late or not at all."""
+"""Validation of spec typos that the API server would detect too late or never."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The charts agree with the operator: one resource definition, one schema, and only rights that exist."""
+"""The Helm charts match the operator's CRD, schema and permissions."""
 
 import json
 import re
@@ -15,11 +15,11 @@ CHARTS = ROOT / "charts"
 ALERTS = CHARTS / "sybline-operator/files/alerts.yaml"
 
 
-def test_the_chart_carries_the_resource_definition_of_the_operator() -> None:
+def test_chart_contains_the_current_crd() -> None:
     assert generate.DEFINITION.read_text() == generate.definition(), "make manifest"
 
 
-def test_the_values_of_a_cluster_have_the_schema_of_its_spec() -> None:
+def test_cluster_chart_values_use_the_spec_schema() -> None:
     assert generate.SCHEMA.read_text() == generate.values_schema(), "make manifest"
 
 
@@ -56,7 +56,7 @@ def test_the_installed_operator_may_not_list_or_delete_secrets() -> None:
 
 
 # --- alerts ---
-def test_every_alert_says_how_bad_it_is_and_what_it_means() -> None:
+def test_every_alert_has_a_severity_and_a_description() -> None:
     for group in yaml.safe_load(ALERTS.read_text())["groups"]:
         for rule in group["rules"]:
             assert rule["labels"]["severity"] in ("warning", "critical"), rule["alert"]
@@ -72,7 +72,7 @@ def test_the_runbook_has_advice_for_exactly_the_shipped_alerts() -> None:
 
 
 @pytest.mark.slow
-def test_no_tool_prunes_the_definition_for_with_it_every_cluster_would_go() -> None:
+def test_crd_is_protected_from_pruning() -> None:
     """Argo CD and Flux ignore Helm's policy when they delete what is no longer in Git."""
     text = generate.definition().split("\n", 1)[1].removesuffix("{{- end }}\n")
     for crd in yaml.safe_load_all(text):
@@ -83,7 +83,7 @@ def test_no_tool_prunes_the_definition_for_with_it_every_cluster_would_go() -> N
 
 
 @pytest.mark.slow
-def test_users_who_may_view_or_edit_a_namespace_may_do_so_with_its_clusters() -> None:
+def test_view_and_edit_roles_include_clusters() -> None:
     found = [body for body in yaml.safe_load_all(generate.MANIFEST.read_text()) if body["kind"] == "ClusterRole"]
     given = {
         label.rpartition("-")[2]: {verb for rule in body["rules"] for verb in rule["verbs"]}
@@ -95,7 +95,7 @@ def test_users_who_may_view_or_edit_a_namespace_may_do_so_with_its_clusters() ->
     assert {"create", "update", "patch", "delete"} <= given["edit"]
 
 
-def test_an_operator_that_is_gone_is_reported_although_others_act() -> None:
+def test_absent_operator_alerts_even_if_other_operators_run() -> None:
     groups = yaml.safe_load(ALERTS.read_text())["groups"]
     rules = {rule["alert"]: rule["expr"] for group in groups for rule in group["rules"]}
     assert "unless max by (namespace, job)" in rules["SyblineOperatorNobodyActs"]

@@ -1,4 +1,4 @@
-"""The user's labels and annotations reach every object, and leave it again, without a restart."""
+"""Common labels and annotations are added to and removed from every object without a restart."""
 
 import pytest
 import yaml

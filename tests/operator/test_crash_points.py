@@ -1,4 +1,4 @@
-"""Crash points end a process at once at the chosen time, and never at another time."""
+"""A crash point exits the process only at its configured occurrence."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""The operator undoes changes of others in the StatefulSet, also additions: a lost pod would come back with them."""
+"""The operator reverts manual changes to the StatefulSet, because a recreated pod would inherit them."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Events about steps and refusals: each once, with a reason of the closed list, and without secrets."""
+"""Events for executed and blocked steps are deduplicated, have a known reason, and contain no secrets."""
 
 import io
 import json

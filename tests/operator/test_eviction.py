@@ -1,4 +1,4 @@
-"""How a pod is restarted: no drain stops a second member meanwhile, and no budget delays a restart for ever."""
+"""Restart by eviction: a concurrent drain stops no second member, and the budget cannot block forever."""
 
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Access from outside Kubernetes takes no port from the pods inside."""
+"""Enabling external access keeps all ports available inside Kubernetes."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""All children of a handful of specs, as files that a reviewer can read: `python -m tests.operator.golden_objects`."""
+"""Golden files of the child objects. Update them with `python -m tests.operator.golden_objects`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Members that serve and refuse the operator's login: the status says that, and not a lost quorum or silent members."""
+"""A rejected operator login is reported as such, and not as quorum loss or unreachable members."""
 
 import asyncio
 from dataclasses import replace
@@ -24,7 +24,7 @@ TRIES = 12  # more than the failed logins of a minute that a member allows
 
 
 def ask(address: str, user: str, password: str) -> tuple[bool, bool]:
-    """Return whether the members answer, and whether they refuse the account."""
+    """Return whether the members respond, and whether they reject the account."""
     admin = GrpcAdmin([address], Credentials(user, password))
     try:
         return admin.membership() is not None, admin.is_refused
@@ -51,7 +51,7 @@ async def test_a_missing_account_is_distinguished_from_members_that_do_not_respo
 
 @pytest.fixture
 def locked_out() -> Observed:
-    """A cluster at rest whose members refuse the operator."""
+    """Return a healthy cluster whose members reject the operator's login."""
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()

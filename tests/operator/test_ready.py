@@ -1,4 +1,4 @@
-"""The condition Ready: one answer for tools, with the reason of the first trouble."""
+"""The Ready condition summarizes the others, and has the reason of the first problem."""
 
 import pytest
 
@@ -15,7 +15,7 @@ WELL = {
 
 
 def ready(**changed: bool | str) -> tuple[bool, str]:
-    """Return Ready if only these conditions are not well; a text is the reason of a condition that is False."""
+    """Return Ready with these conditions overridden. A string is the reason of a False condition."""
     facts = [
         Condition(kind, is_true, f"Because{kind}") if not isinstance(is_true, str) else Condition(kind, False, is_true)
         for kind, is_true in {**WELL, **changed}.items()

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 POLICY = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/orders"
 
 
-def test_a_changed_statefulset_is_put_right_and_then_left_alone(kube: Kube) -> None:
+def test_statefulset_drift_is_repaired_once(kube: Kube) -> None:
     settle(kube)
     intended = kube.objects[WORKLOAD]["spec"]
     changed = copy.deepcopy(kube.objects[WORKLOAD])
@@ -51,7 +51,7 @@ def test_a_step_that_has_to_wait_is_neither_an_event_nor_an_error(kube: Kube, mo
     assert not [reason for reason in events if reason.startswith("PermitFounding")]
 
 
-def test_two_changes_of_the_statefulset_at_once_are_no_refusal(kube: Kube) -> None:
+def test_statefulset_write_conflict_is_not_reported_as_a_rejection(kube: Kube) -> None:
     """The reconcile makes one change before its step. So the step finds another StatefulSet than was observed."""
     settle(kube)
     unplaced = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
@@ -73,7 +73,7 @@ def test_two_changes_of_the_statefulset_at_once_are_no_refusal(kube: Kube) -> No
     assert workload["template"]["spec"]["containers"][0]["image"] == "sybline:2"
 
 
-def test_a_new_cluster_waits_for_secrets_that_a_quota_refuses(kube: Kube) -> None:
+def test_a_new_cluster_waits_for_secrets_that_a_quota_rejects(kube: Kube) -> None:
     """If disks existed, the operator would take a missing Secret for a lost one, and never make it."""
     secrets = f"{ROOT}/secrets"
     refused = {"message": "exceeded quota: secrets"}
@@ -94,7 +94,7 @@ def test_a_new_cluster_waits_for_secrets_that_a_quota_refuses(kube: Kube) -> Non
     assert f"{secrets}/orders-admin" in kube.objects
 
 
-def test_a_spec_that_only_the_api_server_can_refuse_is_reported_and_not_tried_all_the_time(kube: Kube) -> None:
+def test_spec_rejected_by_the_api_server_is_reported_without_a_retry_loop(kube: Kube) -> None:
     why = "must be less than or equal to memory limit of 1Gi"
 
     def refuse(method: str, path: str) -> Answer | None:
@@ -118,7 +118,7 @@ def test_a_spec_that_only_the_api_server_can_refuse_is_reported_and_not_tried_al
         ({"type": "LoadBalancer"}, {"loadBalancer": {"ingress": [{"hostname": "lb.shop"}]}}, "lb.shop:2221"),
     ],
 )
-def test_the_status_says_where_clients_outside_kubernetes_connect(
+def test_the_status_reports_where_clients_outside_kubernetes_connect(
     kube: Kube, spec: Json, status: Json, address: str | None
 ) -> None:
     settle(kube)
@@ -134,7 +134,7 @@ def test_the_status_says_where_clients_outside_kubernetes_connect(
 @pytest.mark.parametrize(
     ("change", "image"), [({}, "sybline:1"), ({"resources": {"requests": {"cpu": "2"}}}, "sybline:2")]
 )
-def test_only_what_could_find_a_drained_pod_a_place_reaches_it_without_approval(
+def test_only_scheduling_changes_reach_an_unschedulable_pod_without_approval(
     kube: Kube, change: Json, image: str
 ) -> None:
     kube.objects[CLUSTER]["spec"] = {"restarts": {"policy": "Approval"}}
@@ -163,9 +163,7 @@ def fail(kube: Kube, method: str, path: str, status: int = 500) -> None:
     kube.instead = lambda *asked: (status, WEBHOOK_DOWN) if asked == (method, path) else None
 
 
-def test_the_session_at_the_members_ends_also_if_the_api_server_fails(
-    kube: Kube, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_admin_session_is_closed_even_if_the_api_server_fails(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise each reconcile of an outage would leave a session and its connections behind."""
     members = Mock(refused_at=set(), is_refused=False)
     members.membership.return_value = members.member_status.return_value = None
@@ -185,7 +183,7 @@ def test_the_session_at_the_members_ends_also_if_the_api_server_fails(
     members.close.assert_called_once()
 
 
-def test_a_service_whose_webhook_is_down_holds_up_nothing_else(kube: Kube) -> None:
+def test_a_service_whose_webhook_is_down_blocks_nothing_else(kube: Kube) -> None:
     settle(kube)
     certificate = kube.objects[f"{ROOT}/secrets/orders-tls"]["data"]["tls.crt"]
     kube.objects[CLUSTER]["spec"] = {"replicas": 5, "service": {"type": "LoadBalancer"}}
@@ -210,7 +208,7 @@ def test_a_new_cluster_does_not_wait_for_a_service_whose_webhook_is_down(kube: K
     assert SERVICE not in kube.objects
 
 
-def test_a_new_cluster_tells_that_the_webhook_of_cert_manager_is_down(kube: Kube) -> None:
+def test_new_cluster_reports_an_unavailable_cert_manager_webhook(kube: Kube) -> None:
     order = "/apis/cert-manager.io/v1/namespaces/shop/certificates/orders"
     issuer = {"mode": "CertManager", "issuerRef": {"name": "shop"}}
     kube.objects[CLUSTER]["spec"] = {"tls": issuer}
@@ -221,7 +219,7 @@ def test_a_new_cluster_tells_that_the_webhook_of_cert_manager_is_down(kube: Kube
     assert f"{ROOT}/secrets/orders-admin" in kube.objects
 
 
-def test_what_another_source_left_is_not_taken_for_what_the_issuer_made(kube: Kube) -> None:
+def test_secret_of_a_previous_source_is_not_mistaken_for_the_issued_one(kube: Kube) -> None:
     """Otherwise the operator would not renew it, and no condition would say so before it ends."""
     settle(kube)
     issuer = {"mode": "CertManager", "issuerRef": {"name": "shop"}}
@@ -244,7 +242,7 @@ def grow(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"size": "20Gi"}, "service": {"type": "NodePort"}}
 
 
-def test_a_disk_whose_webhook_is_down_holds_up_nothing_else(kube: Kube) -> None:
+def test_a_disk_whose_webhook_is_down_blocks_nothing_else(kube: Kube) -> None:
     grow(kube)
     fail(kube, "PATCH", CLAIM)
     told = reconcile_once(kube)["Progressing"]
@@ -253,7 +251,7 @@ def test_a_disk_whose_webhook_is_down_holds_up_nothing_else(kube: Kube) -> None:
     assert kube.objects[SERVICE]["spec"]["type"] == "NodePort"
 
 
-def test_a_statefulset_that_would_not_come_back_is_not_deleted_for_larger_disks(kube: Kube) -> None:
+def test_statefulset_is_not_deleted_for_expansion_if_it_cannot_be_recreated(kube: Kube) -> None:
     """This happens if a policy is newer than the StatefulSet. Pods that are lost later would stay away."""
     grow(kube)
     kube.objects[CLAIM]["spec"]["resources"]["requests"]["storage"] = "20Gi"
@@ -270,7 +268,7 @@ def test_a_statefulset_that_would_not_come_back_is_not_deleted_for_larger_disks(
 
 
 @pytest.mark.parametrize(("used", "stays"), [(1, False), (2, True)])
-def test_a_quota_that_has_no_room_even_without_the_statefulset_keeps_it(kube: Kube, used: int, stays: bool) -> None:
+def test_statefulset_is_kept_if_the_quota_would_block_recreating_it(kube: Kube, used: int, stays: bool) -> None:
     """A quota may be newer than the objects that it counts."""
     grow(kube)
     kube.objects[CLAIM]["spec"]["resources"]["requests"]["storage"] = "20Gi"
@@ -284,7 +282,7 @@ def test_a_quota_that_has_no_room_even_without_the_statefulset_keeps_it(kube: Ku
     assert (WORKLOAD in kube.objects) == stays
 
 
-def test_an_api_server_with_too_much_to_do_has_not_said_that_a_disk_may_not_grow(kube: Kube) -> None:
+def test_api_server_overload_is_not_treated_as_a_denied_expansion(kube: Kube) -> None:
     grow(kube)
     fail(kube, "PATCH", CLAIM, 429)
     with pytest.raises(ApiError):
@@ -292,7 +290,7 @@ def test_an_api_server_with_too_much_to_do_has_not_said_that_a_disk_may_not_grow
     assert "DiskCannotGrow" not in str(kube.objects)
 
 
-def test_a_read_that_fails_ends_the_reconcile_because_the_api_server_itself_is_out_of_order(kube: Kube) -> None:
+def test_failed_read_aborts_the_reconcile(kube: Kube) -> None:
     settle(kube)
     before = copy.deepcopy(kube.objects)
     kube.objects[CLUSTER]["spec"] = {"replicas": 5}
@@ -320,7 +318,7 @@ def test_no_member_restarts_or_joins_while_an_object_cannot_be_written(
     assert ("failed calling webhook" in told["message"]) == is_down
 
 
-def test_nothing_is_begun_once_the_cluster_is_paused(kube: Kube) -> None:
+def test_no_step_starts_once_the_cluster_is_paused(kube: Kube) -> None:
     """backup.md says so: pause, then scale the StatefulSet to 0. A reconcile may be under way."""
     settle(kube)
     add_claim(kube)
@@ -360,7 +358,7 @@ def test_a_network_policy_that_may_not_be_read_is_reported(kube: Kube) -> None:
 
 
 # --- owners of objects ---
-def test_certificates_are_renewed_while_the_rest_of_the_spec_is_refused(kube: Kube) -> None:
+def test_certificates_are_renewed_while_the_rest_of_the_spec_is_rejected(kube: Kube) -> None:
     reconcile_once(kube, "2026-01-01T00:00:00Z")
     before = kube.objects[f"{ROOT}/secrets/orders-tls"]["data"]
     kube.objects[CLUSTER]["spec"] = {"config": {"quues": {}}}
@@ -371,7 +369,7 @@ def test_certificates_are_renewed_while_the_rest_of_the_spec_is_refused(kube: Ku
     assert after["ca.crt"] == before["ca.crt"]
 
 
-def test_a_new_ca_does_not_wait_for_a_member_outside_of_the_statefulset(kube: Kube) -> None:
+def test_ca_rotation_does_not_wait_for_an_external_member(kube: Kube) -> None:
     """The operator does not know where such a member gets its certificates."""
     settle(kube)
     guest = MemberSeen(9, "vm-1", "vm-1:1111", True, False, True, True, True, 0)
@@ -388,7 +386,7 @@ def test_a_new_ca_does_not_wait_for_a_member_outside_of_the_statefulset(kube: Ku
     assert report.status["rotateCA"] == "please"
 
 
-def test_certificates_of_a_ca_that_is_not_ours_are_renewed_although_it_is_not_replaced(kube: Kube) -> None:
+def test_certificates_of_a_user_provided_ca_are_renewed_and_the_ca_is_kept(kube: Kube) -> None:
     settle(kube)
     del kube.objects[f"{ROOT}/secrets/orders-ca"]["metadata"]["labels"]  # a user's
     kube.objects[CLUSTER]["spec"] = {"tls": {"rotateCA": "please"}}
@@ -401,7 +399,7 @@ def test_certificates_of_a_ca_that_is_not_ours_are_renewed_although_it_is_not_re
     assert after["ca.crt"] == before["ca.crt"]
 
 
-def test_what_pods_mount_is_made_again_with_all_cas_that_were_trusted(kube: Kube) -> None:
+def test_tls_secret_is_recreated_with_all_trusted_cas(kube: Kube) -> None:
     """In the middle of a rotation, members serve certificates of both CAs."""
     settle(kube)
     kube.objects[CLUSTER]["spec"] = {"tls": {"rotateCA": "please"}}
@@ -411,7 +409,7 @@ def test_what_pods_mount_is_made_again_with_all_cas_that_were_trusted(kube: Kube
     assert kube.objects[f"{ROOT}/secrets/orders-tls"]["data"]["ca.crt"] == before["ca.crt"]
 
 
-def test_a_certificate_that_comes_during_a_pause_is_left_alone_until_its_end(kube: Kube) -> None:
+def test_certificate_issued_during_a_pause_is_applied_afterwards(kube: Kube) -> None:
     reconcile_once(kube, "2026-01-01T00:00:00Z")
     before = copy.deepcopy(kube.objects[f"{ROOT}/secrets/orders-tls"])
     reconcile_once(kube, "2026-03-15T00:00:00Z")  # makes another
@@ -424,9 +422,7 @@ def test_a_certificate_that_comes_during_a_pause_is_left_alone_until_its_end(kub
 
 
 @pytest.mark.parametrize(("ordered_as", "is_kept"), [("shop-website", True), ("orders", False)])
-def test_a_certificate_that_another_client_ordered_is_not_overwritten(
-    kube: Kube, ordered_as: str, *, is_kept: bool
-) -> None:
+def test_foreign_cert_manager_certificate_is_not_overwritten(kube: Kube, ordered_as: str, *, is_kept: bool) -> None:
     theirs: Json = {
         "apiVersion": "v1",
         "kind": "Secret",
@@ -445,9 +441,7 @@ def test_a_certificate_that_another_client_ordered_is_not_overwritten(
     assert (kube.objects[f"{ROOT}/secrets/orders-issued"]["data"] == theirs["data"]) is is_kept
 
 
-def test_a_lost_leader_is_replaced_in_the_status_before_anything_that_takes_time(
-    kube: Kube, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_leader_status_is_updated_before_slow_steps(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
     settle(kube)
     kube.objects[CLUSTER]["status"]["leader"] = "orders-0"
     later: list[str] = []

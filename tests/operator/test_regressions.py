@@ -1,4 +1,4 @@
-"""Defects of the earlier chart, by the ids of the regression list, in the objects that the operator makes."""
+"""Regression tests for defects of the original Sybline's chart."""
 
 from collections.abc import Iterator
 from typing import Any

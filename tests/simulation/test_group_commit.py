@@ -1,4 +1,4 @@
-"""What a leader appends, sends and expects together: one message and one sync for many proposals."""
+"""Group commit: many proposals share one append and one fsync."""
 
 import pytest
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.simulation
 
 
 def leading_stage() -> tuple[Stage, Hasty]:
-    """Return a stage on which member 1 leads, gathers, and has committed everything with all others."""
+    """Return a stage on which member 1 leads with group commit, and all entries are committed."""
     stage = Stage()
     stage.lead(1, 2, 3)
     for _ in range(3):  # the last round for the configuration of the formed cluster
@@ -66,7 +66,7 @@ def test_linger_is_bounded_without_a_majority() -> None:
 
 
 def rest(node: Hasty) -> None:
-    """Let the event loop of a member do no work from now on."""
+    """Make a member's event loop appear idle."""
     worked_s = node.now_s()
     node.group_commit._work_s = lambda: worked_s
 
@@ -82,7 +82,7 @@ def test_idle_leader_does_not_linger_for_a_slow_majority() -> None:
 
 
 def stage_after_callers(callers: int = CALLERS) -> tuple[Stage, Hasty]:
-    """Return a stage on which so many callers have just got their answers."""
+    """Return a stage on which the given number of callers have just got their replies."""
     stage, node = leading_stage()
     for _ in range(callers):
         propose(node)
@@ -183,8 +183,8 @@ def test_append_reply_without_effect_requests_no_tick() -> None:
     assert wanted == [False, True, False, False], "the third of five copies commits"
 
 
-def stage_with_news_that_waits() -> tuple[Stage, Hasty]:
-    """Return a stage on which member 2 has no callers, and has not heard of the last commit."""
+def stage_with_pending_commit_notice() -> tuple[Stage, Hasty]:
+    """Return a stage on which member 2 has no callers and has not been notified of the last commit."""
     stage, node = leading_stage()
     stage.nodes[2].follower._awaits_commit = lambda: False
     propose(node)
@@ -195,7 +195,7 @@ def stage_with_news_that_waits() -> tuple[Stage, Hasty]:
 
 
 def test_unawaited_commit_notifications_are_batched_briefly() -> None:
-    stage, node = stage_with_news_that_waits()
+    stage, node = stage_with_pending_commit_notice()
     first = node.journal.last
     propose(node)
     stage.exchange(1, 2)
@@ -210,7 +210,7 @@ def test_unawaited_commit_notifications_are_batched_briefly() -> None:
 
 
 def test_read_flushes_pending_commit_notifications() -> None:
-    stage, node = stage_with_news_that_waits()
+    stage, node = stage_with_pending_commit_notice()
     node.read_index(lambda _index: None)
     propose(node)
     stage.deliver((1, 2), 1)
@@ -218,7 +218,7 @@ def test_read_flushes_pending_commit_notifications() -> None:
 
 
 def test_append_requests_a_follower_tick_only_if_it_advances_the_commit() -> None:
-    stage, node = stage_with_news_that_waits()
+    stage, node = stage_with_pending_commit_notice()
     wanted = []
     for after_s in (0.0, limits.COMMIT_NOTICE_DELAY_S):
         stage.clock.jumped_s += after_s
@@ -230,13 +230,13 @@ def test_append_requests_a_follower_tick_only_if_it_advances_the_commit() -> Non
 
 
 def test_configuration_entry_requests_a_follower_tick() -> None:
-    stage, _ = stage_with_news_that_waits()
+    stage, _ = stage_with_pending_commit_notice()
     assert stage.change(1, Remove(5))
     assert stage.nodes[2].receive(1, decode(*stage._under_way[1, 2].pop(0)))
 
 
-def commit_asks_for_a_tick(stage: Stage) -> bool:
-    """Commit the last piece with the answers of members 2 and 3."""
+def commit_requests_tick(stage: Stage) -> bool:
+    """Commit the last batch with the replies of members 2 and 3, and return whether a tick is requested."""
     node, last = stage.nodes[1], stage.nodes[1].journal.last
     stage.exchange(1, 2)
     stage.deliver((1, 3), 1)
@@ -246,16 +246,16 @@ def commit_asks_for_a_tick(stage: Stage) -> bool:
 
 
 def test_commit_is_applied_without_a_new_tick_if_one_is_scheduled() -> None:
-    stage, node = stage_with_news_that_waits()
+    stage, node = stage_with_pending_commit_notice()
     propose(node)
-    assert not commit_asks_for_a_tick(stage)
+    assert not commit_requests_tick(stage)
     assert node.applied_index == node.journal.last
 
 
 def test_configuration_commit_requests_a_tick() -> None:
-    stage, _ = stage_with_news_that_waits()
+    stage, _ = stage_with_pending_commit_notice()
     assert stage.change(1, Remove(5))
-    assert commit_asks_for_a_tick(stage)
+    assert commit_requests_tick(stage)
 
 
 def test_follower_is_notified_of_a_commit_once_a_caller_waits_for_it() -> None:
@@ -295,7 +295,7 @@ def test_membership_change_gets_its_reply_even_if_the_next_precedes_the_tick() -
     node.change_members(Remove(5), expected_version=node.configuration.version, force=True, done=made.append)
     node.tick()
     first = node.configuration
-    assert commit_asks_for_a_tick(stage)
+    assert commit_requests_tick(stage)
     assert stage.change(1, Remove(4))
     assert made == [first]
 

@@ -1,4 +1,4 @@
-"""A member without room for the leader's image stays a follower, asks again later, and is not fed meanwhile."""
+"""A follower without space for a snapshot pauses the transfer and retries later."""
 
 import errno
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ WINDOW_CHUNKS = 2
 
 
 @pytest.fixture(autouse=True)
-def images_of_many_chunks_and_short_pauses() -> Iterator[None]:
+def small_snapshot_chunks_and_short_pauses() -> Iterator[None]:
     with (
         mock.patch.object(limits, "INSTALL_CHUNK_BYTES", 300),
         mock.patch.object(limits, "INSTALL_SPARE_BYTES", 0),
@@ -49,7 +49,7 @@ def stage() -> Stage:
 
 
 def pass_heartbeats(stage: Stage, count: int) -> list[SnapshotChunk]:
-    """Let the leader speak so often, and return the chunks that it sent to the member behind."""
+    """Run heartbeat rounds, and return the chunks sent to the lagging member."""
     chunks = []
     for _ in range(count):
         stage.clock.jumped_s += HEARTBEAT_S

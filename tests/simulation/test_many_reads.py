@@ -1,4 +1,4 @@
-"""Reads begin heartbeat rounds as often as the processor can: that costs no entries, no leader, and no truth."""
+"""Frequent reads cause no resent entries, no lost leadership and no stale results."""
 
 from types import SimpleNamespace
 from unittest import mock
@@ -86,7 +86,7 @@ def test_leader_under_read_load_keeps_leadership_despite_slow_replies() -> None:
 
 
 def test_stale_snapshot_reply_confirms_no_read_after_a_leader_restart() -> None:
-    """It bears the round of the leader's earlier life, which may be one that the present one has yet to begin."""
+    """The reply has a round number from before the restart, which the leader may not have reached yet."""
     stage = Stage(forgetful=(1,), voters=(1, 2, 5))
     stage.lead(1, 2)
     for _ in range(60):

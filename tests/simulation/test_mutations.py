@@ -1,4 +1,4 @@
-"""The simulator's teeth: each safety rule that is switched off is noticed by the run that found it first."""
+"""Mutation tests: the simulator detects each disabled safety rule with a recorded seed."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Single decisions of a node that no invariant of the simulator can judge."""
+"""Raft node behaviour that the simulator's invariants do not cover."""
 
 from dataclasses import replace
 

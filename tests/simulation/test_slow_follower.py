@@ -1,4 +1,4 @@
-"""A follower whose disk takes its time: it is heard meanwhile, and is not sent again what it is writing."""
+"""A follower with a slow disk still replies to heartbeats, and entries being written are not resent."""
 
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -16,7 +16,7 @@ Work = Callable[[], None]
 
 
 def stage_with_a_slow_follower() -> tuple[Stage, list[tuple[Work, Work]]]:
-    """Return a stage on which entries have reached a follower, and the sync there that does not end by itself."""
+    """Return a stage on which a follower has received entries, and its pending fsync."""
     stage = Stage()
     stage.lead(LEADER, 2, SLOW)
     for _ in range(3):

@@ -1,4 +1,4 @@
-"""The checker has teeth: each kind of defect, seeded into a clean history, is found, and nothing else is."""
+"""The history checker detects each injected defect and reports nothing else."""
 
 import random
 from dataclasses import replace
@@ -27,7 +27,7 @@ LEASE_S = 5.0
 
 
 def clean_history(messages: int = 20, *, first_at: float = 0.0) -> History:
-    """One producer, one consumer: each message published, fetched and settled in turn."""
+    """Return a history in which each message is published, fetched and acked in turn."""
     history = History()
     for number in range(messages):
         at = first_at + number
@@ -196,7 +196,7 @@ def test_lost_response_permits_reordering() -> None:
 
 
 def test_fetch_delayed_by_a_fault_permits_reordering_until_recovery() -> None:
-    """A cut-off member passed the fetch on after the heal, when its client had long given up."""
+    """A partitioned member forwarded the fetch after the partition healed, long after the client timed out."""
     history = clean_history()
     history.deliveries[10] = replace(history.deliveries[10], start=20.0, end=20.1)
     history.answers[10] = replace(history.answers[10], start=20.2, end=20.3)

@@ -1,4 +1,4 @@
-"""The load and the checker together: silent on a right broker, loud on each seeded defect."""
+"""The load generator and checker pass a correct broker and detect each injected defect."""
 
 import pytest
 
@@ -27,7 +27,7 @@ async def run_load(defect: str, seed: int = 5) -> Report:
     async with MemoryBroker(defect=defect, lease_s=SETTINGS.lease_s).serving() as address:
         load = Load([address], SETTINGS, seed=seed)
         async with running_load(load):
-            await wait_for(lambda: load.confirmed >= 150 and has_returned(load), what="150 confirms, and a return")
+            await wait_for(lambda: load.confirmed >= 150 and has_nacked(load), what="150 confirms, and a return")
             await load.stop_publishing()
             await load.stop()
             await load.log_out()
@@ -35,8 +35,8 @@ async def run_load(defect: str, seed: int = 5) -> Report:
     return check(load.history, drained=drained or defect == "lost", lease_s=SETTINGS.lease_s)
 
 
-def has_returned(load: Load) -> bool:
-    """Return whether a consumer gave a message back, which is then delivered again."""
+def has_nacked(load: Load) -> bool:
+    """Return whether a consumer has nacked a message."""
     return any(answer.kind == RETURN for answer in load.history.answers)
 
 

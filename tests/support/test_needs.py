@@ -1,4 +1,4 @@
-"""Python and `make` are enough for `make test`: what needs more is skipped with a reason, and in CI it fails."""
+"""A test whose tool is missing is skipped with a reason, and fails in CI."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The stand-in keeps the old client's rules, seen against a scripted server."""
+"""The emulated legacy client follows the original's retry rules against a scripted server."""
 
 import time
 from collections.abc import AsyncIterator
@@ -16,7 +16,7 @@ Failure = tuple[grpc.StatusCode, str]
 
 
 class Script(mq_pb2_grpc.MQEndpointsServicer):
-    """Answers with failures first, then OK; remembers what it was asked with."""
+    """Returns the scripted failures and then OK, and records each call."""
 
     def __init__(self) -> None:
         self.failures: list[Failure] = []
@@ -25,7 +25,7 @@ class Script(mq_pb2_grpc.MQEndpointsServicer):
         self.logins = 0
 
     async def IsLeaderNode(self, _: object, __: object) -> mq_pb2.Status:
-        """Lead."""
+        """Report being the leader."""
         return mq_pb2.Status(status=True)
 
     async def Login(self, _: object, context: grpc.aio.ServicerContext) -> mq_pb2.Status:

@@ -1,4 +1,4 @@
-"""The proxies cut and heal what they are told to."""
+"""The proxies that create and heal network partitions."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""The power loss of the tests: it takes what was not synced, and nothing else."""
+"""The simulated power loss discards only unsynced data."""
 
 import errno
 import os

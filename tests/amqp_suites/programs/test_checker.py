@@ -1,4 +1,4 @@
-"""The checker of the AMQP programs fails a run for each fault that it is there to find."""
+"""The checker of the AMQP test programs detects each kind of fault."""
 
 import sys
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The page of differences has a row for each intended difference, and the limits as they are."""
+"""The page on differences from RabbitMQ lists every intended difference and the current limits."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""The comparison with other brokers: its work on a broker in memory, its tables, and what it says without tools."""
+"""The benchmark against other brokers: measurements on an in-memory broker, reports, and missing tools."""
 
 import asyncio
 import contextlib
@@ -24,7 +24,7 @@ OVER_AMQP = Column("Sybline, AMQP", "amqp")
 
 
 class MemoryBroker:
-    """One queue in this process, which is also the program that uses it."""
+    """An in-memory queue that acts as both broker and client."""
 
     title = protocol = user = password = "memory"
     kind: Kind = "unsafe"
@@ -227,7 +227,7 @@ def test_run_with_nothing_to_measure_does_not_start(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def measure(*_: object) -> None:
-        """Stand for a run of many minutes."""
+        """Replace a measurement that would take minutes."""
 
     monkeypatch.setattr(__main__, "measure", measure)
     monkeypatch.setattr(sys, "argv", ["peers", *arguments])

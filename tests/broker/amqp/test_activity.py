@@ -1,4 +1,4 @@
-"""Any member knows the channels, the rates of exchanges and the last backup of the whole cluster."""
+"""Every member reports the channels, exchange rates and last backup of the whole cluster."""
 
 import copy
 from collections.abc import AsyncIterator

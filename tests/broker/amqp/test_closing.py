@@ -1,4 +1,4 @@
-"""The ends of channels and connections: what is stored, requeued and deleted, and why a member closes them."""
+"""Closing channels and connections: what is committed, requeued and deleted, and when the broker closes them."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""The targets of `make fuzz-amqp` pass with their seeds, and with the inputs that once failed."""
+"""The targets of `make fuzz-amqp` pass on their seed corpus and on regression inputs."""
 
 import pytest
 

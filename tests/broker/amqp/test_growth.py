@@ -1,4 +1,4 @@
-"""The work of a method does not grow with what its channel already has."""
+"""The cost of an AMQP method does not grow with the number of consumers on its channel."""
 
 import cProfile
 import pstats
@@ -10,7 +10,7 @@ from tests.support.amqp import Amqp, Channel
 
 
 async def calls_to_open(channel: Channel, consumers: int) -> int:
-    """Open consumers, and return the calls of the member's own functions."""
+    """Open consumers, and return the number of function calls that the broker made."""
     with cProfile.Profile() as profile:
         for _ in range(consumers - 1):
             channel.send("basic.consume", queue="q", nowait=True)

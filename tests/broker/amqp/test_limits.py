@@ -1,4 +1,4 @@
-"""What a client that has logged in can cost when it is silent, does not read, or does not finish what it sends."""
+"""Resource limits for authenticated clients that are idle, do not read, or send incomplete messages."""
 
 import socket
 from collections.abc import AsyncIterator
@@ -42,7 +42,7 @@ def begin_message(channel: Channel, size: int, *, sent: int) -> None:
 
 
 def stop_reading(amqp: Amqp, channel: Channel) -> AmqpConnection:
-    """Have a client read nothing more, with a small buffer in the member's kernel. Return the member's side."""
+    """Stop a client's reading and shrink the server's socket buffer. Return the server side of the connection."""
     channel.client.writer.transport.pause_reading()
     served = member_side(amqp, channel)
     served.wire._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * KIB)
@@ -66,7 +66,7 @@ async def fill(amqp: Amqp, count: int, size: int) -> Channel:
 
 
 async def let_others_run(amqp: Amqp) -> None:
-    """Take enough turns of the event loop that the member would have read or written more, if it were going to."""
+    """Run the event loop long enough for any pending read or write to happen."""
     channel = await amqp.channel()
     for _ in range(30):
         await channel.call("basic.qos")

@@ -1,4 +1,4 @@
-"""A method that meets the lock of another member fails only if that member is alive."""
+"""An exclusive lock held through another member fails a method only while that member is alive."""
 
 import asyncio
 import math
@@ -47,8 +47,8 @@ def connect_at(member: Amqp, at: int) -> None:
     member.api.log.apply(OpenSession(ADMIN, epoch, LOGIN.consumer, LOGIN.consumer, 10**9, b"", info))
 
 
-async def meet_lock(member: Amqp, lock: str, *, at: int = 2) -> Channel:
-    """Give a connection of another process a lock, and send the method that meets it."""
+async def send_conflicting_method(member: Amqp, lock: str, *, at: int = 2) -> Channel:
+    """Lock a queue from another process, and send a method that conflicts with the lock."""
     channel, log = await with_queue(member), member.api.log
     connect_at(member, at)
     if lock == "queue":
@@ -74,13 +74,13 @@ async def held_until(member: Amqp, channel: Channel, event) -> Method:
 @pytest.mark.parametrize("lock", LOCKS)
 async def test_exclusive_lock_held_at_a_live_member_closes_the_channel(member: Amqp, lock: str) -> None:
     member.api.log.heard_ages_s[2] = 0.0
-    assert ending(await (await meet_lock(member, lock)).receive()) == ("channel", LOCKS[lock][2])
+    assert ending(await (await send_conflicting_method(member, lock)).receive()) == ("channel", LOCKS[lock][2])
 
 
 @pytest.mark.parametrize("lock", LOCKS)
 async def test_a_method_succeeds_once_the_lock_of_a_dead_member_has_expired(member: Amqp, lock: str) -> None:
     member.api.log.heard_ages_s[2] = math.inf
-    reply = await held_until(member, await meet_lock(member, lock), lambda: pass_time(member, 16))
+    reply = await held_until(member, await send_conflicting_method(member, lock), lambda: pass_time(member, 16))
     assert reply.name == f"{LOCKS[lock][0]}ok"
 
 
@@ -90,11 +90,14 @@ async def test_method_waiting_for_a_lock_fails_once_the_lock_is_renewed(member: 
         await pass_time(member, 1)
         member.api.log.apply(RenewSubscriptions(PROCESS))
 
-    assert ending(await held_until(member, await meet_lock(member, lock), renew)) == ("channel", LOCKS[lock][2])
+    assert ending(await held_until(member, await send_conflicting_method(member, lock), renew)) == (
+        "channel",
+        LOCKS[lock][2],
+    )
 
 
 async def test_method_waits_for_a_lock_from_before_the_member_restarted(member: Amqp) -> None:
-    channel = await meet_lock(member, "queue", at=member.api.log.status().member)
+    channel = await send_conflicting_method(member, "queue", at=member.api.log.status().member)
     assert (await held_until(member, channel, lambda: pass_time(member, 16))).name == "queue.declareok"
 
 
@@ -113,7 +116,9 @@ async def test_lock_of_a_dead_member_is_released_once_the_leader_detects_the_dis
         member.api.log.heard_ages_s[2] = math.inf
 
     refuse_peer_connections(member, monkeypatch)
-    assert (await held_until(member, await meet_lock(member, lock), disconnect)).name == f"{LOCKS[lock][0]}ok"
+    assert (
+        await held_until(member, await send_conflicting_method(member, lock), disconnect)
+    ).name == f"{LOCKS[lock][0]}ok"
 
 
 async def test_idle_exclusive_consumer_of_a_dead_member_is_removed_with_its_connection(
@@ -121,7 +126,7 @@ async def test_idle_exclusive_consumer_of_a_dead_member_is_removed_with_its_conn
 ) -> None:
     member.api.log.heard_ages_s[2] = math.inf
     refuse_peer_connections(member, monkeypatch)
-    channel = await meet_lock(member, "queue")
+    channel = await send_conflicting_method(member, "queue")
     member.api.log.apply(Subscribe(LOGIN, "q", CONSUMER, "", is_sole=True))
     assert (await channel.receive()).name == "queue.declareok"
     await channel.call("basic.consume", queue="q", exclusive=True)

@@ -1,4 +1,4 @@
-"""What a client can cost before it has logged in: bytes, time, connections and guesses."""
+"""Limits before authentication: bytes, time, connections and password guesses."""
 
 import asyncio
 import struct

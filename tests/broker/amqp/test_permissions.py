@@ -85,7 +85,7 @@ async def test_a_method_needs_each_of_its_permissions_and_no_other(
 
 
 async def test_a_denial_does_not_reveal_what_exists(member: Amqp) -> None:
-    """A-2."""
+    """Existing and missing objects get the same denial (A-2)."""
     client = await connect_with(member, {"PurgeQueue": ["other"]})
     attempts = [
         *((method, fields) for method, fields, _ in NEEDS),
@@ -131,7 +131,7 @@ async def test_publishes_pipelined_after_a_denied_one_are_stored_but_not_confirm
 
 
 async def test_publishing_by_queue_name_does_not_bypass_a_denied_routing_key(member: Amqp) -> None:
-    """R-9."""
+    """The default exchange is subject to the permissions on routing keys (R-9)."""
     member.api.log.apply(DeclareQueue(member.api.admin, "q", "key", 10, 0, dead_letter=False))
     assert await publish(await connect_with(member, {PUBLISH: ["*"]}, denied=(PUBLISH, "key")), "q") == 403
     assert await publish(await connect_with(member, {PUBLISH: ["q"]}), "q") == 403

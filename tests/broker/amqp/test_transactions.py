@@ -1,4 +1,4 @@
-"""Transactions: nothing happens before the commit, and acks never without their messages."""
+"""AMQP transactions: nothing takes effect before the commit, and acks are stored only after the publishes."""
 
 import pytest
 

@@ -33,7 +33,7 @@ def test_pamqp_decodes_an_encoded_table_to_its_values(table: dict[str, Any]) -> 
 
 
 def test_every_type_of_number_has_the_size_and_sign_that_pamqp_reads() -> None:
-    """Its encoder never chooses some of these types."""
+    """The encoder of pamqp never produces some of these types, so a round trip would miss them."""
     for code, size in _SIZES.items():
         for octets in (b"\0", b"\1", b"\x80\1", b"\xc0\xff", b"\x7e\xff"):
             data = b"\1a" + code.encode() + (octets * 8)[:size] + b"\1zV"

@@ -34,7 +34,7 @@ FIELDS = {
 
 
 def encode_with_pamqp(name: str, fields: dict[str, Any]) -> bytes:
-    """Its constructors replace some empty values with defaults, and it refuses some names."""
+    """Work around pamqp's constructors, which replace some empty values with defaults and reject some names."""
     method = type(name, (THEIRS[name],), {"validate": lambda _: None})()
     for field, value in fields.items():
         setattr(method, field, value)

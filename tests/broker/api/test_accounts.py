@@ -1,4 +1,4 @@
-"""Rights, users, passwords and roles through the API (wire contract §6; R-3 to R-6, U-2, G-4)."""
+"""Permissions, users, passwords and roles through the API (wire contract §6; R-3 to R-6, U-2, G-4)."""
 
 import asyncio
 import json
@@ -96,7 +96,7 @@ async def test_retried_user_creation_succeeds_only_with_the_same_password(client
 
 
 async def test_creating_an_existing_user_does_not_reveal_its_password(api: Api) -> None:
-    """A log entry would: an administrator sees how long the log is."""
+    """Writing a log entry would reveal it, because an administrator can see the length of the log."""
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
         before = len(api.log.proposed)
@@ -123,7 +123,7 @@ async def test_password_guessing_through_create_user_is_throttled(api: Api, clie
 async def test_user_name_conflict_is_rechecked_after_hashing(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch, by_itself: bool
 ) -> None:
-    """By the caller's own lost call, or by somebody else with the same password."""
+    """The name is taken by an earlier attempt of the caller, or by another caller with the same password."""
     await client.create_queue("q")
     own: Caller = api.log.proposed[-1].caller
     creator = own if by_itself else api.admin

@@ -1,4 +1,4 @@
-"""sybline.v1.Accounts: users, roles and sessions, and the caller's own."""
+"""The service sybline.v1.Accounts: users, roles and sessions."""
 
 from collections.abc import Callable
 from typing import Any

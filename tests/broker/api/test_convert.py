@@ -1,4 +1,4 @@
-"""Ids, ranges, batches and answers between the wire and the log."""
+"""Conversion of ids, ranges, batches and responses between the wire format and the log."""
 
 import uuid
 from collections.abc import Sequence
@@ -92,7 +92,7 @@ def batch(*messages: tuple[str, bytes]) -> list[mq_pb2.MessageInfo]:
 
 
 def unpacked(keys: Sequence[str], runs: Sequence[EnqueueRun], bodies: bytes) -> list[tuple[str, bytes]]:
-    """Return the messages that a content stands for."""
+    """Expand the content of a batch into its messages."""
     messages, offset = [], 0
     for run in runs:
         for _ in range(run.count):
@@ -160,7 +160,7 @@ def test_a_malformed_message_fails_its_batch_and_is_named_by_number(
 
 @pytest.mark.slow
 def test_worst_case_request_fits_in_a_log_entry() -> None:
-    """As many keys as a batch may name, and no two neighbours alike: the dearest a message can be."""
+    """The worst case has the maximum number of keys, and no two adjacent messages share a run."""
     keys = [f"{number:x}" for number in range(limits.BATCH_KEYS_MAX)]
     once = [(key, b"a") for key in keys]
     size = mq_pb2.BatchMessages(messages=batch(*once)).ByteSize()

@@ -1,4 +1,4 @@
-"""What consumers and peeks learn about a message: destination, priority, group, deaths and times."""
+"""The metadata of delivered and peeked messages: destination, priority, group, history and timestamps."""
 
 from typing import Any
 

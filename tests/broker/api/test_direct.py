@@ -1,4 +1,4 @@
-"""Streams on an engine that reads and writes in callbacks: what needs no task, and what falls back to one."""
+"""The fast path of streaming RPCs, which runs in engine callbacks, and its fallback to a task."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable

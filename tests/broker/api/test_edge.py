@@ -1,4 +1,4 @@
-"""The edge between gRPC and the methods: sessions, shapes, deadlines, bugs, counts (wire §3, §4; C-2 to C-4)."""
+"""Handling common to all gRPC calls: sessions, validation, deadlines, errors and metrics (wire §3, §4; C-2 to C-4)."""
 
 import asyncio
 import gc
@@ -51,7 +51,7 @@ RawCall = Callable[[bytes], Awaitable[bytes]]
 
 
 def raw(client: Client, method: str) -> RawCall:
-    """Return a method whose request and answer are bytes."""
+    """Return a stub that sends and receives raw bytes."""
     call = client.channel.unary_unary(f"/MQ.MQEndpoints/{method}")
     return lambda request: call(request, metadata=client.metadata, timeout=60)
 
@@ -154,7 +154,7 @@ async def test_unknown_methods_are_unimplemented(client: Client) -> None:
 
 
 async def test_too_much_metadata_is_a_permanent_error(client: Client) -> None:
-    """RESOURCE_EXHAUSTED, with which gRPC refuses it, tells a client to try again."""
+    """gRPC itself would return RESOURCE_EXHAUSTED, which clients retry."""
     fitting = client.metadata
     for size in (limits.METADATA_BYTES_MAX, 3 * limits.METADATA_BYTES_MAX):
         client.metadata = (*fitting, ("x", "y" * size))

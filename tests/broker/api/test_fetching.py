@@ -349,7 +349,7 @@ async def test_unread_responses_of_a_session_are_bounded(api: Api, client: Clien
 # --- waiting for a message (L-9) ---
 @pytest.fixture
 def long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let calls wait for LONG_MS, and for their message alone: a slow machine ends no wait."""
+    """Make long polls wait for LONG_MS, so that they do not time out on a slow machine."""
     monkeypatch.setattr(limits, "FETCH_WAIT_MS_MAX", LONG_MS)
     monkeypatch.setattr(fetching, "_POLL_REPORT_S", HANG_S)
 
@@ -360,7 +360,7 @@ def fetch_later(client: Client, queue: str) -> "asyncio.Task[list[tuple[bytes, b
 
 
 async def waiting(api: Api, calls: int) -> None:
-    """Return when so many fetches wait."""
+    """Wait until the given number of long polls is pending."""
     open_calls = api.server.services.long_calls._endings
     await wait_for(lambda: len(open_calls) == calls, what=f"{calls} waiting calls")
 

@@ -93,7 +93,7 @@ async def test_imported_hashes_are_never_sent_to_older_members(api: Api) -> None
 
 @pytest.fixture
 def stalled_hashes(api: Api, monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
-    """No scrypt hash ends before the event is set."""
+    """Block all scrypt hashes until the event is set."""
     may_end, scrypt = threading.Event(), passwords._scrypt
     monkeypatch.setattr(passwords, "_scrypt", lambda *given: may_end.wait(HANG_S) and scrypt(*given))
     yield may_end

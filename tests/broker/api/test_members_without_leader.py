@@ -1,4 +1,4 @@
-"""Who may ask a member for its own view while nobody can log in: the first administrator, as its settings have him."""
+"""Without a leader, the configured administrator password still gives access to a member's local status."""
 
 import base64
 
@@ -74,7 +74,7 @@ async def test_concurrent_guesses_are_throttled_like_sequential_ones(api: Api) -
 
 
 async def test_configured_password_does_not_reset_the_login_throttle(api: Api) -> None:
-    """The administrator may have changed it since, and somebody else know the old one."""
+    """The password may have been changed since, and an attacker may know the configured one."""
     async with Client(api.address) as somebody:
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
             await status_as(api, basic(ADMIN, ADMIN_PASSWORD))
@@ -105,7 +105,7 @@ async def test_without_a_leader_basic_auth_gets_the_local_view_and_no_stop_is_al
 
 
 async def test_other_calls_reject_basic_auth(api: Api) -> None:
-    """Nor does the view of the leader: with one there are sessions."""
+    """This includes the leader's view, because a cluster with a leader can create sessions."""
     async with Client(api.address) as nobody:
         stub = admin_pb2_grpc.AdminStub(nobody.channel)
         for method in REQUESTS.keys() - {"MemberStatus", "MayStop"}:

@@ -1,4 +1,4 @@
-"""What callers without a session can do to those with one: nothing that these notice."""
+"""Unauthenticated clients cannot degrade the service for authenticated ones."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -33,7 +33,7 @@ METHODS = (
 
 @pytest.fixture
 async def api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
-    """A member that takes few calls at once."""
+    """A member with a low limit on concurrent calls."""
     monkeypatch.setattr(limits, "CALLS_AT_ONCE_MAX", CALLS_MAX)
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", AWAITED_MAX)
     monkeypatch.setattr(limits, "UNAUTHENTICATED_CALLS_MAX", UNAUTHENTICATED_MAX)
@@ -77,7 +77,7 @@ async def test_evicting_a_request_that_just_timed_out_is_safe(monkeypatch: pytes
 
 
 async def test_oldest_pending_request_is_evicted_regardless_of_method(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each may hold the memory of the largest request: their number counts, not that of each kind."""
+    """Each pending request can have the maximum size, so the limit applies across all methods."""
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 2)
     monkeypatch.setattr(limits, "UNAUTHENTICATED_REQUEST_S_MIN", 0.0)
     awaited = PendingRequests(limits.MESSAGE_BYTES_MAX)
@@ -93,7 +93,7 @@ async def test_oldest_pending_request_is_evicted_regardless_of_method(monkeypatc
 
 
 async def test_received_request_is_never_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a busy machine thousands may call before the first request is handed to the member's loop."""
+    """On a busy machine, thousands of calls may arrive before the first request reaches the event loop."""
     monkeypatch.setattr(limits, "UNAUTHENTICATED_AWAITED_MAX", 1)
     for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
         monkeypatch.setattr(limits, shortest_or_longest, HANG_S)
@@ -124,7 +124,7 @@ async def test_stream_requests_count_toward_the_pending_limit(monkeypatch: pytes
 
 @pytest.mark.parametrize("method", ["/MQ.MQEndpoints/Login", "/grpc.health.v1.Health/Watch"])
 async def test_unauthenticated_requests_have_a_small_size_limit(client: Client, method: str) -> None:
-    """A stranger decides how long it is kept."""
+    """An unauthenticated client controls how long the request stays in memory."""
     too_many = limits.UNAUTHENTICATED_REQUEST_BYTES_MAX
     request = health_pb2.HealthCheckRequest(service="x" * too_many).SerializeToString()
     with refused("INVALID_ARGUMENT", f"exceeds the limit of {too_many} bytes"):

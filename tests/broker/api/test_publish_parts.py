@@ -1,4 +1,4 @@
-"""A frame that is too much work for one log entry is stored in parts, and its client cannot tell."""
+"""A frame above the work limit of one log entry is split transparently."""
 
 import pytest
 

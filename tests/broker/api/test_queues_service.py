@@ -28,7 +28,7 @@ async def call_as(client: Client, method: str, **fields: Any) -> Any:
 
 
 async def fail_all(client: Client, queue: str) -> None:
-    """Fetch everything and give it back."""
+    """Fetch and nack all messages."""
     fetched = await client.call("GetMessages", mq_pb2.RequestMessageData(queueName=queue, amount=100))
     ids = [message.id for message in fetched.messages]
     await client.call("BatchNack", mq_pb2.BatchNackUpdate(queueName=queue, ids=ids))

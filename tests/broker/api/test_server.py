@@ -82,16 +82,16 @@ def _is_in_use(host: str, port: int) -> bool:
     return False
 
 
-async def test_every_option_is_one_that_grpc_knows(api: Api) -> None:
-    """It ignores the others without a word."""
+async def test_all_server_options_are_valid_grpc_options(api: Api) -> None:
+    """gRPC silently ignores unknown options."""
     library = Path(cygrpc.__file__).read_bytes()
     options = grpcio.list_options(api.server.build_listener())
     unknown = [name for name in options if name.encode() + b"\0" not in library]
     assert unknown == []
 
 
-async def test_a_path_that_is_no_text_is_one_that_nobody_serves(api: Api, client: Client) -> None:
-    """The server of grpcio 1.85.3 ended at such a call, for good."""
+async def test_non_utf8_path_is_unimplemented(api: Api, client: Client) -> None:
+    """Such a call permanently stopped the server of grpcio 1.85.3."""
     answer = await raw_unary(api.address, "/\udcff/\udcfe", b"", [])
     assert not answer.data
     await client.create_queue("q")
@@ -103,7 +103,7 @@ async def test_a_path_that_is_no_text_is_one_that_nobody_serves(api: Api, client
 async def test_thousands_of_concurrent_calls_all_get_a_response(
     connections: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What gRPC refuses by itself, old clients hand to their application."""
+    """Legacy clients do not retry calls that gRPC itself rejects."""
     for shortest_or_longest in ("UNAUTHENTICATED_REQUEST_S_MIN", "UNAUTHENTICATED_REQUEST_S_MAX"):
         monkeypatch.setattr(limits, shortest_or_longest, SLOW_S)  # a slow machine reads the requests late …
     monkeypatch.setattr(limits, "CONNECTION_GRACE_S", SLOW_S)  # … and begins the calls late
@@ -127,7 +127,7 @@ async def test_the_health_check_reports_serving_once_that_is_set(api: Api, chann
     assert info.value.code() == grpc.StatusCode.NOT_FOUND
 
 
-async def test_who_watches_hears_of_every_change_and_of_the_end(api: Api, channel: grpc.aio.Channel) -> None:
+async def test_health_watch_reports_every_change_and_the_shutdown(api: Api, channel: grpc.aio.Channel) -> None:
     watch = health_pb2_grpc.HealthStub(channel).Watch(health_pb2.HealthCheckRequest(), timeout=60)
     heard = [(await watch.read()).status]
     api.server.set_serving(True)
@@ -144,7 +144,7 @@ async def test_who_watches_hears_of_every_change_and_of_the_end(api: Api, channe
 
 
 # --- reflection ---
-async def test_reflection_lists_what_is_served(channel: grpc.aio.Channel) -> None:
+async def test_reflection_lists_the_services(channel: grpc.aio.Channel) -> None:
     assert sorted(await reflected(channel)) == [
         "MQ.MQEndpoints",
         "grpc.health.v1.Health",
@@ -168,8 +168,8 @@ async def test_reflection_can_be_switched_off() -> None:
 
 
 # --- the end ---
-async def test_a_listener_that_ends_by_itself_ends_the_member() -> None:
-    """The process would go on, and say that it is well, with its port closed."""
+async def test_listener_failure_stops_the_member() -> None:
+    """Otherwise the process would report itself healthy with its port closed."""
     async with serving_api(engine="grpcio") as api:
         await api.server.engine._server.stop(None)
         await wait_for(lambda: api.ended_because, what="the end")
@@ -197,7 +197,7 @@ async def test_a_drain_lets_calls_in_flight_finish_and_takes_no_new_ones(api: Ap
 
 @pytest.mark.slow
 async def test_no_call_is_cancelled_by_a_drain(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Clients that call without a break have their answers, and then find the port closed."""
+    """Clients that call continuously get their responses, and then find the port closed."""
     monkeypatch.setattr(limits, "PORT_CLOSES_S_MAX", HANG_S)  # a slow machine closes it late …
     monkeypatch.setattr(handlers, "_QUIET_INTERVAL_S", 0.3)  # … and brings the clients' next calls late
 
@@ -215,7 +215,7 @@ async def test_no_call_is_cancelled_by_a_drain(api: Api, monkeypatch: pytest.Mon
     assert set(await asyncio.gather(*callers)) == {FAILED}
 
 
-async def test_a_drain_ends_with_its_grace_whatever_hangs(api: Api, client: Client) -> None:
+async def test_drain_ends_at_the_grace_period_despite_hanging_calls(api: Api, client: Client) -> None:
     await client.create_queue("q")
     api.log.released.clear()
     hanging = asyncio.ensure_future(client.publish("q", b"a"))

@@ -1,4 +1,4 @@
-"""Errors on the wire: codes, details, and what replication raises (wire contract §4.1, C-2 to C-4, Z-6)."""
+"""gRPC status codes and details, including replication errors (wire contract §4.1, C-2 to C-4, Z-6)."""
 
 from typing import Any
 
@@ -25,7 +25,7 @@ from tests.support.error_details import unpack_details
 
 
 def sent(error: CallError) -> dict[str, Any]:
-    """Return what a client unpacks, by message name."""
+    """Return the error details as a client decodes them, by message type."""
     details = unpack_details(encode_details(error))
     status = details.pop("Status")
     assert (status.code, status.message) == (code_of(error).value[0], error.text)

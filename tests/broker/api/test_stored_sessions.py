@@ -210,7 +210,7 @@ async def test_cached_sessions_survive_a_short_redis_outage_and_logins_wait(tmp_
 
 
 async def test_a_cluster_is_administered_without_redis(tmp_path: Path) -> None:
-    """Otherwise the operator could not take back wrong settings for Redis."""
+    """Otherwise the operator could not revert wrong Redis settings."""
     redis = RedisServer(tmp_path)  # never started
     async with serving_api(store=StoreOptions("single", (redis.address,), "r")) as api:
         access = Access((api.address,), ADMIN, ADMIN_PASSWORD)

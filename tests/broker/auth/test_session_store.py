@@ -1,4 +1,4 @@
-"""The store of sessions with real Redis servers over TLS: one, Sentinels that change the master, a Redis Cluster."""
+"""The session store against real Redis over TLS: standalone, Sentinel and Redis Cluster."""
 
 import asyncio
 import itertools
@@ -54,7 +54,7 @@ class Tls:
         self.options: dict[str, Any] = {"has_tls": True, "ca": client.trusted.read_text(), **files}
 
     def connect(self, server: RedisServer, **options: Any) -> Redis:
-        """Return a client of one server, for what the store does not do."""
+        """Return a direct client of one Redis server."""
         files = {"ssl_ca_certs": self.client.trusted, "ssl_certfile": self.client.certificate}
         return Redis(host=HOST, port=server.port, ssl=True, ssl_keyfile=self.client.key, **files, **options)
 
@@ -140,7 +140,7 @@ async def _is_refused(options: StoreOptions) -> bool:
 
 @pytest.mark.usefixtures("redis_has_time")
 async def test_lookup_never_returns_the_session_of_another_token(tmp_path: Path) -> None:
-    """As a client library may answer after a cancelled call, or a copied key."""
+    """This could happen with a mismatched reply after a cancelled call, or with a copied key."""
     server = RedisServer(tmp_path)
     with running(server):
         async with opened(StoreOptions("single", (server.address,), "r")) as store:
@@ -180,7 +180,7 @@ async def test_unresponsive_server_times_out(monkeypatch: pytest.MonkeyPatch) ->
 
 
 async def _log_in_until(ended: asyncio.Event, store: SessionStore, first: bytes) -> None:
-    """Store one session after the other, and read each again. Redis may be away, but no answer may be wrong."""
+    """Store and read back sessions in a loop. Redis may be unavailable, but no reply may be wrong."""
     for number in itertools.count():
         if ended.is_set():
             return
@@ -193,7 +193,7 @@ async def _log_in_until(ended: asyncio.Event, store: SessionStore, first: bytes)
 
 @asynccontextmanager
 async def logins(store: SessionStore) -> AsyncIterator[None]:
-    """Log in at LOGINS places at once for the time of the block."""
+    """Run LOGINS concurrent login loops for the duration of the block."""
     ended = asyncio.Event()
     load = [asyncio.create_task(_log_in_until(ended, store, bytes([number]))) for number in range(LOGINS)]
     try:

@@ -1,4 +1,4 @@
-"""Failed logins: ten a minute for a user from an address, then waits up to a minute (wire contract §8)."""
+"""Login throttling: ten failures a minute per user and address, then backoff (wire contract §8)."""
 
 from itertools import count
 
@@ -23,7 +23,7 @@ def throttle(clock: ManualClock) -> LoginThrottle:
 
 
 def fail(throttle: LoginThrottle, times: int, *, pair: tuple[str, str] = USER) -> None:
-    """Try so many passwords that were not tried before."""
+    """Record failed logins, each with a new password."""
     for _ in range(times):
         throttle.failed(*pair, f"guess {next(_numbers)}")
 
@@ -79,7 +79,7 @@ def test_successful_login_resets_the_failure_count(throttle: LoginThrottle) -> N
 def test_retries_with_stale_passwords_never_lock_out_the_correct_one(
     throttle: LoginThrottle, clock: ManualClock
 ) -> None:
-    """Each tries as the earlier client does, over and over (wire contract §5, row 2)."""
+    """Each program retries in a loop, as the legacy client does (wire contract §5, row 2)."""
     for _ in range(100):
         for sleep_s in (5, 10, 15, 20):
             for password in ("of last month", "of last year"):

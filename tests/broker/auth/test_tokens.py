@@ -1,4 +1,4 @@
-"""The random values that a login returns."""
+"""Session tokens and consumer ids."""
 
 import hashlib
 import uuid

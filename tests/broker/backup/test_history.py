@@ -1,4 +1,4 @@
-"""Which backup is the latest."""
+"""Selection of the latest backup across restores and clusters."""
 
 import pytest
 

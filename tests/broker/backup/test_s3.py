@@ -1,4 +1,4 @@
-"""The S3 store against a server on loopback: retries, credentials as people save them, and ways to reach a server."""
+"""The S3 store against a local server: retries, credentials, proxies and TLS."""
 
 import itertools
 import os

@@ -1,4 +1,4 @@
-"""The messages that wait for the thread of a kombu connection."""
+"""The inbox that buffers messages for the thread of a kombu connection."""
 
 import socket
 from unittest.mock import Mock

@@ -113,7 +113,7 @@ async def test_full_result_queue_is_reported_and_kept(api: Api, monkeypatch: pyt
 
 
 async def test_results_are_kept_for_a_while_after_their_consumer_ends(api: Api) -> None:
-    """Its process may be killed, or only cut off."""
+    """The consumer's process may be dead, or only disconnected."""
 
     def program(connection: Connection) -> None:
         consumer = Consumer(connection, [RESULTS])

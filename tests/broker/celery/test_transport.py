@@ -1,4 +1,4 @@
-"""The transport of kombu in front of a member's real gRPC server: what Celery's tests with workers do not reach."""
+"""The kombu transport against a real gRPC server: cases that the tests with Celery workers do not cover."""
 
 import asyncio
 import json
@@ -329,7 +329,7 @@ async def test_a_consumer_that_is_far_behind_keeps_its_queue(
 
 
 async def test_get_finds_what_an_idle_consumer_of_the_process_has_prefetched(api: Api) -> None:
-    """As `ready()` after `get()` with rpc://."""
+    """This happens when `ready()` follows `get()` with the rpc:// backend."""
 
     def program(connection: Connection) -> Any:
         results = Queue("results", auto_delete=True)

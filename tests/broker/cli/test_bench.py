@@ -1,4 +1,4 @@
-"""The figures of `sybline bench`, and the arguments that it refuses."""
+"""The statistics and argument validation of `sybline bench`."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""The commands that start nothing, and how errors show."""
+"""Commands that need no cluster, and the format of their errors."""
 
 import gc
 import os
@@ -19,7 +19,7 @@ MODULES_THAT_TAKE_LONG = ("cryptography", "grpc", "pydantic", "structlog", "uvlo
 
 
 @pytest.fixture(autouse=True)
-def _no_settings_of_ours(monkeypatch: pytest.MonkeyPatch) -> None:
+def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in tuple(os.environ):
         if name.startswith("SYBLINE_"):
             monkeypatch.delenv(name)

@@ -1,4 +1,4 @@
-"""What is wrong with an argument, a variable or a file is one line that names it, before any member is called."""
+"""An invalid argument, variable or file gives a one-line error before any connection is made."""
 
 import asyncio
 from pathlib import Path

@@ -23,14 +23,14 @@ HOST = "127.0.0.1"
 
 
 @pytest.fixture(autouse=True)
-def _no_settings_of_ours(monkeypatch: pytest.MonkeyPatch) -> None:
+def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in tuple(os.environ):
         if name.startswith("SYBLINE_"):
             monkeypatch.delenv(name)
 
 
 class Health:
-    """A member that has no leader, and is alive unless the test has a reason why not."""
+    """A member without a leader, whose liveness the test controls."""
 
     def __init__(self, why_not_live: str = "") -> None:
         self._why_not_live = why_not_live
@@ -44,7 +44,7 @@ class Health:
 
 @asynccontextmanager
 async def serving(health: Health, tls: ssl.SSLContext | None = None) -> AsyncIterator[int]:
-    """Serve HTTP for the time of a block, which gets the port."""
+    """Serve HTTP and yield the port."""
     app = build_app(metrics=Metrics(), health=health)
     server = HttpServer(app, HOST, 0, tls=None if tls is None else lambda: tls)
     await server.start()

@@ -1,4 +1,4 @@
-"""`sybline login` and `logout`: what is kept, what outweighs it, and what a person is told when it has ended."""
+"""`sybline login` and `logout`: saved logins, their precedence and their expiry."""
 
 import asyncio
 import stat
@@ -26,7 +26,7 @@ async def api() -> AsyncIterator[Api]:
 
 @pytest.fixture
 def typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Typed:
-    """Type a command after `sybline`, and return its exit status and what it printed."""
+    """Run a `sybline` command, and return its exit status and output."""
     for name in ("SYB_PASSWORD", "SYB_TOKEN"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("sys.stdin.isatty", lambda: False, raising=False)

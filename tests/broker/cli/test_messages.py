@@ -1,4 +1,4 @@
-"""`sybline publish` and `sybline consume`: arguments, what is printed, what is repeated, and how it ends."""
+"""`sybline publish` and `sybline consume`: arguments, output, retries and exit status."""
 
 import asyncio
 import json
@@ -313,8 +313,8 @@ async def test_a_message_of_a_cluster_with_a_raised_limit_is_consumed(
     assert capfdbinary.readouterr().out == large + b"\n"
 
 
-async def publish_amid(api: Api, disturb: Callable[[], None], mend: Callable[[], bool]) -> None:
-    """Publish with the token of a session, for logging in would be disturbed as well, until it is mended."""
+async def publish_during_fault(api: Api, disturb: Callable[[], None], mend: Callable[[], bool]) -> None:
+    """Publish during a fault. Use an existing token, because the fault would also fail a login."""
     async with api.client() as client:
         access = Access((api.address,), ADMIN, "", dict(client.metadata)["syb-token"])
         disturb()
@@ -332,7 +332,7 @@ async def test_a_publish_whose_reply_was_lost_is_retried_and_stored_once(
     def lose() -> None:
         api.log.lost_reply = OutcomeUnknown("the leader changed")
 
-    await publish_amid(api, lose, lambda: api.log.lost_reply is None)
+    await publish_during_fault(api, lose, lambda: api.log.lost_reply is None)
     await run("consume", "orders")
     assert capfdbinary.readouterr().out == b"published: 1\npublished: 1\nbefore\namid\n"
 
@@ -352,7 +352,7 @@ async def test_without_a_leader_a_publish_waits_for_one(
         api.log.error = None
         return True
 
-    await publish_amid(api, lose, mend)
+    await publish_during_fault(api, lose, mend)
     await run("consume", "orders")
     assert capfdbinary.readouterr().out == b"published: 1\npublished: 1\nbefore\namid\n"
 
@@ -371,7 +371,7 @@ async def test_a_publish_waits_for_the_voters_of_a_new_cluster(api: Api, run: Ru
         api.log.configuration = whole
         return True
 
-    await publish_amid(api, lose, mend)
+    await publish_during_fault(api, lose, mend)
 
 
 async def test_publish_with_unknown_outcome_is_not_retried_after_the_deduplication_window(
@@ -404,4 +404,4 @@ async def test_publish_that_was_definitely_not_stored_is_always_retried(
         api.log.error = None
         return True
 
-    await publish_amid(api, lose, mend)
+    await publish_during_fault(api, lose, mend)

@@ -1,4 +1,4 @@
-"""The page of all methods: it names each one, and a command on it calls the methods of its row."""
+"""The method reference lists every method, and each command calls the methods in its row."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""`sybline queues show` reports a queue's trouble and its consumers."""
+"""`sybline queues show` reports a queue's problems and consumers."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""`sybline settings`: the settings that are the same on all members, as they are typed."""
+"""`sybline settings`: showing and changing cluster-wide settings."""
 
 import json
 

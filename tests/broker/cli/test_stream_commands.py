@@ -1,4 +1,4 @@
-"""Streams through the command line, and what running readers make of an administrator's changes."""
+"""The commands for streams, and their effect on running readers."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""`sybline users set-password`: for another user, for oneself, and what it refuses."""
+"""`sybline users set-password`."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A program can wait until an ack is stored, receive with a timeout, and work for long on a silent stream."""
+"""Awaited acks, receive timeouts and keepalives in the Python client."""
 
 from typing import Any
 

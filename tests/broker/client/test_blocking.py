@@ -1,4 +1,4 @@
-"""Calls of a program without asyncio end when Ctrl-C comes, or another thread closes the broker."""
+"""Blocking calls end on Ctrl-C, or when another thread closes the broker."""
 
 import asyncio
 import gc
@@ -40,7 +40,7 @@ def send(broker: sybline.BlockingBroker) -> None:
 
 
 def is_interrupted(call: Callable[[], object], at: int) -> bool:
-    """Make a call, with Ctrl-C at one of the lines that it carries out here and in asyncio."""
+    """Make a call, and inject Ctrl-C at one of the lines that it executes in the client or in asyncio."""
     lines = 0
 
     def trace(frame: FrameType, event: str, argument: object) -> Any:

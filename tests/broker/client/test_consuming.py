@@ -1,4 +1,4 @@
-"""The Python client consumes: messages, answers, and how a consumer ends or moves to another member."""
+"""Consuming with the Python client: delivery, acks, nacks, closing and failover."""
 
 import asyncio
 import sys
@@ -237,7 +237,7 @@ async def test_leaving_a_blocking_loop_releases_its_messages(api: Api) -> None:
     assert sorted(bodies) == [b"1", b"2", b"3"]  # a consumer may have got the next one before it was dropped
 
 
-async def work_without_end(message: consumer.Message, begun: asyncio.Event) -> None:
+async def work_forever(message: consumer.Message, begun: asyncio.Event) -> None:
     async with message:
         begun.set()
         await asyncio.Event().wait()
@@ -245,7 +245,7 @@ async def work_without_end(message: consumer.Message, begun: asyncio.Event) -> N
 
 async def cancel_work(messages: consumer.Consumer) -> None:
     begun = asyncio.Event()
-    working = asyncio.create_task(work_without_end(await anext(messages), begun))
+    working = asyncio.create_task(work_forever(await anext(messages), begun))
     await begun.wait()
     working.cancel()
     await asyncio.wait((working,))

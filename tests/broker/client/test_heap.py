@@ -1,4 +1,4 @@
-"""What the client does to the heap of its process; in a process of its own."""
+"""The client's heap usage, measured in a subprocess."""
 
 import platform
 import subprocess

@@ -1,4 +1,4 @@
-"""The client without the gRPC library, in front of a real gRPC server: it survives forks and old connections."""
+"""The client's HTTP/2 transport against a real gRPC server, including forks and maximum connection age."""
 
 import asyncio
 import os

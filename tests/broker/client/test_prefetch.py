@@ -1,10 +1,10 @@
-"""How many messages a program gets that says no number."""
+"""The adaptive default prefetch."""
 
 from sybline.client.prefetch import ADAPTIVE_PREFETCH_MAX, Prefetch
 
 
 def handle(supply: Prefetch, *, each_s: float, rounds: int) -> int:
-    """Let a program handle all that it may have, so many times, and return how many messages it may have then."""
+    """Process all prefetched messages for several rounds, and return the resulting prefetch."""
     now_s = 0.0
     for _ in range(rounds):
         supply.on_delivery(supply.messages, now_s)

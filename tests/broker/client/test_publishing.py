@@ -1,4 +1,4 @@
-"""The Python client publishes: errors stay apart, nothing hangs, and repeats are stored once."""
+"""Publishing with the Python client: error isolation, cancellation and deduplication of retries."""
 
 import asyncio
 import gc
@@ -131,7 +131,7 @@ async def test_producer_continues_after_eviction(
 async def test_reordered_first_frames_cause_no_duplicate(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A new leader refuses a frame while it is not ready yet, and takes the next one. The first is proposed again."""
+    """A new leader rejects the first frame before it is ready, and accepts the second. The first is then retried."""
     monkeypatch.setattr(publisher, "FRAME_BYTES", 1)
     propose, is_second_answered = api.log.propose, asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""Request and reply: each request gets its own reply or an error, and the reply queue comes and goes."""
+"""Request and reply: correlation, errors, and the lifecycle of the reply queue."""
 
 import asyncio
 import threading

@@ -1,4 +1,4 @@
-"""A consumer continues on another RPC with what it holds (T-12), and a replaced reader stands by (T-13)."""
+"""A consumer resumes on a new RPC with its unacked messages (T-12), and a replaced reader stands by (T-13)."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -35,7 +35,7 @@ async def renew(api: Api, consumer: sybline.Consumer) -> None:
 
 @asynccontextmanager
 async def other_member(api: Api) -> AsyncIterator[tuple[ApiServer, sybline.Broker]]:
-    """Yield a second member, and a broker that begins there."""
+    """Yield a second member, and a client that connects to it first."""
     other = ApiServer(api.api_context, host="127.0.0.1", port=0, reflection=False, engine=ENGINE)
     await other.start()
     async with connect(api, f"127.0.0.1:{other.port}") as broker:

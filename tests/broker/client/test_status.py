@@ -1,4 +1,4 @@
-"""A program learns of outages by `logging` and `is_connected`, and of messages that were not stored."""
+"""The client reports outages through `logging` and `is_connected`, and raises for unstored messages."""
 
 import asyncio
 import gc

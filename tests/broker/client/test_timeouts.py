@@ -1,4 +1,4 @@
-"""Each call ends at its timeout, also on a connection that neither responds nor breaks, and tells what is known."""
+"""Every call times out, even on a frozen connection, and reports whether its outcome is known."""
 
 import asyncio
 import math

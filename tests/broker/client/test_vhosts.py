@@ -1,4 +1,4 @@
-"""The Python client in a virtual host, and the routing that came with them."""
+"""The Python client with virtual hosts, header routing and consumer priorities."""
 
 import asyncio
 from collections.abc import AsyncIterator

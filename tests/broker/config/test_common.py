@@ -1,4 +1,4 @@
-"""Settings of the cluster: which value counts, and what a member says where its own configuration differs."""
+"""Cluster-wide settings: precedence, and warnings when a member's local value is overridden."""
 
 import asyncio
 import contextlib
@@ -19,14 +19,14 @@ from tests.support.replicas import Replicas
 
 
 class Member:
-    """A member with a configuration of its own, in front of the state that all members share."""
+    """A member with a local configuration and the shared replicated state."""
 
     def __init__(self, replicas: Replicas, **queues: Any) -> None:
         self.configure(**queues)
         self.settings = EffectiveSettings(lambda: replicas.machine, lambda: self._own)
 
     def configure(self, **queues: Any) -> None:
-        """Change its file."""
+        """Change the member's configuration file."""
         self._own = check_tree({"development": True, "queues": queues}, under="file")
 
 

@@ -1,4 +1,4 @@
-"""Defaults that an image brings along: everything a user sets outweighs them, and what they hid before is found."""
+"""User settings override the defaults of the image, and data in the old default directory is still found."""
 
 import re
 from pathlib import Path
@@ -52,7 +52,7 @@ def test_configured_data_directory_overrides_the_image_default(tmp_path: Path) -
 def test_member_keeps_using_the_data_directory_of_the_0_1_image(
     volumes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That image set DATA_DIR, which outweighed RAFT_VOL_DIR and the file, also in every pod of the operator."""
+    """That image set DATA_DIR, which overrode RAFT_VOL_DIR and the file, including in the operator's pods."""
     container = Container(tmp_path)
     if volumes == 2:
         monkeypatch.setattr(stored_paths, "_device_of", lambda path: int(path == container.chosen))
@@ -71,7 +71,7 @@ def test_member_keeps_using_the_data_directory_of_the_0_1_image(
 
 
 def use(directory: Path) -> None:
-    """Begin the data of a member, as storage does."""
+    """Mark a directory as containing a member's data."""
     expected = ExpectedOwner("sybline", 1, static_configuration((1,)))
     DataDirectory.open(RealFiles(), directory, expected, 1 << 20).close()
     assert {*MEMBER_FILES} <= {each.name for each in directory.iterdir()}

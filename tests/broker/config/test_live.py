@@ -1,4 +1,4 @@
-"""A configuration file that changes under a running member: live keys count at once, a bad file not at all."""
+"""Configuration reload: reloadable keys apply immediately, and an invalid file is rejected entirely."""
 
 from pathlib import Path
 from typing import Any
@@ -28,7 +28,7 @@ class Running:
         self.live = LiveSettings(loaded, on_change=self.reported.append)
 
     async def write(self, content: dict[str, Any] | str) -> list[EventDict]:
-        """Replace the file, look at it, and return what was logged."""
+        """Replace and reload the file, and return what was logged."""
         text = content if isinstance(content, str) else yaml.safe_dump({**START, **content})
         self._volume.update({"sybline.yaml": text.encode()})
         with capture_logs() as lines:

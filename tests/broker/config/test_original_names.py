@@ -1,4 +1,4 @@
-"""The variables of earlier versions, each one: kept, changed, ignored with a line, or refused (wire contract §12)."""
+"""Each legacy variable is supported, translated, ignored with a warning, or rejected (wire contract §12)."""
 
 import re
 from pathlib import Path
@@ -112,7 +112,7 @@ def test_default_heartbeat_adapts_to_the_election_timeout() -> None:
 
 
 def test_redis_variables_are_ignored_unless_redis_is_selected() -> None:
-    """An earlier deployment has them, whatever became of its Redis."""
+    """A legacy deployment may still set them although its Redis is gone."""
     given = {
         "REDIS_IP": "redis:6380",
         "REDIS_DATABASE": "2",
@@ -148,7 +148,7 @@ def test_nodes_and_addresses_variables_define_the_peers() -> None:
 
 
 def test_member_with_peers_needs_an_id() -> None:
-    """It used to start, and to wait for ever to be added to a cluster."""
+    """Otherwise it would start and wait forever to be added to a cluster."""
     unnumbered = {"SYBLINE_ADMIN_PASSWORD": "s", "CLUSTER_SECRET": "s", "NODES": "2,3", "ADDRESSES": "b,c"}
     (line,) = problems(unnumbered)
     assert line.startswith("RAFT_NODE_ID: missing; ")

@@ -1,4 +1,4 @@
-"""The files with passwords and certificates for Redis: read before a member starts, and followed while it runs."""
+"""Redis password and certificate files are validated at startup and reloaded at runtime."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Secrets in settings: where they come from, that they show nowhere, and what stands in for them (TLS, development)."""
+"""Secrets in settings: their sources, their redaction, and when they are optional."""
 
 from collections.abc import Mapping
 from pathlib import Path

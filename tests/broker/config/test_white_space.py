@@ -1,4 +1,4 @@
-"""White space around values: the same for every source, and what an earlier release stored beside it is found again."""
+"""Every source strips whitespace, and data that an earlier release stored under an unstripped path is found."""
 
 from pathlib import Path
 
@@ -83,7 +83,7 @@ def test_command_line_path_handles_whitespace_like_other_sources(tmp_path: Path)
 
 
 def test_whitespace_named_data_subdirectory_is_found(tmp_path: Path) -> None:
-    """`/data/` and a CR behind it were a directory of their own on the volume."""
+    """With a trailing carriage return, `/data/` used to name a subdirectory of the volume."""
     inner = tmp_path / "\r"
     inner.mkdir()
     (inner / "IDENTITY").touch()

@@ -1,4 +1,4 @@
-"""The console's own answers, without a browser."""
+"""The console's HTTP responses, tested without a browser."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""How the console finds a member that answers."""
+"""The console's failover between members."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""What the console remembers of queues."""
+"""The console's history of queue samples and rates."""
 
 from sybline.console.history import Histories, History
 from sybline.v1 import queues_pb2 as pb

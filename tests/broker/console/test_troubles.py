@@ -1,4 +1,4 @@
-"""The verdict on a queue."""
+"""The console's detection of queue problems."""
 
 import re
 from pathlib import Path

@@ -22,7 +22,7 @@ def test_first_administrator_gets_the_current_password_from_the_file(tmp_path: P
 
 
 async def test_bootstrap_waits_for_a_slow_password_hash() -> None:
-    """It once gave up after 10 s, again and again, and never served."""
+    """With a 10 s timeout, every attempt would fail and the cluster would never become ready."""
 
     async def hash_in_minutes(_password: str, *, deadline_s: float) -> bytes:
         if deadline_s < 300:

@@ -1,4 +1,4 @@
-"""A definitions file as a member reads it before it starts."""
+"""Loading and validating the definitions file at startup."""
 
 import hashlib
 from pathlib import Path
@@ -60,7 +60,7 @@ def test_a_member_starts_with_a_placeholder_file_because_it_deletes_nothing(file
 def test_a_file_that_changes_while_it_is_read_is_applied_with_the_next_start(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With the digest of the new content, the cluster would take that for applied."""
+    """Recording the digest of the new content would wrongly mark it as applied."""
     file.write_text(GOOD)
     monkeypatch.setattr(takeover, "check_rules", lambda *_: file.write_text("queues: {}"))
     loaded = load_definitions(file)

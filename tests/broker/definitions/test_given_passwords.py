@@ -1,4 +1,4 @@
-"""A changed password file changes no user. The member that leads says so, with the command that does."""
+"""A changed password file does not update its user. The leader logs that and suggests a command."""
 
 import asyncio
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""However much a consumer holds, each command that renews, acks or nacks it does a bounded amount of work."""
+"""Renewals, acks and nacks of many messages are split into commands of bounded size."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def small_commands(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def holding(scene: Scene, ranges: int) -> Worker:
-    """Return a consumer with so many messages of one entry, which are a range each because their sizes differ."""
+    """Return a consumer that holds messages of one entry. Their sizes differ, so each is a separate range."""
     scene.log.apply(batch(scene.root, *(("q", bytes(1 + number % 2)) for number in range(ranges))))
     worker = await scene.consume(ranges)
     await wait_for(lambda: len(worker.received) == ranges, what="all are leased", poll_s=0)

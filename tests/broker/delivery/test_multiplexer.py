@@ -1,4 +1,4 @@
-"""What many connections bring becomes a few log entries, and each caller gets its own outcome."""
+"""Requests of many connections are batched into few log entries, and each caller gets its own outcome."""
 
 import asyncio
 
@@ -39,7 +39,7 @@ async def until(condition, what: str) -> None:
 
 
 async def renewals(count: int = 3) -> None:
-    """Return after so many renewal periods. Timers fire in order, so this holds on a slow machine too."""
+    """Wait for the given number of renewal periods. Timers fire in order, even on a slow machine."""
     for _ in range(count):
         await asyncio.sleep(1.5 * consumers.RENEW_S)
 

@@ -1,4 +1,4 @@
-"""Who polls a queue, as the leader knows it (N-6)."""
+"""The leader's record of the sessions that poll each queue (N-6)."""
 
 import pytest
 

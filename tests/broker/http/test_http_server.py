@@ -1,4 +1,4 @@
-"""The HTTP port: health, metrics, and nothing else; started and stopped inside a running loop."""
+"""The HTTP server for health and metrics: routes, limits, startup and shutdown."""
 
 import asyncio
 import contextlib
@@ -84,7 +84,7 @@ class Site:
 
 @contextlib.asynccontextmanager
 async def serving(port: int = 0) -> AsyncIterator[Site]:
-    """Serve on a port, by default a free one, for the time of a block."""
+    """Serve on the given port, or on a free one, for the duration of the block."""
     health, metrics = Health(), Metrics()
     server = HttpServer(build_app(metrics=metrics, health=health), HOST, port)
     await server.start()
@@ -228,7 +228,7 @@ async def test_idle_connections_and_half_sent_requests_do_not_block_the_stop(mon
 
 
 async def test_probes_are_answered_although_other_clients_hold_all_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The oldest connections are cut off instead. Each takes an open file that storage may need."""
+    """The oldest connections are closed instead, because each uses a file descriptor that storage may need."""
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 3)
     async with serving() as site, dialled_often(site.server.port, 3) as connections:
         for _ in range(3):
@@ -241,7 +241,7 @@ async def test_probes_are_answered_although_other_clients_hold_all_connections(m
 
 
 def test_connections_dropped_while_opening_do_not_leak(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Members run on uvloop, which does not tell the protocol about it."""
+    """Members run on uvloop, which does not notify the protocol in this case."""
     monkeypatch.setattr(limits, "HTTP_CONNECTIONS_MAX", 2)
 
     async def flood() -> None:
@@ -350,7 +350,7 @@ async def test_concurrent_scrapes_share_one_metrics_page(site: Site, monkeypatch
 
 
 async def test_slow_metrics_page_is_never_served_stale(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The process may have stood still for minutes meanwhile."""
+    """The process may have been paused for minutes while it built the page."""
     now_s = 0.0
 
     def render() -> bytes:

@@ -1,4 +1,4 @@
-"""Who may use the management API, and what it says about the rest of RabbitMQ's."""
+"""Access control of the management API, and its response to unsupported RabbitMQ endpoints."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What tools with fixed types read. The required fields are those without a default in rabbitmqadmin 2's client."""
+"""Responses have the fields that statically typed clients require, as defined by rabbitmqadmin 2."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""Which connections a member refuses: those of another cluster, of a lost disk, and of a removed member."""
+"""Peer admission rejects members of another cluster, members that lost their disk, and removed members."""
 
 from dataclasses import replace
 
@@ -27,7 +27,7 @@ def view(
     leaving: frozenset[int] = frozenset(),
     is_authenticated: bool = True,
 ) -> AdmissionContext:
-    """Return the view of a member. `committed` is the committed configuration, if it is not the one in force."""
+    """Return a member's view. Pass `committed` if the committed configuration differs from the effective one."""
     stays = configuration if committed is None else committed
     known = {*stays.ids, *configuration.ids, *leaving}
     return AdmissionContext(own, configuration, stays.version, known, is_authenticated)
@@ -67,7 +67,7 @@ def test_voter_with_an_empty_disk_is_rejected_after_bootstrap() -> None:
 
 
 def test_a_single_member_accepts_only_members_that_it_added() -> None:
-    """The member may have another disk. Then it has begun another cluster and must not vote in the old one."""
+    """On a new disk, the member has bootstrapped another cluster and must not vote in the old one."""
     alone = with_cluster_uid(static_configuration((1,)), 88)
     grown = changed(alone, AddLearner(70_000, "", "h:1"))
     joiner = Introduction(70_000, version=8)

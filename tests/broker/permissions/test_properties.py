@@ -1,4 +1,4 @@
-"""Properties of every verdict. `make test-permissions` runs more seeds."""
+"""Property tests of permission decisions. `make test-permissions` runs more seeds."""
 
 import json
 import os

@@ -1,6 +1,4 @@
-"""Members with real journals and sockets in one loop: what `ReplicatedLog` promises while all is well, and without a
-majority.
-"""
+"""The contract of `ReplicatedLog` with and without a majority, on real journals and sockets in one event loop."""
 
 import asyncio
 import gc
@@ -165,9 +163,9 @@ async def test_cancelled_caller_leaks_no_state(tmp_path: Path) -> None:
 
 # --- without a majority ---
 async def propose_without_majority(group: Group, *, deadline_s: float) -> tuple[Member, asyncio.Task[AnyReply]]:
-    """Let the followers do nothing any more, with open connections, and propose a command to the leader.
+    """Freeze the followers without closing their connections, and propose a command.
 
-    Return the leader, which takes the command and soon notices that it hears no majority.
+    Return the leader, which accepts the command and then detects that it has lost its quorum.
     """
     for member in await group.followers():
         engine = engine_of(member)

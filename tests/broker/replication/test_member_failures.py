@@ -1,4 +1,4 @@
-"""Members that stop, come back, fall behind or have to end: nothing is lost, and no other member ends."""
+"""Members that stop, restart, lag or fail lose no data and do not stop other members."""
 
 import asyncio
 import shutil
@@ -87,8 +87,8 @@ async def test_disconnected_leader_is_replaced_before_the_election_timeout(tmp_p
         await root.publish(follower)
 
 
-async def leave_behind(group: Group, root: Root, last: int) -> None:
-    """Publish and settle until the leader's log begins behind an index."""
+async def compact_beyond(group: Group, root: Root, last: int) -> None:
+    """Publish and ack until the leader has compacted its log beyond the given index."""
     leader = await group.leader()
     journal = engine_of(leader).journal
     while journal.first <= last + 1:
@@ -105,7 +105,7 @@ async def test_long_absent_member_gets_a_snapshot(tmp_path: Path) -> None:
         away = number_of((await group.followers())[0])
         behind = group.running[away].status().last_index
         await group.stop(away)
-        await leave_behind(group, root, behind)
+        await compact_beyond(group, root, behind)
         kept = await root.publish(await group.leader(), b"still in the queue")
         await group.start(away)
         member = group.running[away]
@@ -144,7 +144,7 @@ async def test_caller_waiting_during_a_snapshot_install_gets_its_reply(
         waiting = asyncio.create_task(member.propose(root.message(b"once"), deadline_s=DEADLINE_S))
         await until(lambda: messages(leader) == 1, "applied elsewhere")
         group.running.pop(number_of(member))
-        await leave_behind(group, root, behind + 1)
+        await compact_beyond(group, root, behind + 1)
         group.running[number_of(member)] = member
         monkeypatch.undo()
         assert isinstance(await outcome(waiting), Enqueued)

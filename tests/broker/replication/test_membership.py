@@ -1,4 +1,4 @@
-"""Changes of the membership, with real journals and sockets in one loop: growing, shrinking, lost disks, strangers."""
+"""Membership changes on real journals and sockets: growing, shrinking, lost disks and foreign clusters."""
 
 import asyncio
 import math

@@ -1,4 +1,4 @@
-"""When members are so short of disk or memory that publishes must be refused (Z-5)."""
+"""Disk and memory alarms, and when they block publishes (Z-5)."""
 
 from sybline import limits
 from sybline.replication.pressure import Pressure, Resource, ResourceAlarm, Watermarks

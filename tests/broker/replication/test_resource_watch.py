@@ -1,4 +1,4 @@
-"""What a member measures, logs, and reports to the other members (Z-5)."""
+"""Resource monitoring: measurements, alarms and reports to peers (Z-5)."""
 
 import gc
 import shutil
@@ -23,7 +23,7 @@ MARKS = Watermarks(disk_low_bytes=100, disk_low_ratio=0.5, memory_high_bytes=1_0
 
 
 class Machine:
-    """A machine whose figures the test sets. A figure that is an error is raised."""
+    """A fake machine whose measurements the test sets. A value that is an exception is raised."""
 
     def __init__(self) -> None:
         self.free_bytes: int | OSError = 500
@@ -46,7 +46,7 @@ def _told(value: int | OSError) -> int:
 
 
 class Bench:
-    """One watch over that machine."""
+    """A resource watch on the fake machine."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine

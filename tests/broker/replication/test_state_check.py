@@ -1,4 +1,4 @@
-"""A member whose state differs from the majority's is fenced and healed, and no other member ever is."""
+"""Only a member whose state diverges from the majority is fenced and repaired."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""When a member works."""
+"""Scheduling of a member's work on the event loop."""
 
 import asyncio
 

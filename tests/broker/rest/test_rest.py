@@ -1,4 +1,4 @@
-"""The REST API: the routes of the original as its programs use them, and every gRPC method as JSON."""
+"""The REST API: the legacy routes, and every gRPC method as JSON."""
 
 import asyncio
 import base64
@@ -276,7 +276,7 @@ async def test_openapi_document_has_every_method_and_no_dangling_schema(site: Si
 
 @pytest.mark.timeout(1_800)  # some 25 s, if the machine has nothing else to do
 async def test_schemathesis_finds_no_undocumented_response_and_no_request_that_breaks_a_member(site: Site) -> None:
-    """`schemathesis.toml` says what it tries. The names are those of the examples in the description."""
+    """`schemathesis.toml` configures the run. The names match the examples in the OpenAPI document."""
     site.api.log.listeners["orders-3.orders:1111"] = MemberIdentity(JOINER, "orders-3", 0, versions.KNOWN)
     await site.ask("POST", "/Accounts/CreateUser", {"username": "shop", "password": "battery staple"})
     await site.ask("POST", "/Queues/CreateQueue", {"name": "orders"})

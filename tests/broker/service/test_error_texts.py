@@ -35,7 +35,7 @@ values = st.one_of(names, st.integers(), names.map(lambda name: Word(escape(name
 
 
 def assert_is_a_text(text: str) -> None:
-    """Raise AssertionError unless this may be sent."""
+    """Assert that an error text is safe to send."""
     assert len(text.encode()) <= 1024
     assert not any(unicodedata.category(character) in ("Cc", "Zl", "Zp") for character in text)
     squeezed = " ".join(text.casefold().split())

@@ -1,4 +1,4 @@
-"""Every field of every method: what is refused, in which words (wire contract §6, Z-1, Z-2)."""
+"""Request validation and its error texts (wire contract §6, Z-1, Z-2)."""
 
 from collections.abc import Callable
 from typing import Any

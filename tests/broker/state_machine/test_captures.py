@@ -1,4 +1,4 @@
-"""Pages lead to the same state as one dump: at every index, while commands go on, and across failed checkpoints."""
+"""Paged checkpoints equal a full dump: at every index, under concurrent commands, and after failures."""
 
 import random
 

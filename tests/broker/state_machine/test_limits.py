@@ -1,4 +1,4 @@
-"""Every bound on queues is reached exactly, and the refusal names it (Z-1). Those on people are in `test_accounts`."""
+"""Each queue limit is exact, and the rejection names it (Z-1). `test_accounts` covers the user limits."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""This program applies the logs of earlier releases exactly as they do, so both can be in one cluster."""
+"""Logs of earlier releases replay to the same result, so mixed-version clusters stay consistent."""
 
 import pytest
 

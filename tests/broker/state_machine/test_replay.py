@@ -1,4 +1,4 @@
-"""The same log gives the same state: straight, out of any checkpoint, re-encoded, and in any process."""
+"""Replay is deterministic: from the start, from any checkpoint, after re-encoding, and in any process."""
 
 import hashlib
 import subprocess
@@ -28,7 +28,7 @@ def replay(machine: StateMachine, log: Log) -> list[AnyReply]:
 
 
 def digest(seed: int, length: int) -> str:
-    """Return what stands for the state after a log, and for every answer on the way."""
+    """Return a digest of the final state and of all replies."""
     machine = StateMachine()
     replies = replay(machine, build_log(seed, length))
     return hashlib.sha256(machine.dump() + repr(replies).encode()).hexdigest()

@@ -1,4 +1,4 @@
-"""The reserve and the counted headers begin with their state version, and survive checkpoints (V-4, V-8)."""
+"""The tenant reserve and header accounting start with their state version and survive checkpoints (V-4, V-8)."""
 
 import pytest
 

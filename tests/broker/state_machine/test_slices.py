@@ -1,4 +1,4 @@
-"""Equal states give equal slices whatever their history, different states do not, and a slice is small."""
+"""The slices from which state digests are computed are small, and equal exactly for equal states."""
 
 import hashlib
 import subprocess

@@ -1,4 +1,4 @@
-"""Tables, pieces, records and pairs beside plain lists and dicts: random changes, and their pages."""
+"""The paged data structures match plain lists and dicts under random changes and checkpoints."""
 
 import random
 import tracemalloc
@@ -33,7 +33,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Pages:
-    """What captures have written."""
+    """The pages that checkpoint captures have written."""
 
     def __init__(self) -> None:
         self.data: dict[int, bytes] = {}
@@ -128,7 +128,7 @@ def test_ranges_behave_like_a_sorted_list_across_checkpoints(seed: int) -> None:
             found = held.at(key + model[key].count - 1)
             assert found is not None
             assert encoded(found) == encoded(model[key])
-            change_piece(rng, held, model, found)
+            change_range(rng, held, model, found)
         same(held)
         start, end = sorted((rng.randrange(450), rng.randrange(450)))
         assert [piece.key for piece in held.overlapping(start, end)] == [
@@ -144,28 +144,28 @@ def test_ranges_behave_like_a_sorted_list_across_checkpoints(seed: int) -> None:
             held = rng.choice([held, loaded])
 
 
-def change_piece(rng: random.Random, held: RangeSet, model: dict[int, MessageRange], piece: MessageRange) -> None:
+def change_range(rng: random.Random, held: RangeSet, model: dict[int, MessageRange], piece: MessageRange) -> None:
     if rng.random() < 0.3:
         piece.deadline_ms = rng.randrange(1 << 50)
         held.replace(piece)
         model[piece.key] = piece
         return
     start, end = sorted(rng.sample(range(piece.key, piece.end + 1), 2))
-    assert held.remove(piece_of(piece, start, end)) is (end < piece.end)
+    assert held.remove(range_of(piece, start, end)) is (end < piece.end)
     del model[piece.key]
     for left, stop in ((piece.key, start), (end, piece.end)):
         if left < stop:
-            model[left] = piece_of(piece, left, stop)
+            model[left] = range_of(piece, left, stop)
 
 
-def piece_of(whole: MessageRange, start: int, end: int) -> MessageRange:
+def range_of(whole: MessageRange, start: int, end: int) -> MessageRange:
     part = copy(whole)
     part.key, part.count = start, end - start
     return part
 
 
 def check_parts(held: RangeSet, model: dict[int, MessageRange], start: int, end: int) -> None:
-    """Require parts that follow each other from start to end, each with what covers it; a gap is one part."""
+    """Assert that the parts are contiguous, that each has its covering item, and that a gap is one part."""
     covered = {key: piece for piece in model.values() for key in range(piece.key, piece.end)}
     was_gap = False
     while start < end:
@@ -175,7 +175,7 @@ def check_parts(held: RangeSet, model: dict[int, MessageRange], start: int, end:
         for key in range(start, stop):
             assert (key in covered) is (piece is not None)
         if piece is not None:
-            assert encoded(piece) == encoded(piece_of(covered[start], start, stop))
+            assert encoded(piece) == encoded(range_of(covered[start], start, stop))
         was_gap, start = piece is None, stop
 
 
@@ -273,7 +273,7 @@ def test_capture_slice_is_bounded_by_bytes_and_page_count() -> None:
 
 
 def test_descending_inserts_fill_chunks_as_densely_as_ascending_ones() -> None:
-    """As messages do that a client returns from the last to the first."""
+    """This happens when a client nacks its messages in reverse order."""
     held = RangeSet(Paged())
     for key in (*range(4), *reversed(range(4, 100))):
         held.add(MessageRange(key * 10, 1, 1, 1))

@@ -1,4 +1,4 @@
-"""Deciding may fail in any way and changes nothing; what was decided must not fail (C-9)."""
+"""An error while a command is checked changes nothing. An error during mutation is fatal (C-9)."""
 
 from typing import Any, get_args
 
@@ -12,7 +12,7 @@ from tests.support.replicas import Replicas
 
 
 class Defect(Exception):
-    """An unknown bug."""
+    """An unexpected exception."""
 
 
 @pytest.fixture

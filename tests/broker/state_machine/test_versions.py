@@ -1,4 +1,4 @@
-"""The version of the state: what the first release wrote means the same for ever, and what is too new is refused."""
+"""State versions: data of release 0.1.0 keeps its meaning, and unknown versions are rejected."""
 
 import hashlib
 import lzma
@@ -27,7 +27,7 @@ AFTER_ALL = versions.KNOWN + 1
 PAGE = Path(__file__).resolve().parents[3] / "docs/internals/state-machine.md"
 
 
-class Grown(Command, frozen=True, tag=100):
+class ExtendedCommand(Command, frozen=True, tag=100):
     """A command that got two fields after the first version."""
 
     amount: int
@@ -64,17 +64,17 @@ def test_data_directory_of_release_0_1_opens_with_the_same_state(tmp_path: Path)
 @pytest.mark.parametrize(
     ("command", "written", "needed"),
     [
-        (Grown(5), [100, 5], 1),
-        (Grown(5, 7), [100, 5, 7], 2),
-        (Grown(5, 0, "why"), [100, 5, 0, "why"], 3),
+        (ExtendedCommand(5), [100, 5], 1),
+        (ExtendedCommand(5, 7), [100, 5, 7], 2),
+        (ExtendedCommand(5, 0, "why"), [100, 5, 0, "why"], 3),
     ],
 )
 def test_fields_that_are_not_used_are_not_written_and_need_no_version(
-    command: Grown, written: list[object], needed: int
+    command: ExtendedCommand, written: list[object], needed: int
 ) -> None:
     data = entry(command)[33:]
     assert msgspec.msgpack.decode(data) == written
-    assert msgspec.msgpack.decode(data, type=Grown) == command
+    assert msgspec.msgpack.decode(data, type=ExtendedCommand) == command
     assert versions.needed_by(command) == needed
 
 

@@ -14,7 +14,7 @@ ZFS = 0x2FC12FC1
 
 
 async def warned_file_systems(directory: Path) -> list[str]:
-    """Start a member alone, and return the file systems that it warns of."""
+    """Start a single member, and return the file systems that it warns about."""
     with capture_logs() as lines:
         async with running(Group(directory, size=1)):
             pass

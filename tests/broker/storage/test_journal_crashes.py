@@ -1,4 +1,4 @@
-"""The machine stops before and during every file operation of the journal, and nothing promised is lost."""
+"""A crash before or during any file operation of the journal loses no synced data."""
 
 import contextlib
 import random
@@ -11,7 +11,7 @@ from tests.support.journal_model import JournalModel, journal_on
 pytestmark = pytest.mark.slow
 
 
-def leader_with_image(entries: int, seed: int) -> JournalModel:
+def leader_with_snapshot(entries: int, seed: int) -> JournalModel:
     """Return another member with a checkpoint, cold files, and some entries after the checkpoint."""
     source = JournalModel(SimulatedDisk(random.Random(seed)), random.Random(seed))
     source.journal = journal_on(source.disk, member=2)
@@ -27,9 +27,9 @@ def leader_with_image(entries: int, seed: int) -> JournalModel:
 
 
 def run_scenario(seed: int, crash_at: int | None, source: JournalModel, *, power: bool) -> int:
-    """Run operations until the crash, recover, run some more, recover again. Return the number of file operations.
+    """Run until the crash, recover, run again and recover again.
 
-    `source` gives its image and does not change, so one source serves all crashes.
+    Return the number of file operations. `source` only provides its snapshot, so all scenarios can share it.
     """
     disk = SimulatedDisk(random.Random(seed), crash_at=crash_at)
     model = JournalModel(disk, random.Random(seed))
@@ -63,7 +63,7 @@ def recover(model: JournalModel) -> None:
 @pytest.mark.parametrize("power", [False, True], ids=["process crash", "power loss"])
 @pytest.mark.parametrize("seed", range(3))
 def test_crash_at_any_file_operation_loses_no_synced_data(seed: int, power: bool) -> None:
-    source = leader_with_image(120, seed)
+    source = leader_with_snapshot(120, seed)
     source_steps = source.disk.steps
     steps = run_scenario(seed, None, source, power=power)
     assert steps > 100

@@ -1,7 +1,4 @@
-"""A full disk is noticed early and loses nothing. A failed sync ends the journal and is never repeated.
-
-C-8, Z-5.
-"""
+"""A full disk is detected early and loses nothing (Z-5). A failed fsync is fatal and never retried (C-8)."""
 
 import contextlib
 import random

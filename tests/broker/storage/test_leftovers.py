@@ -1,4 +1,4 @@
-"""Files of replaced generations and of images that were given up are removed in the background, also after a crash."""
+"""Files of replaced generations and aborted snapshots are deleted in the background, even after a crash."""
 
 import random
 from pathlib import Path
@@ -49,8 +49,8 @@ def target(disk: SimulatedDisk) -> Journal:
     return journal
 
 
-def do_next(journal: Journal) -> None:
-    """Do one piece of work on files."""
+def run_next_job(journal: Journal) -> None:
+    """Run one background file job."""
     work = journal.cold.next_work(journal.checkpoint_index, lambda payload, _: payload)
     assert work is not None
     work.run()
@@ -83,7 +83,7 @@ def test_installing_or_aborting_a_snapshot_deletes_no_files_on_the_event_loop(
     assert len(generations(disk)) == 3
     while target.is_removing_files:
         before = len(removed)
-        do_next(target)
+        run_next_job(target)
         assert len(removed) == before + 1, "a checkpoint need not wait for more than one file"
     assert len(generations(disk)) == 1
     assert entries_of(target) == {i: source.entry(i) for i in range(source.first, 51)}
@@ -109,7 +109,7 @@ def test_crash_during_cleanup_keeps_the_current_generation(
     send_image(source, target, 100).abandon()
     finish_install(send_image(source, target, 100))
     for _ in range(pieces):
-        do_next(target)
+        run_next_job(target)
     assert target.is_removing_files
     disk.crash(power=power)
     target = journal_on(disk, member=2)

@@ -1,4 +1,4 @@
-"""Zeros that small writes of the log take along, so that the next syncs change no table of the file system."""
+"""Small log writes prefill zeros, so that later fsyncs need no file system metadata update."""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -29,7 +29,7 @@ class Log:
         self.zeros: list[int] = []
 
     def store(self, *payloads: bytes) -> list[int]:
-        """Sync each payload by itself, and return the sizes of the zeros that went along."""
+        """Sync each payload separately, and return the sizes of the zero prefills."""
         self.zeros.clear()
         for payload in payloads:
             self.journal.append([Entry(self.journal.last + 1, 1, COMMAND, payload)])

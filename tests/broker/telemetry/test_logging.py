@@ -1,4 +1,4 @@
-"""The log: one JSON object a line whatever is logged, and no secrets."""
+"""Logging writes one JSON object per line and redacts secrets."""
 
 import io
 import json

@@ -1,4 +1,4 @@
-"""Lines in the log for messages that left without an ack."""
+"""Log lines for messages that are removed without an ack."""
 
 import pytest
 from structlog.testing import capture_logs

@@ -1,4 +1,4 @@
-"""The log says why a member does not serve, and is not filled by it."""
+"""The reason why a member is not ready is logged at a limited rate."""
 
 from structlog.testing import capture_logs
 

@@ -1,4 +1,4 @@
-"""The broker for the tests of users' programs."""
+"""The in-memory broker of `sybline.testing`."""
 
 import asyncio
 import re

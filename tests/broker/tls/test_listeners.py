@@ -149,7 +149,7 @@ def _get(port: int, path: str, context: ssl.SSLContext, name: str) -> tuple[int,
 
 
 def _handshake(port: int, context: ssl.SSLContext) -> dict[str, object]:
-    """Return the certificate that was shown."""
+    """Return the certificate that the server presented."""
     context.set_alpn_protocols(["h2"])
     with (
         socket.create_connection((LOCALHOST, port), timeout=60) as raw,
@@ -225,7 +225,7 @@ async def test_plaintext_to_a_tls_port_gets_no_response(tmp_path: Path) -> None:
             assert error.value.code() == grpc.StatusCode.UNAVAILABLE
         plain = http.client.HTTPConnection(LOCALHOST, site.http.port, timeout=60)
         with pytest.raises((http.client.HTTPException, ConnectionError)):
-            await asyncio.to_thread(_ask_plainly, plain)
+            await asyncio.to_thread(_request_in_plaintext, plain)
         assert await site.call() == "OK"
         assert (await site.get("/livez"))[0] == 200
 
@@ -243,7 +243,7 @@ async def test_tls_to_a_plaintext_port_gets_no_response(tmp_path: Path) -> None:
             await client.is_leader()
 
 
-def _ask_plainly(connection: http.client.HTTPConnection) -> None:
+def _request_in_plaintext(connection: http.client.HTTPConnection) -> None:
     try:
         connection.request("GET", "/livez")
         connection.getresponse()
@@ -269,8 +269,8 @@ async def test_a_failed_handshake_frees_its_slot_for_rest(tmp_path: Path) -> Non
         assert (await site.get("/api/v1/info/isLeader"))[0] == 200
 
 
-def _ask_without_a_goodbye(port: int, context: ssl.SSLContext) -> socket.socket:
-    """Ask for an answer and the end of the connection, and never answer that end."""
+def _request_without_tls_shutdown(port: int, context: ssl.SSLContext) -> socket.socket:
+    """Send a request that closes the connection, and never complete the TLS shutdown."""
     raw = socket.create_connection((LOCALHOST, port), timeout=60)
     arrived, leaves = ssl.MemoryBIO(), ssl.MemoryBIO()
     secured = context.wrap_bio(arrived, leaves, server_hostname=LOCALHOST)
@@ -295,7 +295,7 @@ async def test_connections_with_an_unfinished_tls_shutdown_count_as_open(
         context = client_context(site.directory, site.ca)
         with ExitStack() as silent:
             for _ in range(10):
-                silent.enter_context(await asyncio.to_thread(_ask_without_a_goodbye, site.http.port, context))
+                silent.enter_context(await asyncio.to_thread(_request_without_tls_shutdown, site.http.port, context))
             assert (await site.get("/livez"))[0] == 200
             assert len(site.http._server.server_state.connections) <= 1 + 3
 

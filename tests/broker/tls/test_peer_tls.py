@@ -1,4 +1,4 @@
-"""Members over TLS on real sockets: which sides are accepted, and that refused ones cost nothing."""
+"""Peer TLS on real sockets: which peers are accepted, and that rejected ones leak no resources."""
 
 import asyncio
 import random
@@ -57,7 +57,7 @@ class Inbox:
 
 
 @dataclass
-class End:
+class Peer:
     """One member."""
 
     transport: PeerTransport
@@ -76,7 +76,7 @@ class Pairing:
     @asynccontextmanager
     async def member(
         self, number: int, pair: Pair | None, *trusted: Authority, host: str = "127.0.0.1"
-    ) -> AsyncIterator[End]:
+    ) -> AsyncIterator[Peer]:
         """Run a member; without a pair it speaks plain TCP. `host`: the name by which it dials."""
         store = self.store(number, pair, *trusted) if pair is not None else None
         inbox, counters = Inbox(number), Counters()
@@ -94,12 +94,12 @@ class Pairing:
         await transport.start(inbox, inbox)
         transport.set_links({3 - number: Link((f"{host}:{self.ports[3 - number]}",), number == 2)})
         try:
-            yield End(transport, inbox, counters, store)
+            yield Peer(transport, inbox, counters, store)
         finally:
             await transport.stop()
 
     def store(self, number: int, pair: Pair, *trusted: Authority) -> TlsStore:
-        """Return the material of a member; what a member itself would refuse can be tried, too."""
+        """Return a member's TLS store, which may hold certificates that validation would reject."""
         files = write_material(self.directory / f"member-{number}", pair, *trusted)
         usage = Usage("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED)
         store = TlsStore(files, usage, SystemClock())
@@ -122,8 +122,8 @@ def ca() -> Authority:
     return Authority()
 
 
-async def talk(one: End, two: End) -> None:
-    """Wait until both are connected and hear each other."""
+async def talk(one: Peer, two: Peer) -> None:
+    """Wait until both members are connected and exchange messages."""
     await until(lambda: one.transport.is_connected(2) and two.transport.is_connected(1), "connected")
     heard = len(one.inbox.frames), len(two.inbox.frames)
     body = random.Random(1).randbytes(1_500_000)
@@ -227,7 +227,7 @@ async def test_tls_below_1_3_is_rejected(
 
 
 async def test_failed_handshakes_leak_no_state(pairing: Pairing, ca: Authority) -> None:
-    """Openings are bounded, so those that failed must be forgotten; otherwise members could not connect any more."""
+    """Pending handshakes are limited, so leaked ones would eventually block all peers."""
     async with pairing.member(1, ca.issue(), ca) as one:
         for _ in range(transport_module.OPENINGS_MAX + 5):
             async with dialled(pairing.ports[1]) as (reader, writer):
@@ -266,7 +266,7 @@ async def test_connections_that_never_start_tls_do_not_block_a_member(pairing: P
 
 @pytest.mark.slow
 async def test_reloaded_certificates_apply_to_new_connections(pairing: Pairing, ca: Authority) -> None:
-    """Two phases: trust both CAs, then change certificates, then drop the old CA. Links live through all of it."""
+    """Trust both CAs, replace the certificates, then remove the old CA. Connections survive every step."""
     new = Authority()
     async with pairing.member(1, ca.issue(), ca) as one, pairing.member(2, ca.issue(), ca) as two:
         await talk(one, two)

@@ -1,4 +1,4 @@
-"""The operator's calls to members that do not run."""
+"""The operator's calls to unavailable members."""
 
 import socket
 import subprocess
@@ -20,7 +20,7 @@ def test_silent_member_fails_as_unavailable_before_the_call_deadline() -> None:
 
 @pytest.mark.slow
 def test_clusters_that_are_reconciled_at_once_share_one_event_loop() -> None:
-    """gRPC writes errors into the log again and again if a process has several."""
+    """gRPC logs errors continuously if a process has several event loops."""
     code = """
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""The web console of a cluster: its objects come and go with the spec, and no refusal stops the cluster."""
+"""The console's objects follow the spec, and their rejection does not affect the cluster."""
 
 import copy
 from collections.abc import Callable

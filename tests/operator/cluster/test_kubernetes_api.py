@@ -1,4 +1,4 @@
-"""Requests to the API server: paths, absence, refusals, and every way of getting no answer."""
+"""The Kubernetes client: paths, missing objects, rejections and timeouts."""
 
 import socket
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""The text about a pod that does not start stays the same while nothing changes. Else each reconcile would write."""
+"""The message about a failing pod is stable, so that reconciles do not rewrite the status."""
 
 from typing import Any
 

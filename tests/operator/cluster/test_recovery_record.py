@@ -1,4 +1,4 @@
-"""The record of a recovery in the API server: it is read as it was written, and no other object is mistaken for it."""
+"""Storing and reading the recovery record in a ConfigMap."""
 
 from dataclasses import replace
 

@@ -18,7 +18,7 @@ def wanted(**config: Any) -> Wanted:
 
 
 def written(wanted: Wanted, before: Wanted | None = None, present: str = "") -> dict[str, Any]:
-    """Return the configuration for members whose pods are still made as `before` wants them."""
+    """Return the configuration for members whose pods still have the spec `before`."""
     starting_with = None if before is None else restart_settings(before)
     tree: dict[str, Any] = yaml.safe_load(settings_file(wanted, starting_with=starting_with, present=present))
     check_tree(tree, under="file")

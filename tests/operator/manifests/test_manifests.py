@@ -1,4 +1,4 @@
-"""The objects that the operator makes: restricted pods, stable names, and templates that change only for a reason."""
+"""Generated manifests: restricted pods, stable names and stable pod templates."""
 
 import asyncio
 import itertools
@@ -34,7 +34,7 @@ def test_pods_fit_the_restricted_pod_security_standard() -> None:
     assert pod["automountServiceAccountToken"] is False
 
 
-def test_members_ask_for_something_unless_the_spec_says_what() -> None:
+def test_members_have_default_resource_requests() -> None:
     def resources(**spec: Any) -> Any:
         return workload.pod_template(wanted(**spec))["spec"]["containers"][0]["resources"]
 
@@ -43,7 +43,7 @@ def test_members_ask_for_something_unless_the_spec_says_what() -> None:
     assert resources(resources=own) == own
 
 
-def test_default_resources_are_no_reason_to_restart_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_resources_cause_no_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     after = workload.pod_template(wanted())
     monkeypatch.setattr(workload, "DEFAULT_REQUESTS", {})  # as an earlier operator had it
     before = workload.pod_template(wanted())
@@ -51,13 +51,13 @@ def test_default_resources_are_no_reason_to_restart_a_cluster(monkeypatch: pytes
     assert before["metadata"] == after["metadata"]
 
 
-def test_liveness_never_asks_for_a_quorum() -> None:
+def test_liveness_probe_does_not_depend_on_quorum() -> None:
     container = workload.pod_template(wanted())["spec"]["containers"][0]
     assert container["livenessProbe"]["httpGet"]["path"] == "/livez"
     assert container["readinessProbe"]["httpGet"]["path"] == "/readyz"
 
 
-def test_the_workload_restarts_nothing_by_itself_and_starts_everything_at_once() -> None:
+def test_statefulset_uses_on_delete_updates_and_parallel_startup() -> None:
     desired = wanted()
     found = workload.stateful_set(
         desired,
@@ -73,20 +73,20 @@ def test_the_workload_restarts_nothing_by_itself_and_starts_everything_at_once()
     assert found["metadata"]["ownerReferences"][0]["uid"] == OWNER.uid
 
 
-def test_members_find_each_other_before_they_are_ready() -> None:
+def test_peer_service_publishes_unready_addresses() -> None:
     service = network.peer_service(wanted())
     assert service["spec"]["clusterIP"] == "None"
     assert service["spec"]["publishNotReadyAddresses"] is True
 
 
-def test_a_service_has_the_families_that_the_spec_asks_for_or_the_first_one() -> None:
+def test_service_ip_families_follow_the_spec() -> None:
     """The families are always written: otherwise a Service keeps a second one that the spec no longer has."""
     assert network.client_service(wanted())["spec"]["ipFamilyPolicy"] == "SingleStack"
     both = wanted(service={"ipFamilyPolicy": "PreferDualStack"})
     assert network.client_service(both)["spec"]["ipFamilyPolicy"] == "PreferDualStack"
 
 
-def test_clients_are_known_by_their_own_addresses_if_the_spec_asks_for_it() -> None:
+def test_client_source_addresses_are_preserved_if_configured() -> None:
     """Otherwise clients come through a NodePort with a node's address, and no NetworkPolicy can distinguish them."""
     usual = network.client_service(wanted(service={"type": "NodePort"}))["spec"]
     assert not {"externalTrafficPolicy", "loadBalancerSourceRanges"} & usual.keys()
@@ -97,9 +97,7 @@ def test_clients_are_known_by_their_own_addresses_if_the_spec_asks_for_it() -> N
 
 
 @pytest.mark.parametrize(("chosen", "grace_s"), [({}, 40), ({"drain_s": 120}, 157), ({"drain_s": "0.5"}, 38)])
-def test_a_pod_has_as_long_to_end_as_its_member_takes_new_connections_and_more(
-    chosen: dict[str, Any], grace_s: int
-) -> None:
+def test_grace_period_exceeds_drain_time(chosen: dict[str, Any], grace_s: int) -> None:
     pod = workload.pod_template(wanted(config={"grpc": chosen}))["spec"]
     assert pod["terminationGracePeriodSeconds"] == grace_s
 
@@ -111,7 +109,7 @@ def test_a_pod_has_as_long_to_end_as_its_member_takes_new_connections_and_more(
 async def test_the_startup_probe_waits_for_a_member_that_does_not_serve_yet(
     live: str, joins_after: int, waits_s: int, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise each failed probe would leave a Warning. `joins_after`: looks after which the member is ready."""
+    """Otherwise each failed probe would emit a Warning. The member is ready after `joins_after` checks."""
     monkeypatch.setattr(limits, "HTTP_READY_S", 0.01)
     port, looks = free_port(), itertools.count()
     body = workload.pod_template(wanted(tls={"mode": "Disabled"}))
@@ -149,13 +147,13 @@ def test_an_autoscaler_may_remove_the_node_of_a_member() -> None:
         {"podTemplate": {"labels": {"team": "shop"}}},
     ],
 )
-def test_what_a_pod_is_made_of_changes_its_template(change: dict[str, Any]) -> None:
+def test_pod_settings_change_the_template(change: dict[str, Any]) -> None:
     before = workload.template_hash(workload.pod_template(wanted()))
     assert workload.template_hash(workload.pod_template(wanted(**change))) != before
 
 
 @pytest.mark.parametrize("change", [{"replicas": 5}, {"service": {"type": "NodePort"}}, {"storage": {"size": "20Gi"}}])
-def test_what_is_not_in_a_pod_restarts_none(change: dict[str, Any]) -> None:
+def test_non_pod_settings_cause_no_restart(change: dict[str, Any]) -> None:
     before = workload.template_hash(workload.pod_template(wanted()))
     assert workload.template_hash(workload.pod_template(wanted(**change))) == before
 
@@ -178,14 +176,14 @@ def test_another_version_of_the_operator_restarts_no_member(spec: dict[str, Any]
     assert (workload.template_hash(pod), found.spec) == (template, written)
 
 
-def test_labels_of_users_never_replace_those_that_find_the_pods() -> None:
+def test_user_labels_never_override_selector_labels() -> None:
     desired = wanted(podTemplate={"labels": {"app.kubernetes.io/name": "other", "team": "shop"}})
     labels = workload.pod_template(desired)["metadata"]["labels"]
     assert labels["app.kubernetes.io/name"] == "sybline"
     assert labels["team"] == "shop"
 
 
-def test_secrets_outlive_the_resource_as_the_disks_do() -> None:
+def test_secrets_are_retained_like_volumes() -> None:
     for build in (configuration.admin_secret, configuration.peer_secret):
         about = build(wanted(), "x")["metadata"]
         assert "ownerReferences" not in about
@@ -211,7 +209,7 @@ def test_secrets_outlive_the_resource_as_the_disks_do() -> None:
         ),
     ],
 )
-def test_a_spec_that_cannot_be_carried_out_is_refused_by_name(spec: dict[str, Any], problem: str) -> None:
+def test_invalid_spec_error_names_the_field(spec: dict[str, Any], problem: str) -> None:
     with pytest.raises(SpecError, match=problem):
         parse_spec(spec)
 
@@ -219,7 +217,7 @@ def test_a_spec_that_cannot_be_carried_out_is_refused_by_name(spec: dict[str, An
 @pytest.mark.parametrize(
     ("pod", "ordinal"), [("orders-0", 0), ("orders-10", 10), ("orders-x", None), ("orders-01", None), ("other-1", None)]
 )
-def test_a_pod_is_told_by_its_exact_name(pod: str, ordinal: int | None) -> None:
+def test_pod_is_matched_by_its_exact_name(pod: str, ordinal: int | None) -> None:
     assert NAMES.ordinal(pod) == ordinal
 
 

@@ -1,4 +1,4 @@
-"""A new cluster waits until the objects of a deleted one are gone: nothing is recorded, adopted or founded before."""
+"""A new cluster records, adopts and bootstraps nothing until the objects of its predecessor are gone."""
 
 from dataclasses import replace
 
@@ -18,7 +18,7 @@ GOAL = Goal(3, "a")
 
 @pytest.fixture
 def made_again() -> Observed:
-    """A cluster that serves, and a resource that was made again and does not know of it."""
+    """A running cluster whose resource was recreated without its status."""
     world = World("a")
     settle(world, GOAL)
     return replace(world.observe(), bootstrapped_uid=0, recorded={})
@@ -71,7 +71,7 @@ def test_cluster_with_terminating_volumes_is_not_recorded(made_again: Observed) 
 
 
 def test_pod_is_restarted_to_release_an_empty_terminating_volume() -> None:
-    """The operator may crash between the two halves of a renewal. The claim stays as long as the pod does."""
+    """The operator may crash between deleting the claim and the pod. The claim remains while the pod exists."""
     world = World("a")
     for _ in range(3):
         world.replicas, world.has_workload, world.template = 1, True, "a"

@@ -1,4 +1,4 @@
-"""The disruption budget says what the members' verdict says, and never blocks the drain of a member alone."""
+"""The disruption budget follows the members' stop check, and never blocks draining a single member."""
 
 from dataclasses import replace
 

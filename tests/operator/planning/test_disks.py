@@ -1,4 +1,4 @@
-"""Larger disks: the order of steps, what the operator waits for, and that a refusal changes nothing."""
+"""Volume expansion: the order of steps, waiting for the provisioner, and rejections."""
 
 from dataclasses import replace
 
@@ -16,13 +16,13 @@ GIB = 1 << 30
 
 
 def claim(ordinal: int, asked: int, has: int | None = None) -> ClaimSeen:
-    """A claim that asks for so many GiB and has them, unless said otherwise."""
+    """Return a claim that requests the given GiB and, by default, has that capacity."""
     has_gib = asked if has is None else has
     return ClaimSeen(NAMES.claim(ordinal), f"uid-{ordinal}", asked * GIB, has_gib * GIB, True)
 
 
 def seen(*claims: ClaimSeen, template: str = "1Gi", replicas: int = 3) -> Observed:
-    """A StatefulSet of so many pods, and claims."""
+    """Return an observation of a StatefulSet with its pods and claims."""
     return Observed(
         NAMES, WorkloadSeen(replicas, {}, "a", template, uid="first"), claims={each.name: each for each in claims}
     )
@@ -86,7 +86,7 @@ def test_new_statefulset_ignores_an_unfulfilled_size_request() -> None:
 
 
 def pod(ordinal: int) -> PodSeen:
-    """A pod that serves."""
+    """Return a ready pod."""
     return PodSeen(NAMES.pod(ordinal), ordinal, f"pod-{ordinal}", "10.0.0.1", "node1", True, False, True, "a")
 
 
@@ -142,7 +142,7 @@ def test_blocked_expansion_is_reported_and_blocks_nothing_else() -> None:
 
 
 def test_failed_expansion_can_be_reverted() -> None:
-    """The resource definition allows the size that the status has."""
+    """The CRD allows shrinking the request to the size in the status."""
     world, before, mistyped = World("a"), Goal(3, "a"), Goal(3, "a", storage_size="100Gi")
     settle(world, before)
     barred = {name: replace(each, refused="no") for name, each in world.observe().claims.items()}

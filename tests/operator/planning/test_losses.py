@@ -1,4 +1,4 @@
-"""Which losses a cluster survives, and what the status says. A new cluster takes no message before a majority votes."""
+"""Fault tolerance as the status reports it. A new cluster accepts messages only once a majority votes."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -29,7 +29,7 @@ SERVICE = f"{ROOT}/services/orders"
 
 @pytest.fixture
 def see(monkeypatch: pytest.MonkeyPatch) -> Callable[[Observed], None]:
-    """Return a function that lets the next reconciles see members, because this API server runs none."""
+    """Return a function that sets the members which later reconciles observe."""
 
     def show(members: Observed) -> None:
         @contextmanager
@@ -47,7 +47,7 @@ def facts(seen: Observed, goal: Goal = GOAL) -> dict[str, Condition]:
 
 
 def founded_alone() -> World:
-    """Return a new cluster of which two pods find no node."""
+    """Return a new cluster with two unschedulable pods."""
     world = World("a", unreachable={1, 2})
     strive(world, GOAL)
     assert [member.name for member in world.voters()] == [NAMES.pod(0)]

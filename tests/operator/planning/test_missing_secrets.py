@@ -18,7 +18,7 @@ GOAL = Goal(3, "a")
 
 @pytest.fixture
 def settled() -> Observed:
-    """A cluster that serves."""
+    """Return a healthy cluster."""
     world = World("a")
     settle(world, GOAL)
     return world.observe()

@@ -16,7 +16,7 @@ from tests.operator.world import NAMES, World
 
 @dataclass
 class Round:
-    """The faults and wishes around one reconcile."""
+    """The faults and spec changes around one reconcile."""
 
     fault: str
     ordinal: int
@@ -111,7 +111,7 @@ def _check_restarts(goal: Goal, seen: Observed, step: Step | None) -> None:
 
 
 def _happen(world: World, turn: Round) -> None:
-    """Let a fault happen that the cluster can survive."""
+    """Inject a fault that the cluster can survive."""
     members = [m for m in world.voters() if NAMES.ordinal(m.name) == turn.ordinal]
     bears = world.fit() - bool(members) >= world.quorum
     if world.doomed and not bears:

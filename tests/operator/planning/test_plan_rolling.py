@@ -1,4 +1,4 @@
-"""The planner and a model of a cluster: restarts, one after the other, and templates that do not start."""
+"""Rolling restarts and broken pod templates, with the planner on a cluster model."""
 
 from dataclasses import replace
 
@@ -152,7 +152,7 @@ def test_deleting_a_pod_does_not_bypass_approval() -> None:
 @pytest.mark.parametrize("is_running", [False, True])
 @pytest.mark.parametrize("in_force", ["a", "b"])
 def test_only_a_persistent_crash_bypasses_approval(in_force: str, is_running: bool) -> None:
-    """A container that was killed for its memory starts again by itself, also in the middle of a roll."""
+    """An OOM-killed container restarts by itself, even during a rollout."""
     world = World("a")
     settle(world, Goal(3, "a"))
     world.template = in_force
@@ -212,7 +212,7 @@ def test_template_metadata_is_updated_without_a_restart() -> None:
 
 
 def test_unschedulable_pod_does_not_bypass_approval() -> None:
-    """A drain causes such pods. Only another rule for where they may run could help them."""
+    """A drain causes such pods. Only a change of the scheduling rules can help them."""
     world = World("a")
     settle(world, Goal(3, "a"))
     seen = world.observe()
@@ -246,7 +246,7 @@ def test_rollout_proceeds_despite_an_unschedulable_new_pod() -> None:
 
 
 def test_template_that_partitions_a_majority_can_still_be_fixed() -> None:
-    """The roll stops at the first pod. A second pod gets that template, too, when its node is drained."""
+    """The rollout stops at the first pod. A second pod gets the template when its node is drained."""
     world = World("a")
     settle(world, Goal(3, "a"))
     strive(world, Goal(3, "idle"))
@@ -302,7 +302,7 @@ def test_surplus_pod_on_an_unreachable_node_does_not_block_the_rollout() -> None
 
 @pytest.mark.parametrize("template", ["bad", "ends", "mute"])
 def test_last_running_member_of_two_does_not_get_a_broken_template(template: str) -> None:
-    """The member that runs may have to go on alone."""
+    """The running member may be needed as the sole survivor."""
     world = World("a")
     settle(world, Goal(2, "a"))
     strive(world, Goal(2, template), rounds=50)

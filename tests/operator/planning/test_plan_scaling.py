@@ -1,4 +1,4 @@
-"""The planner and a model of a cluster: founded, grown and shrunk, one step at a time, also if pods do not start."""
+"""Bootstrap and scaling, with the planner on a cluster model, including pods that do not start."""
 
 from dataclasses import replace
 

@@ -83,7 +83,7 @@ def test_disks_whose_pods_were_removed_for_a_backup_are_not_reported_as_empty() 
 
 @pytest.mark.parametrize("replicas", [0, 1])
 def test_deleted_pods_are_recreated_even_if_no_leader_was_ever_seen(replicas: int) -> None:
-    """So it is with a restored cluster that was scaled down for a copy, or if the status is lost. The disks exist."""
+    """This happens if a restored cluster was scaled down to copy its volumes, or if the status is lost."""
     world = LostWorld.of(3)
     world.recorded, world.replicas = {}, replicas
     world.pods = {ordinal: world.pods[ordinal] for ordinal in range(replicas)}

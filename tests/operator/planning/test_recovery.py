@@ -50,7 +50,7 @@ def test_stale_request_does_not_match_a_later_quorum_loss() -> None:
 
 
 def take_steps(world: LostWorld, goal: Goal, count: int) -> None:
-    """Carry out so many steps, with a reconcile's time after each reconcile."""
+    """Execute the given number of steps, advancing the time after each reconcile."""
     while count:
         step = make_plan(goal, world.observe()).step
         if step is not None:

@@ -1,4 +1,4 @@
-"""When members may be restarted, and what the status says of a restart that waits."""
+"""Restart approvals, maintenance windows, and the status of a pending restart."""
 
 import json
 from dataclasses import replace
@@ -121,7 +121,7 @@ def wish(wanted: Wanted) -> DesiredTemplate:
 
 
 def running(*pods: Wanted, template: Wanted | None = None) -> Observed:
-    """Return three pods made of `pods`, the last ones of the last. In force is `template`, or the first of `pods`."""
+    """Return three pods built from `pods`, repeating the last. The applied template defaults to the first."""
     in_force = wish(template or pods[0])
     made = [wish(pods[min(ordinal, len(pods) - 1)]) for ordinal in range(3)]
     return Observed(

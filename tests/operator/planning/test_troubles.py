@@ -1,4 +1,4 @@
-"""What the status says of members with troubles: name, reason, and what only the administrator can do."""
+"""How the status reports unhealthy members: name, reason and remedy."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -27,7 +27,7 @@ TIED = (
 
 
 def well(voters: int = 3) -> Observed:
-    """A cluster at rest. Each member reports its own status."""
+    """Return a healthy cluster in which each member reports its status."""
     seen = members(voters)
     names = [NAMES.pod(ordinal) for ordinal in range(voters)]
     return replace(
@@ -400,7 +400,7 @@ def test_lost_node_takes_precedence_over_a_pod_that_cannot_start() -> None:
 
 
 def test_ready_member_is_queried_again_after_one_timeout() -> None:
-    """Otherwise its facts would leave the status and come back, with a write each time."""
+    """Otherwise its details would flap in the status, with a write each time."""
     answers = {1: [None, own_status(1)], 2: [None, None]}
     admin = SimpleNamespace(refused_at=set(), member_status=lambda address: answers[int(address[3])].pop(0))
     ready = PodSeen("orders-0", 0, "p", "10.1.0.1", "n", True, False, True, "a")

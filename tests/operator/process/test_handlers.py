@@ -1,4 +1,4 @@
-"""The watches of kopf itself against a small API server: what may fail, and what then goes on."""
+"""The kopf watches against a stub API server, and their recovery from failures."""
 
 import asyncio
 import json
@@ -40,7 +40,7 @@ KINDS = {
 
 
 class WatchedStub(ApiStub):
-    """An API server that lists its kinds, and keeps watches open without news until the end."""
+    """An API server that supports discovery and keeps watches open without events."""
 
     def __init__(self) -> None:
         super().__init__()

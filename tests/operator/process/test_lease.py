@@ -1,4 +1,4 @@
-"""The Lease: it has one holder, no other clock is trusted, and an operator that may have lost it does nothing."""
+"""Leader election: the Lease has one holder, needs no synchronized clocks, and fences a former holder."""
 
 import asyncio
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ PATH = "/apis/coordination.k8s.io/v1/namespaces/here/leases/operator"
 
 
 class Clock:
-    """The only clock of a test. The times in the Lease are only for readers."""
+    """A fake clock. The timestamps in the Lease are informational only."""
 
     def __init__(self) -> None:
         self.now_s = 1_000.0

@@ -1,4 +1,4 @@
-"""The answers of the process to Kubernetes and Prometheus. The documentation lists all of them."""
+"""The operator's probes and metrics, and their documentation."""
 
 import re
 from pathlib import Path

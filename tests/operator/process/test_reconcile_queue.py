@@ -15,7 +15,7 @@ from tests.support.waiting import HANG_S
 
 
 class Seen:
-    """Reconciles that are counted, and may be held up or fail."""
+    """A fake reconciler that counts its calls and can block or fail."""
 
     def __init__(self) -> None:
         self.metrics = Metrics()

@@ -1,4 +1,4 @@
-"""A member that falls silent causes one reconcile within seconds, and so does a member that answers again."""
+"""A change in a member's reachability triggers one reconcile within seconds."""
 
 import asyncio
 

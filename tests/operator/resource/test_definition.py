@@ -1,4 +1,4 @@
-"""The resource definition: whether it agrees with the operator, and how `kubectl explain` shows it."""
+"""The CRD matches the operator and is documented for `kubectl explain`."""
 
 import math
 import re

@@ -30,8 +30,8 @@ OLD, NEW = Authority(), Authority()
 
 
 @pytest.fixture(autouse=True)
-def _members_have_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A pause of the machine does not make them silent. Where nothing listens, a connection is refused at once."""
+def _long_probe_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Use a long timeout for slow machines. A closed port still fails immediately."""
     for longest in ("CONNECT_TIMEOUT_S", "TLS_PROBE_TIMEOUT_S"):
         monkeypatch.setattr(limits, longest, HANG_S)
 
@@ -89,7 +89,7 @@ def member(serves: Material, metrics: str, *, status: int = 200, tls: bool = Tru
             self.wfile.write(metrics.encode())
 
         def log_message(self, *_: Any) -> None:
-            """Keep quiet."""
+            """Suppress the request log."""
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     load_pair(context, serves.certificate, serves.key)

@@ -1,4 +1,4 @@
-"""Which pods and members a new CA waits for. In these tests none of them answers, so only known facts decide."""
+"""Which pods and members a CA rotation waits for when none of them responds."""
 
 import base64
 from collections.abc import Iterator

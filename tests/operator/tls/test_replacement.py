@@ -147,7 +147,7 @@ def test_old_ca_stays_until_a_restarting_container_has_the_new_certificate() -> 
 
 
 def waiting_for(*silent: str, had_s: float, left_s: float) -> TlsWorld:
-    """Return a world in which a new CA came so long before the end of a certificate, and has waited until now."""
+    """Return a world whose CA rotation has been waiting since the given time before certificate expiry."""
     world = serving(material(1))
     ends_s = world.source.leaf.not_after_s
     world.source = material(2, ends_s=2 * DAY_S)
@@ -320,7 +320,7 @@ def test_any_rotation_keeps_mutual_trust_and_terminates(happenings: list[Happeni
 
 
 def _happen(world: TlsWorld, looks: list[Look], each: Happening) -> None:
-    """Let it happen. An operator may act on its observation later, in any order, and so may a second operator."""
+    """Apply an event. Operators may act on stale observations, in any order."""
     match each.what:
         case "reconcile":
             world.act(world.look())

@@ -1,4 +1,4 @@
-"""The target of `make fuzz-grpc` passes with its seeds, and they reach what they are meant to."""
+"""The seed corpus of `make fuzz-grpc` passes and covers the intended code paths."""
 
 import importlib
 

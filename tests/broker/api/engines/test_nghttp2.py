@@ -1,4 +1,4 @@
-"""What only the nghttp2 engine has: its selection, its edge to the library, and reading without a task."""
+"""The nghttp2 engine: engine selection, library callbacks, and reading without a task."""
 
 import asyncio
 import contextlib

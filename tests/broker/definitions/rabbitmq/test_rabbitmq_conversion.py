@@ -1,4 +1,4 @@
-"""A RabbitMQ export becomes queues, exchanges and bindings, and a list of the rest."""
+"""Conversion of a RabbitMQ export into queues, exchanges and bindings, with a report of the omissions."""
 
 import json
 import re

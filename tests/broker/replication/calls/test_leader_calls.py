@@ -1,4 +1,4 @@
-"""Questions to the leader: each one gets one answer or is lost with its connection, and invalid ones are refused."""
+"""Requests to the leader: each gets one response or fails with its connection, and invalid ones are rejected."""
 
 import asyncio
 from unittest.mock import Mock
@@ -65,7 +65,7 @@ ANSWERS: list[AnyResponse] = [
 
 
 class Bench:
-    """Member 1 asks, and member 2 answers when the test says so. Everything is encoded and decoded."""
+    """Member 1 sends requests, and member 2 responds under test control. All messages pass through the codec."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[AnyCall, Respond]] = []

@@ -1,4 +1,4 @@
-"""When the leader corrects the wall clock of the state (L-10), and what the members tell each other of their clocks."""
+"""The leader's corrections of the replicated wall clock (L-10), and clock reports between members."""
 
 from collections.abc import Callable, Iterable
 from unittest.mock import Mock
@@ -25,7 +25,7 @@ OF_A_CLIENT = AdoptSettings(())
 
 
 class Leader:
-    """Member 1 of three voters and the learner 4. It is its own clock and its own node."""
+    """The leader of three voters and one learner. It also acts as the fake clock and Raft node."""
 
     member = 1
 

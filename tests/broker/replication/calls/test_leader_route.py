@@ -1,4 +1,4 @@
-"""The leader's door: stamped, bounded per peer, and silent unless a command was definitely not appended."""
+"""Forwarded commands at the leader: timestamps, per-peer limits, and rejections."""
 
 from collections.abc import Callable
 from unittest.mock import Mock

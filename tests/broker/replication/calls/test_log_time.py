@@ -1,4 +1,4 @@
-"""Log time (L-8): the wall clock is read once in a cluster's life, and time never goes back, also after failovers."""
+"""Log time starts from the wall clock and never goes backwards, even across failovers (L-8)."""
 
 from unittest.mock import Mock
 
@@ -7,7 +7,7 @@ import pytest
 from sybline.replication.calls.log_time import TICK_INTERVAL_S, TICK_LOST_S, LogTime, TickSource
 
 
-class Hands:
+class ManualClock:
     """A clock moved by the test."""
 
     def __init__(self, wall_ms: int = 1_700_000_000_000) -> None:
@@ -22,14 +22,14 @@ class Hands:
 
 
 def test_first_timestamp_comes_from_the_wall_clock() -> None:
-    clock = Hands()
+    clock = ManualClock()
     log_time = LogTime(clock)
     assert log_time.now_ms() == 0
     assert log_time.stamp_ms() == clock.wall
 
 
 def test_wall_clock_jumps_do_not_move_log_time() -> None:
-    clock = Hands()
+    clock = ManualClock()
     log_time = LogTime(clock)
     first = log_time.stamp_ms()
     clock.wall += 7_200_000
@@ -41,14 +41,14 @@ def test_wall_clock_jumps_do_not_move_log_time() -> None:
 
 
 def test_new_leader_continues_from_the_last_applied_timestamp() -> None:
-    clock = Hands(wall_ms=5)
+    clock = ManualClock(wall_ms=5)
     log_time = LogTime(clock)
     log_time.follow(1_000_000)
     assert log_time.stamp_ms() == 1_000_000
 
 
 def test_new_leader_adds_the_idle_time_since_the_last_timestamp() -> None:
-    clock = Hands()
+    clock = ManualClock()
     log_time = LogTime(clock)
     log_time.follow(1_000_000)
     clock.monotonic += 60
@@ -56,7 +56,7 @@ def test_new_leader_adds_the_idle_time_since_the_last_timestamp() -> None:
 
 
 def test_follower_adopts_the_leaders_time_even_if_it_is_earlier() -> None:
-    clock = Hands()
+    clock = ManualClock()
     log_time = LogTime(clock)
     log_time.follow(1_000)
     clock.monotonic += 1
@@ -68,7 +68,7 @@ def test_follower_adopts_the_leaders_time_even_if_it_is_earlier() -> None:
 
 def test_leader_changes_never_shorten_a_lease() -> None:
     """Two followers apply entries with different delays. A lease from the slower one must last under the faster one."""
-    clock = Hands()
+    clock = ManualClock()
     first, slow, quick = LogTime(clock), LogTime(clock), LogTime(clock)
     stamp = first.stamp_ms()
     quick.follow(stamp)
@@ -91,7 +91,7 @@ class Ticker:
         self.source = TickSource(Mock(machine=Mock(next_due_ms=lambda: self.due_ms)))
 
     def poll(self, now_s: float, log_now_ms: int) -> float:
-        """Do what the leader does in a turn, and return when it checks again."""
+        """Run one poll of the leader, and return the time of the next."""
         self.proposed += self.source.is_due(now_s, log_now_ms)
         return self.source.next_check_s
 

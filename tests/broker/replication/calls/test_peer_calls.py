@@ -1,4 +1,4 @@
-"""Messages of peers, including invalid ones. A bad frame closes the connection, but never ends the member."""
+"""Handling of peer messages. A malformed frame closes the connection but never stops the member."""
 
 import struct
 from collections.abc import Callable
@@ -172,7 +172,7 @@ class Bench:
         self.turn()
 
     def answer(self, commands: int) -> None:
-        """Let so many of the oldest commands be applied here."""
+        """Apply the given number of the oldest commands locally."""
         for _ in range(commands):
             self.answered += 1
             self.proposals.applied(self.answered, Done())

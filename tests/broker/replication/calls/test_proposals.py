@@ -1,4 +1,4 @@
-"""Waiting commands: each caller gets exactly one outcome, which is certain or unknown."""
+"""Pending proposals: each caller gets exactly one outcome, which is either definite or unknown."""
 
 import pytest
 
@@ -30,7 +30,7 @@ class Bench:
         return self.now_s
 
     def propose(self, payload: bytes, _refused: object) -> bool:
-        """Take a command as the route to the leader does."""
+        """Accept a command in place of the real route to the leader."""
         if self.wire_is_up:
             self.sent.append((decode_header(payload).sequence, payload))
         return self.wire_is_up

@@ -1,4 +1,4 @@
-"""Barriers share rounds, wait until this member has applied the entries, and fail in time."""
+"""Read barriers share requests, wait for the local apply, and time out."""
 
 import pytest
 
@@ -20,7 +20,7 @@ class Bench:
         return self.now_s
 
     def ask(self, number: int, note: bytes, _answered: object) -> bool:
-        """Take a request as the route to the leader does."""
+        """Accept a request in place of the real route to the leader."""
         self.asked.append((number, note))
         return True
 

@@ -1,4 +1,4 @@
-"""When the version of the replicated state rises, and what a call is told that needs a version that is not in force."""
+"""Upgrades of the state version, and the error for a call that needs a later version."""
 
 import math
 
@@ -16,14 +16,14 @@ from tests.support.manual_clock import ManualClock
 from tests.support.memory_membership import MemoryMembership
 
 
-class Newer(Command, frozen=True, tag=100):
+class Version2Command(Command, frozen=True, tag=100):
     """A command of version 2."""
 
     since = 2
 
 
 class Case:
-    """A member of three, at version 1; a test says what the others know."""
+    """One of three members at state version 1. The test sets which versions the others support."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
@@ -66,7 +66,7 @@ async def test_call_needing_a_later_version_is_rejected_and_lists_the_old_member
     case = Case()
     case.members.known_versions = {2: 1, 3: 1}
     with pytest.raises(MembersTooOld) as refused:
-        await case.version.wait_for(Newer(), deadline_s=30.0)
+        await case.version.wait_for(Version2Command(), deadline_s=30.0)
     assert str(refused.value) == (
         "member 2 (m2) runs an earlier version of Sybline, member 3 (m3) runs an earlier version of Sybline"
     )
@@ -75,4 +75,4 @@ async def test_call_needing_a_later_version_is_rejected_and_lists_the_old_member
 async def test_call_runs_immediately_once_its_version_is_active() -> None:
     case = Case()
     case.raise_version()
-    await case.version.wait_for(Newer(), deadline_s=0.0)
+    await case.version.wait_for(Version2Command(), deadline_s=0.0)

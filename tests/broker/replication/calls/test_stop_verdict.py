@@ -1,4 +1,4 @@
-"""Which member may be stopped: every case of the verdict. A "yes" always leaves a quorum of healthy voters."""
+"""The check whether a member may be stopped. An allowed stop always leaves a quorum of healthy voters."""
 
 import math
 from collections.abc import Iterable
@@ -192,7 +192,7 @@ seen = st.builds(
 
 
 def fit_voters(members: Iterable[Seen], leader: int) -> set[int]:
-    """Count independently of the product's code."""
+    """Count the healthy voters independently of the code under test."""
     return {
         each.id for each in members if each.voter and each.lag <= LAG and (each.id == leader or each.heard_age_s <= 1.0)
     }

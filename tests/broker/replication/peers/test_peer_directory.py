@@ -1,4 +1,4 @@
-"""What a member does after another one has refused it."""
+"""How a member reacts when a peer rejects it."""
 
 import pytest
 

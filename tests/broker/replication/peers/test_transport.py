@@ -1,4 +1,4 @@
-"""The peer transport on loopback: order, identity, bounds; strangers and garbage change nothing."""
+"""The peer transport on loopback: ordering, authentication, limits and malformed input."""
 
 import asyncio
 import errno
@@ -53,7 +53,7 @@ class Inbox:
 
 
 class OpenGate:
-    """Admits every member that proves itself."""
+    """Admits every authenticated member."""
 
     def __init__(self, member: int) -> None:
         self._member = member
@@ -76,7 +76,7 @@ def links_of(member: int, ports: dict[int, int]) -> dict[int, Link]:
     }
 
 
-class End:
+class Peer:
     """The transport of one member, and what it received."""
 
     def __init__(self, transport: PeerTransport, inbox: Inbox, counters: Counters) -> None:
@@ -88,7 +88,7 @@ class End:
 @asynccontextmanager
 async def listening(
     member: int, ports: dict[int, int], *, cluster: str = "sybline", secret: bytes = b"secret"
-) -> AsyncIterator[End]:
+) -> AsyncIterator[Peer]:
     inbox, counters = Inbox(), Counters()
     settings = TransportSettings(
         identity=Identity(cluster, member), listen_host="127.0.0.1", listen_port=ports[member], secret=secret
@@ -97,7 +97,7 @@ async def listening(
     await transport.start(inbox, OpenGate(member))
     transport.set_links(links_of(member, ports))
     try:
-        yield End(transport, inbox, counters)
+        yield Peer(transport, inbox, counters)
     finally:
         await transport.stop()
 
@@ -112,7 +112,7 @@ def ports() -> dict[int, int]:
     return {member: free_port() for member in (1, 2, 3)}
 
 
-async def connected(one: End, other: End) -> None:
+async def connected(one: Peer, other: Peer) -> None:
     first, second = one.transport, other.transport
     await until(lambda: bool(first._live) and bool(second._live), "both ends have a connection")
 

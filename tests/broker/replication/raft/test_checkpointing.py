@@ -28,7 +28,7 @@ DISTANCE = CheckpointDistance(entries=100_000, log_bytes=64 * KIB)
 
 
 class ConsumedState(ReplicatedState):
-    """A state that needs no body any more."""
+    """A state without live bodies."""
 
     def __init__(self, size: int) -> None:
         self._size = size
@@ -46,7 +46,7 @@ class ConsumedState(ReplicatedState):
 
 
 class Member:
-    """The core of a node with the part that writes checkpoints; everything happens at once."""
+    """A Raft core whose checkpoints are written synchronously."""
 
     def __init__(self, *, state_bytes: int = 20) -> None:
         self.disk = SimulatedDisk(random.Random(1), capacity=4 * KIB * KIB)
@@ -82,7 +82,7 @@ class Member:
         self.checkpointing.begin_if_due()
 
     def apply(self, count: int) -> int:
-        """Append and apply entries of 1 KiB, and return how long the log was at most."""
+        """Append and apply entries of 1 KiB, and return the peak log length."""
         longest = 0
         for _ in range(count):
             self.clock.now_s += 0.1

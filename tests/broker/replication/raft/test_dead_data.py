@@ -1,4 +1,4 @@
-"""A full follower deletes its data only if that helps, and if nothing can be lost."""
+"""A follower with a full disk discards its data only if that helps and nothing can be lost."""
 
 from types import SimpleNamespace
 from unittest import mock

@@ -1,4 +1,4 @@
-"""An entry that changes between the leader and a disk is never taken for a valid one."""
+"""Checksums detect an entry that is corrupted between the leader and a disk."""
 
 import zlib
 

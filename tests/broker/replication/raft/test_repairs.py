@@ -1,4 +1,4 @@
-"""Damage heals from the good copies. The measure is what was published, and not what a file says about itself."""
+"""Damaged files are repaired from peers. Results are compared with the published messages."""
 
 import errno
 import random

@@ -1,4 +1,4 @@
-"""The sessions of connections, their exclusive queues, and sole consumers (S-13, F-11 to F-13)."""
+"""Connection sessions, exclusive queues and exclusive consumers (S-13, F-11 to F-13)."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Callers whose session is kept outside the log: which of them are admitted, and their leases (ADR-0011)."""
+"""Sessions in an external store: admission, revocation and leases (ADR-0011)."""
 
 from itertools import count
 
@@ -29,8 +29,8 @@ def replicas() -> Replicas:
     return replicas
 
 
-def began(replicas: Replicas, user: str = "root") -> Caller:
-    """Return the caller of a session that begins now. Nothing of it is in the log."""
+def external_caller(replicas: Replicas, user: str = "root") -> Caller:
+    """Return the caller of a new external session, which is not in the log."""
     random = next(_numbers).to_bytes(RANDOM_BYTES)
     return Caller(user, external_consumer(random, replicas.machine.next_begin_ms()))
 
@@ -47,9 +47,9 @@ def change_password(replicas: Replicas, caller: Caller) -> None:
 
 def test_external_sessions_need_an_existing_user_and_state_version_2() -> None:
     new, old = Replicas(), Replicas(version=versions.FIRST)
-    assert is_admitted(new, began(new))
-    assert not is_admitted(new, began(new, "unknown"))
-    assert not is_admitted(old, began(old))
+    assert is_admitted(new, external_caller(new))
+    assert not is_admitted(new, external_caller(new, "unknown"))
+    assert not is_admitted(old, external_caller(old))
 
 
 def test_logged_out_session_id_is_not_accepted_as_an_external_session(replicas: Replicas) -> None:
@@ -59,11 +59,11 @@ def test_logged_out_session_id_is_not_accepted_as_an_external_session(replicas: 
 
 
 def test_password_change_ends_all_earlier_sessions_except_the_callers(replicas: Replicas) -> None:
-    """In one millisecond: a clock that stands still, or goes back, must not let an ended session in."""
-    before = [began(replicas) for _ in range(3)]
+    """All of this happens in one millisecond, because a stalled clock must not revive an ended session."""
+    before = [external_caller(replicas) for _ in range(3)]
     change_password(replicas, before[0])
     assert [is_admitted(replicas, caller) for caller in before] == [True, False, False]
-    after = began(replicas)
+    after = external_caller(replicas)
     assert is_admitted(replicas, after)
     change_password(replicas, after)
     assert [is_admitted(replicas, caller) for caller in (*before, after)] == [False, False, False, True]
@@ -72,16 +72,16 @@ def test_password_change_ends_all_earlier_sessions_except_the_callers(replicas: 
 def test_recreated_user_inherits_no_sessions(replicas: Replicas) -> None:
     replicas.user("ann")
     change_password(replicas, replicas.root)
-    old = began(replicas, "ann")
+    old = external_caller(replicas, "ann")
     assert replicas.apply(DeleteUser(replicas.root, "ann")) == Done()
     assert not is_admitted(replicas, old)
     replicas.user("ann")
     assert not is_admitted(replicas, old)
-    assert is_admitted(replicas, began(replicas, "ann"))
+    assert is_admitted(replicas, external_caller(replicas, "ann"))
 
 
 def test_logout_requeues_messages_and_is_remembered_until_all_tokens_expire(replicas: Replicas) -> None:
-    caller = began(replicas)
+    caller = external_caller(replicas)
     quiet = replicas.machine.next_due_ms()
     replicas.publish("q")
     replicas.fetch(caller, "q")
@@ -95,13 +95,13 @@ def test_logout_requeues_messages_and_is_remembered_until_all_tokens_expire(repl
 
 
 def test_ending_all_sessions_includes_external_ones(replicas: Replicas) -> None:
-    own, other = began(replicas), began(replicas)
+    own, other = external_caller(replicas), external_caller(replicas)
     assert replicas.apply(EndSessions(own, "root")) == Moved(1)  # that of the fixture
     assert [is_admitted(replicas, each) for each in (own, other, replicas.root)] == [True, False, False]
 
 
 def test_session_with_leases_can_be_ended_individually(replicas: Replicas) -> None:
-    one, other = began(replicas), began(replicas)
+    one, other = external_caller(replicas), external_caller(replicas)
     replicas.publish("q", 2)
     for caller in (one, other):
         replicas.fetch(caller, "q", 1)
@@ -111,7 +111,7 @@ def test_session_with_leases_can_be_ended_individually(replicas: Replicas) -> No
 
 
 def test_lease_expiry_does_not_end_the_session(replicas: Replicas) -> None:
-    caller = began(replicas)
+    caller = external_caller(replicas)
     before = replicas.machine.session_count()
     replicas.publish("q", 2)
     replicas.fetch(caller, "q", 1)
@@ -126,7 +126,7 @@ def test_lease_expiry_does_not_end_the_session(replicas: Replicas) -> None:
 def test_leasing_counts_toward_the_session_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SESSIONS_PER_USER_MAX", replicas.machine.session_count())
     replicas.publish("q")
-    caller = began(replicas)
+    caller = external_caller(replicas)
     assert reason_of(replicas.apply(LeaseMessages(caller, "q", 1, 1_000, LEASE_MS))) is Reason.LIMIT
     assert replicas.machine.ready_messages("q") == 1
 
@@ -135,7 +135,7 @@ def test_logout_is_rejected_when_the_revocation_table_is_full(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "ENDED_SESSIONS_MAX", 1)
-    first, second = began(replicas), began(replicas)
+    first, second = external_caller(replicas), external_caller(replicas)
     assert replicas.apply(CloseSession(first)) == Done()
     assert reason_of(replicas.apply(CloseSession(second))) is Reason.LIMIT
 
@@ -145,5 +145,5 @@ def test_one_user_cannot_fill_the_revocation_table(replicas: Replicas, monkeypat
     replicas.user("ann")
     for user, allowed in (("root", 8), ("ann", 2)):
         for _ in range(allowed):
-            assert replicas.apply(CloseSession(began(replicas, user))) == Done()
-        assert reason_of(replicas.apply(CloseSession(began(replicas, user)))) is Reason.LIMIT
+            assert replicas.apply(CloseSession(external_caller(replicas, user))) == Done()
+        assert reason_of(replicas.apply(CloseSession(external_caller(replicas, user)))) is Reason.LIMIT

@@ -1,4 +1,4 @@
-"""Request and reply works for plain producers and consumers, and opens nothing else (F-12)."""
+"""Producers and consumers can use reply queues without gaining any other access (F-12)."""
 
 import pytest
 

@@ -23,7 +23,7 @@ def replicas() -> Replicas:
 
 
 def refusal(replicas: Replicas, caller: Caller) -> Reason:
-    """Return why a harmless command of the caller is refused: the session's end comes before the unknown queue."""
+    """Return why a command on an unknown queue is rejected. The session is checked before the queue."""
     return reason_of(replicas.apply(LeaseMessages(caller, "nowhere", 1, 1_000, 1_000)))
 
 
@@ -109,7 +109,7 @@ def test_deleting_a_user_ends_its_sessions_without_counting_a_failure(replicas: 
 def test_user_with_many_leases_is_deleted_immediately_and_ticks_requeue_them(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One command that returned 200,000 leases held every member for 5 s."""
+    """Requeuing 200,000 leases in one command would block every member for 5 s."""
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 3)
     monkeypatch.setattr(limits, "EXPIRIES_PER_TICK_MAX", 3)
     callers = replicas.user("ann", "CONSUMER"), replicas.login("ann", "ann-2")
@@ -260,7 +260,7 @@ def test_oldest_token_is_evicted_at_the_per_session_limit(replicas: Replicas, mo
 
 
 def test_token_used_to_resume_is_not_evicted(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Old clients keep showing their first pair for some methods (wire §5 row 4)."""
+    """Legacy clients keep sending their first token for some methods (wire §5 row 4)."""
     monkeypatch.setattr(limits, "TOKENS_PER_SESSION_MAX", 3)
     replicas.login("root", "t0")
     for number in range(1, 5):

@@ -1,4 +1,4 @@
-"""A repeated proposal is applied once and gets the same answer, while its caller may wait for it (P-9, C-3)."""
+"""A duplicate proposal is applied once and gets the original reply (P-9, C-3)."""
 
 import pytest
 

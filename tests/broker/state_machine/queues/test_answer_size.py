@@ -1,4 +1,4 @@
-"""How much one fetch leases: what fits into an answer, and one message however large it is (Z-3)."""
+"""A fetch leases as many messages as fit in a response, but at least one (Z-3)."""
 
 import pytest
 

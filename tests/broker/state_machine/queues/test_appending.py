@@ -1,4 +1,4 @@
-"""The fast path of publishes and the bisection of an overflow, beside the rules for one message at a time."""
+"""The publish fast path and the overflow bisection match the rules for single messages."""
 
 import random
 from collections.abc import Iterator
@@ -66,7 +66,7 @@ def declare_at_random(replicas: Replicas, rng: random.Random) -> None:
 
 
 def random_publishes(rng: random.Random, callers: list[Caller]) -> Iterator[Enqueue]:
-    """Yield neighbours that mostly differ only in caller and size."""
+    """Yield consecutive publishes that mostly differ only in caller and size."""
     for _ in range(rng.randint(1, 3)):
         key, options = rng.choice((*QUEUES, "all")), (rng.choice(OPTIONS),) * (rng.random() < 0.3)
         for _ in range(rng.randint(1, 9)):
@@ -90,8 +90,8 @@ def by_message(machine: StateMachine) -> list[Any]:
     ]
 
 
-class Twins:
-    """A machine, and one that has neither the fast path nor the bisection."""
+class MachinePair:
+    """Two state machines: one with the fast path and the bisection, and one without."""
 
     def __init__(self, replicas: Replicas) -> None:
         self.fast, self.slow = restarted(replicas.machine), restarted(replicas.machine)
@@ -121,7 +121,7 @@ def test_merged_publishes_behave_like_separate_ones(seed: int, version: int) -> 
     declare_at_random(replicas, rng)
     root = replicas.root
     callers = [root, replicas.session("pod")] * 15 + [replicas.user("reader", "CONSUMER"), Caller("root", bytes(16))]
-    twins = Twins(replicas)
+    twins = MachinePair(replicas)
     for _ in range(15):
         twins.apply(EnqueueBatch(tuple(random_publishes(rng, callers))))
         queue = rng.choice((*QUEUES, "dead"))

@@ -1,4 +1,4 @@
-"""ConfigureQueue: other limits for a queue that is in use (Q-9)."""
+"""Changing the limits of a queue in use with ConfigureQueue (Q-9)."""
 
 from sybline.state_machine.commands import ConfigureQueue
 from sybline.state_machine.replies import Done, Reason, Rejected

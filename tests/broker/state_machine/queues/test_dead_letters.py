@@ -1,4 +1,4 @@
-"""Where messages go that failed too often, and what happens on the way (N-3, N-8, D-1 to D-7, Q-5, Q-7)."""
+"""Dead lettering, parking and redrive (N-3, N-8, D-1 to D-7, Q-5, Q-7)."""
 
 from collections.abc import Sequence
 
@@ -19,8 +19,8 @@ def replicas() -> Replicas:
     return Replicas()
 
 
-def bury(replicas: Replicas, queue: str = "q", count: int = 1, *, body: bytes = b"body") -> list[int]:
-    """Publish messages and return them with the last failure they may have; they end in or before `queue`-dlq."""
+def publish_dead_letters(replicas: Replicas, queue: str = "q", count: int = 1, *, body: bytes = b"body") -> list[int]:
+    """Publish messages and fail their last attempt, so that they are dead-lettered or parked."""
     sent = replicas.publish(queue, count, body=body)
     assert replicas.fetch(replicas.root, queue) == sent
     assert replicas.give_back(replicas.root, queue, sent) == AckResult(count)
@@ -28,7 +28,7 @@ def bury(replicas: Replicas, queue: str = "q", count: int = 1, *, body: bytes = 
 
 
 def dead_letter_info_of(replicas: Replicas, queue: str) -> list[DeadLetterInfo | None]:
-    """Return why messages are in a queue; nothing shows it to clients yet."""
+    """Return the dead-letter metadata of messages in a queue."""
     moves = replicas.machine._state.queues[queue].moves
     found = [moves.get(key) for key in moves]
     return [None if origin is None else origin.dead_letter_info for origin in found]
@@ -72,8 +72,8 @@ def test_old_queue_without_max_attempts_keeps_messages_from_version_2() -> None:
 def test_messages_removed_without_an_ack_are_reported_once_with_queue_and_reason(replicas: Replicas) -> None:
     replicas.declare("limited", retry_limit=1)
     replicas.declare("q", retry_limit=1, dead_letter=True)
-    bury(replicas, "limited", 2)
-    bury(replicas, "q", 3)
+    publish_dead_letters(replicas, "limited", 2)
+    publish_dead_letters(replicas, "q", 3)
     replicas.publish("q", 4)
     replicas.apply(Purge(replicas.root, "q"))
     replicas.settle(replicas.root, "limited", replicas.publish("limited") and replicas.fetch(replicas.root, "limited"))
@@ -102,7 +102,7 @@ def test_poison_message_does_not_block_later_messages(replicas: Replicas) -> Non
 
 @pytest.mark.parametrize(("version", "good_ones_lost"), [(1, 9), (2, 0)])
 def test_poison_message_does_not_dead_letter_its_batch(version: int, good_ones_lost: int) -> None:
-    """A consumer fetches ten, dies at the poisonous one, and starts again (N-5)."""
+    """A consumer fetches ten messages, crashes on the poison message, and restarts (N-5)."""
     replicas = Replicas(version=version)
     replicas.declare("q", retry_limit=3, dead_letter=True)
     poison, *good = replicas.publish("q", 10)
@@ -152,7 +152,7 @@ def test_lease_expiry_split_over_ticks_blames_no_single_message(
 
 def test_dead_letters_with_expired_leases_are_redelivered_in_one_batch(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
-    sent = bury(replicas, "q", 5)
+    sent = publish_dead_letters(replicas, "q", 5)
     for _ in range(3):
         assert replicas.fetch(replicas.root, "q-dlq") == sent
         replicas.tick(LEASE_MS)
@@ -197,9 +197,9 @@ def test_dead_letters_keep_the_order_of_their_failures(replicas: Replicas) -> No
 # --- a full dead-letter queue (D-4) ---
 def test_smaller_parked_message_does_not_overtake_a_larger_one(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True, max_bytes=100)
-    first = bury(replicas, body=b"x" * 60)
-    large = bury(replicas, body=b"x" * 60)
-    small = bury(replicas, body=b"x" * 10)
+    first = publish_dead_letters(replicas, body=b"x" * 60)
+    large = publish_dead_letters(replicas, body=b"x" * 60)
+    small = publish_dead_letters(replicas, body=b"x" * 10)
     assert replicas.counts("q") == (0, 0, 2)
     assert replicas.fetch(replicas.root, "q-dlq") == first
     replicas.settle(replicas.root, "q-dlq", first)
@@ -247,7 +247,7 @@ def test_large_range_is_dead_lettered_over_several_commands(
 def test_mass_failure_is_dead_lettered_over_several_commands(
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """However they were published, because a command cannot be interrupted."""
+    """The bound holds however the messages were published, because a command cannot be interrupted."""
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
     replicas.declare("q", retry_limit=1, dead_letter=True)
     positions = [position for _ in range(5) for position in replicas.publish("q")]
@@ -271,8 +271,8 @@ def test_remaining_dead_letter_does_not_retain_metadata_of_removed_ones() -> Non
 
 def test_purging_the_dead_letter_queue_admits_parked_messages(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
-    bury(replicas, count=2)
-    parked = bury(replicas, count=2)
+    publish_dead_letters(replicas, count=2)
+    parked = publish_dead_letters(replicas, count=2)
     assert replicas.apply(Purge(replicas.root, "q-dlq")) == Moved(2)
     assert replicas.counts("q") == (0, 0, 0)
     assert replicas.fetch(replicas.root, "q-dlq") == parked
@@ -280,8 +280,8 @@ def test_purging_the_dead_letter_queue_admits_parked_messages(replicas: Replicas
 
 def test_purge_removes_parked_messages_and_frees_capacity(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
-    dead = bury(replicas, count=2)
-    bury(replicas, count=2)
+    dead = publish_dead_letters(replicas, count=2)
+    publish_dead_letters(replicas, count=2)
     assert replicas.apply(Purge(replicas.root, "q")) == Moved(2)
     assert replicas.stats("q").counters.removed == {"purged": 2}
     replicas.fetch(replicas.root, "q-dlq")
@@ -292,8 +292,8 @@ def test_purge_removes_parked_messages_and_frees_capacity(replicas: Replicas) ->
 
 def test_deleting_a_queue_drops_parked_messages_and_keeps_dead_letters(replicas: Replicas) -> None:
     replicas.declare("q", size=2, retry_limit=1, dead_letter=True)
-    dead = bury(replicas, count=2)
-    bury(replicas)
+    dead = publish_dead_letters(replicas, count=2)
+    publish_dead_letters(replicas)
     assert replicas.apply(DeleteQueue(replicas.root, "q")) == Done()
     assert replicas.machine.deleted_messages == 1
     assert replicas.fetch(replicas.root, "q-dlq") == dead
@@ -319,10 +319,10 @@ def test_a_dead_letter_queue_may_lose_its_last_binding(replicas: Replicas) -> No
 
 def test_overfull_adopted_queue_accepts_dead_letters_once_drained(replicas: Replicas) -> None:
     replicas.declare("q", size=5, retry_limit=1, dead_letter=True)
-    old = bury(replicas, count=3)
+    old = publish_dead_letters(replicas, count=3)
     replicas.apply(DeleteQueue(replicas.root, "q"))
     assert replicas.declare("q", size=2, retry_limit=1, dead_letter=True) == Done()
-    new = bury(replicas)
+    new = publish_dead_letters(replicas)
     assert replicas.counts("q") == (0, 0, 1)
     assert replicas.fetch(replicas.root, "q-dlq") == old
     replicas.settle(replicas.root, "q-dlq", old[:1])
@@ -334,10 +334,10 @@ def test_overfull_adopted_queue_accepts_dead_letters_once_drained(replicas: Repl
 
 def test_recreated_queue_without_dead_lettering_does_not_own_old_dead_letters(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
-    bury(replicas)
+    publish_dead_letters(replicas)
     replicas.apply(DeleteQueue(replicas.root, "q"))
     replicas.declare("q", retry_limit=1)
-    bury(replicas)
+    publish_dead_letters(replicas)
     assert replicas.stats("q").counters.removed == {"delivery_limit": 1}
     assert replicas.stats("q-dlq").source == ""
     assert replicas.apply(DeleteQueue(replicas.root, "q-dlq")) == Done()
@@ -372,7 +372,7 @@ def test_redriven_messages_are_reset_and_appended_oldest_first(replicas: Replica
 def test_retried_redrive_moves_no_more_than_the_original_count(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     replicas.declare("small", size=2)
-    dead = bury(replicas, count=5)
+    dead = publish_dead_letters(replicas, count=5)
 
     def redrive(amount: int, target: str = "small", messages: Sequence[int] = ()) -> AnyReply:
         return replicas.apply(
@@ -391,7 +391,7 @@ def test_retried_redrive_moves_no_more_than_the_original_count(replicas: Replica
 def test_a_redrive_into_a_queue_without_room_loses_nothing(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     replicas.declare("small", size=2)
-    dead = bury(replicas, count=5)
+    dead = publish_dead_letters(replicas, count=5)
     assert replicas.apply(Redrive(replicas.root, "q-dlq", 5, "small")) == Moved(2)
     assert replicas.apply(Redrive(replicas.root, "q-dlq", 5, "small")) == Moved(0)
     assert replicas.fetch(replicas.root, "small") == dead[:2]
@@ -447,7 +447,7 @@ def test_a_full_queue_drops_only_one_message_for_its_own_parked_dead_letter(repl
 
 def test_redrive_needs_an_explicit_target_if_the_source_queue_is_deleted(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
-    dead = bury(replicas)
+    dead = publish_dead_letters(replicas)
     replicas.apply(DeleteQueue(replicas.root, "q"))
     assert replicas.apply(Redrive(replicas.root, "q-dlq", 1)) == Rejected(Reason.QUEUE_NOT_FOUND, "q")
     replicas.declare("other")
@@ -458,9 +458,9 @@ def test_redrive_needs_an_explicit_target_if_the_source_queue_is_deleted(replica
 def test_tick_continues_moves_beyond_the_per_command_limit(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOVES_PER_COMMAND_MAX", 2)
     replicas.declare("q", size=5, retry_limit=1, dead_letter=True)
-    bury(replicas, count=5)
+    publish_dead_letters(replicas, count=5)
     replicas.tick()
-    parked = bury(replicas, count=5)
+    parked = publish_dead_letters(replicas, count=5)
     assert reason_of(replicas.apply(batch(replicas.root, ("q", b"x")))) is Reason.QUEUE_FULL
     replicas.apply(Purge(replicas.root, "q-dlq"))
     assert replicas.counts("q") == (0, 0, 3)

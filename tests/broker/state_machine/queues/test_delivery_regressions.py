@@ -1,4 +1,4 @@
-"""Faults of the delivery features that the model or a review has found."""
+"""Regression tests for the delivery features."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Frames of publish streams: each routing key by itself, in order, and stored once (T-1, T-2)."""
+"""Publish frames: per-key rejection, ordering and deduplication (T-1, T-2)."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Tables by key and delayed ranges hold what a dict would, however their chunks are cut."""
+"""Key tables and delayed ranges behave like a dict, wherever their chunks are split."""
 
 import random
 

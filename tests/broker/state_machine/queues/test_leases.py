@@ -1,6 +1,6 @@
-"""Leases from the fetch to their end, and what their holder may say meanwhile and afterwards (L, N, G-4).
+"""The lifecycle of leases, and acks and nacks before and after expiry (L, N, G-4).
 
-The property test meets these rules, too, but not an hour of renewals, and a failure here says which rule is broken.
+The property test also covers most of these rules, but a failure here identifies the broken rule.
 """
 
 import pytest
@@ -27,7 +27,7 @@ def deliveries(replicas: Replicas, amount: int = 10, *, repeated: bool = False) 
 # --- what a fetch brings (L-1, L-2) ---
 @pytest.mark.parametrize(("version", "second"), [(1, [0, 1, 2, 3]), (2, [2, 3])])
 def test_fetch_returns_only_messages_that_the_session_does_not_hold(version: int, second: list[int]) -> None:
-    """So workers that share a session each get their own messages, and one that is not settled blocks no other."""
+    """Workers that share a session get different messages, and an unacked message blocks no other."""
     replicas = Replicas(version=version)
     replicas.declare("q")
     sent = replicas.publish("q", 4)
@@ -151,7 +151,7 @@ def test_nacked_message_returns_to_the_same_consumer_after_ten_seconds(replicas:
 
 
 def test_queue_looks_empty_to_the_poller_that_nacked_all_its_messages(replicas: Replicas) -> None:
-    """Or each of its polls would write a log entry that leases nothing (Q-8)."""
+    """Otherwise each poll would write a log entry that leases nothing (Q-8)."""
     root, other, machine = replicas.root, replicas.session("other"), replicas.machine
     sent = replicas.publish("q")
     replicas.fetch(root, "q")
@@ -166,7 +166,7 @@ def test_queue_looks_empty_to_the_poller_that_nacked_all_its_messages(replicas: 
 
 
 def test_messages_withheld_after_a_nack_are_bounded(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each of its polls would pass over all of them."""
+    """Each poll has to skip all withheld messages."""
     monkeypatch.setattr(limits, "RETURNED_AVOIDING_MAX", 2)
     sent = [position for _ in range(4) for position in replicas.publish("q")]
     replicas.fetch(replicas.root, "q")
@@ -183,7 +183,7 @@ def test_sole_session_gets_its_nacked_message_back_immediately(replicas: Replica
 
 # --- an answer that is repeated (G-4) ---
 def test_an_ack_after_a_nack_is_not_a_duplicate(replicas: Replicas) -> None:
-    """An OK would say that the message is gone, and it is delivered again."""
+    """Success would imply that the message is gone, although it will be redelivered."""
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.give_back(replicas.root, "q", [sent])
@@ -194,7 +194,7 @@ def test_an_ack_after_a_nack_is_not_a_duplicate(replicas: Replicas) -> None:
 
 
 def test_a_nack_after_an_ack_is_not_a_duplicate(replicas: Replicas) -> None:
-    """An OK would say that the message comes back, and it is gone."""
+    """Success would imply a redelivery, although the message is gone."""
     (sent,) = replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     replicas.settle(replicas.root, "q", [sent])

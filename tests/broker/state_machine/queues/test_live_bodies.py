@@ -1,4 +1,4 @@
-"""Which bodies the queues need: told by ranges and in slices, it is what the whole state says."""
+"""The incremental scan for live bodies agrees with the full state."""
 
 import random
 from collections.abc import Iterator
@@ -39,8 +39,8 @@ def needed_by(machine: StateMachine) -> dict[int, set[int]]:
     return found
 
 
-def told_in_slices(machine: StateMachine, first: int, end: int, runs_max: int) -> tuple[Any, int]:
-    """Return positions and bytes, asked for in slices."""
+def scan_in_slices(machine: StateMachine, first: int, end: int, runs_max: int) -> tuple[Any, int]:
+    """Scan in slices, and return the live positions and bytes."""
     positions: list[int] = []
     total, start = 0, first
     while start < end:
@@ -66,7 +66,7 @@ def test_incremental_scan_finds_exactly_the_live_bodies(seed: int) -> None:
         first, end = sorted(rng.sample(range(PER_ENTRY * (meta.index + 2)), 2))
         for start, stop in ((0, PER_ENTRY * (meta.index + 1)), (first, end)):
             inside = {p: sizes for p, sizes in needed.items() if start <= p < stop}
-            told, total = told_in_slices(machine, start, stop, rng.choice((1, 20, 5_000)))
+            told, total = scan_in_slices(machine, start, stop, rng.choice((1, 20, 5_000)))
             assert told == sorted(inside)
             assert needs_body(machine._state, start, stop) is bool(inside)
             assert sum(map(min, inside.values())) <= total <= sum(map(max, inside.values()))
@@ -78,7 +78,7 @@ def test_a_message_in_several_queues_counts_once() -> None:
         replicas.declare(name, key="shared")
     positions = replicas.publish("shared", 5, body=b"x" * 7)
     replicas.settle(replicas.root, "a", replicas.fetch(replicas.root, "a", 3))
-    told, total = told_in_slices(replicas.machine, 0, positions[-1] + 1, 100)
+    told, total = scan_in_slices(replicas.machine, 0, positions[-1] + 1, 100)
     assert (told, total) == (positions, 35)
 
 
@@ -89,7 +89,7 @@ def test_moved_messages_keep_their_original_bodies_live() -> None:
     replicas.discard(replicas.root, "a", replicas.fetch(replicas.root, "a")[1:4])
     replicas.settle(replicas.root, "a", [positions[0], *positions[4:]])
     end = PER_ENTRY * (replicas.index + 1)
-    assert told_in_slices(replicas.machine, 0, end, 100) == (positions[1:4], 15)
+    assert scan_in_slices(replicas.machine, 0, end, 100) == (positions[1:4], 15)
 
 
 @pytest.mark.parametrize("streams", [1, 2, 10])
@@ -101,6 +101,6 @@ def test_scan_of_interleaved_streams_fills_each_batch_and_reads_few_pages(stream
     machine, whole = interleaved_streams.build_streams(streams, 25_000)
     reads, pages = [], interleaved_streams.save(machine, read_page)
     assert len(machine.live_bodies(whole.start, whole.stop, 200).positions) == 200
-    positions, _ = told_in_slices(machine, whole.start, whole.stop, 200)
+    positions, _ = scan_in_slices(machine, whole.start, whole.stop, 200)
     assert positions == [whole.start + at // 100 * PER_ENTRY + at % 100 for at in range(25_000)]
     assert 0 < len(reads) < 25_000 / 150

@@ -1,4 +1,4 @@
-"""What a publish stores, and what it refuses whole (P-1 to P-8, O-1, G-5)."""
+"""Publishing: atomic batches, limits and idempotency keys (P-1 to P-8, O-1, G-5)."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def replicas() -> Replicas:
 
 
 def publish(replicas: Replicas, *, key: str = "once", to: str = "q", body: bytes = b"x") -> bool:
-    """Publish with an idempotency key; return whether it was a repeat."""
+    """Publish with an idempotency key, and return whether it was a duplicate."""
     reply = replicas.apply(batch(replicas.root, (to, body), key=key))
     assert isinstance(reply, Enqueued), reply
     return reply.duplicate
@@ -67,7 +67,7 @@ def test_batch_above_the_work_limit_is_rejected(replicas: Replicas, monkeypatch:
 
 
 def test_first_of_several_rejection_reasons_is_reported(replicas: Replicas) -> None:
-    """Repeat, existence, access list, room (P-1); permission before all of them is in `test_access`."""
+    """The order is duplicate, existence, access list, capacity (P-1). `test_access` covers permissions."""
     replicas.declare("full", size=1)
     replicas.publish("full")
     replicas.apply(SetQueueAccess(replicas.root, "full", ("nobody",), ()))

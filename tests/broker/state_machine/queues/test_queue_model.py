@@ -1,4 +1,4 @@
-"""The state machine against the plain model: any sequence of commands, the same answers and the same contents."""
+"""The state machine gives the same replies and contents as a reference model for any command sequence."""
 
 import pytest
 from hypothesis import HealthCheck, settings

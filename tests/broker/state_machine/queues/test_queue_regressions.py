@@ -1,6 +1,6 @@
-"""Defects of the earlier implementation, by the ids of the regression list.
+"""Regression tests for queue defects of the original Sybline.
 
-Every scenario runs on two replicas and out of checkpoints; `Replicas` compares them byte for byte after each command.
+Every scenario runs on two replicas and from checkpoints. `Replicas` compares them byte for byte after each command.
 """
 
 import pytest

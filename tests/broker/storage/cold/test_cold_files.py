@@ -1,4 +1,4 @@
-"""Old messages: which part of the log is kept for them, how it shrinks, and how a start treats damaged cold files."""
+"""Cold files: retention, compaction, and damage found at startup."""
 
 import random
 from array import array
@@ -44,8 +44,8 @@ def broker_on(seed: int = 1, options: JournalOptions = OPTIONS) -> LoneBroker:
     return LoneBroker(SimulatedDisk(random.Random(seed)), options)
 
 
-def publish_and_settle_most(broker: LoneBroker, rounds: int, *, count: int = 20) -> dict[int, bytes]:
-    """Publish batches and settle all messages but one of each. Return the remaining ones."""
+def publish_and_ack_most(broker: LoneBroker, rounds: int, *, count: int = 20) -> dict[int, bytes]:
+    """Publish batches and ack all but one message of each. Return the remaining messages."""
     stuck: dict[int, bytes] = {}
     for number in range(rounds):
         bodies = [body_of(number * count + n) for n in range(count)]
@@ -77,7 +77,7 @@ def cold_names(broker: LoneBroker) -> list[str]:
     return [file.path.name for file in broker.journal.cold.tier]
 
 
-def settled_down(broker: LoneBroker) -> None:
+def finish_compaction(broker: LoneBroker) -> None:
     """Do all work on cold files, and write the checkpoints that it needs."""
     for _ in range(60):
         broker.fetch(1)
@@ -93,7 +93,7 @@ def test_disk_usage_tracks_live_bytes_despite_one_unacked_message_per_batch(comp
     stuck: dict[int, bytes] = {}
     worst = 0
     for _ in range(12):
-        stuck |= publish_and_settle_most(broker, 10)
+        stuck |= publish_and_ack_most(broker, 10)
         live_bytes = len(stuck) * (BODY_BYTES + 150)
         worst = max(worst, broker.journal.stored_bytes - 2 * live_bytes)
     assert len(stuck) == 120
@@ -101,7 +101,7 @@ def test_disk_usage_tracks_live_bytes_despite_one_unacked_message_per_batch(comp
     # what left the log is examined and rewritten. Then come a segment that was just begun, the reserve, and the
     # rounding to segments.
     assert worst < 4 * 20 * (20 * BODY_BYTES + 200) // 3 + 8 * options.segment_bytes
-    settled_down(broker)
+    finish_compaction(broker)
     assert broker.journal.cold.tier.total_bytes < 2 * len(stuck) * (BODY_BYTES + 150)
     assert len(cold_names(broker)) < 3 * JOIN_FILES
     require_bodies(broker, stuck)
@@ -115,7 +115,7 @@ def test_a_short_queue_leaves_no_cold_files_behind() -> None:
         broker.publish(*[body_of(number)] * 20)
         broker.settle(broker.fetch(20))
     assert broker.journal.stored_bytes < 30 * OPTIONS.segment_bytes
-    settled_down(broker)
+    finish_compaction(broker)
     assert cold_names(broker) == []
     names = broker.disk.names(GENERATION)
     assert sum(name.startswith("log-") for name in names) < 12
@@ -124,7 +124,7 @@ def test_a_short_queue_leaves_no_cold_files_behind() -> None:
 def test_startup_reads_the_log_and_sidecars_but_no_cold_bodies(monkeypatch: pytest.MonkeyPatch) -> None:
     broker = broker_on()
     positions = {p: body_of(n) for n in range(120) for p in broker.publish(*[body_of(n)] * 20)}
-    settled_down(broker)
+    finish_compaction(broker)
     cold = {file.path for file in broker.journal.cold.tier}
     assert len(cold) > 30
     assert all(file.has_sidecar for file in broker.journal.cold.tier)
@@ -158,8 +158,8 @@ def open_and_scrub(disk: SimulatedDisk) -> Journal | CorruptData:
 
 def test_corruption_is_detected_in_cold_files_and_harmless_in_sidecars() -> None:
     broker = broker_on()
-    stuck = publish_and_settle_most(broker, 30, count=6)
-    settled_down(broker)
+    stuck = publish_and_ack_most(broker, 30, count=6)
+    finish_compaction(broker)
     name = next(name for name in cold_names(broker) if name.startswith("cold-"))
     [cold] = [file for file in broker.journal.cold.tier if file.path.name == name]
     expected = {i: broker.journal.stored(i) for i in {position >> 20 for position in stuck}}
@@ -182,8 +182,8 @@ def test_corruption_is_detected_in_cold_files_and_harmless_in_sidecars() -> None
 
 def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file() -> None:
     broker = broker_on()
-    publish_and_settle_most(broker, 30, count=6)
-    settled_down(broker)
+    publish_and_ack_most(broker, 30, count=6)
+    finish_compaction(broker)
     journal, disk = broker.journal, broker.disk
     lengths = journal.hot_files() | {file.path: file.length for file in journal.cold.tier}
     assert {path.name.partition("-")[0] for path in lengths} == {"checkpoint", "pages", "log", "cold"}
@@ -199,8 +199,8 @@ def test_the_check_of_a_single_file_notices_a_flipped_byte_in_every_kind_of_file
 def test_lost_sidecar_is_rebuilt() -> None:
     broker = broker_on()
     expected = {p: body_of(n) for n in range(60) for p in broker.publish(*[body_of(n)] * 20)}
-    expected |= publish_and_settle_most(broker, 30)
-    settled_down(broker)
+    expected |= publish_and_ack_most(broker, 30)
+    finish_compaction(broker)
     sidecars = [name for name in broker.disk.names(GENERATION) if name.endswith(".index")]
     assert len(sidecars) > 10
     before = {name: broker.disk.peek(GENERATION / name) for name in sidecars}
@@ -215,7 +215,7 @@ def test_lost_sidecar_is_rebuilt() -> None:
 
 
 def leftovers(names: set[str]) -> Iterator[set[str]]:
-    """Yield sets of names that may have come back: single ones, adjacent ones, halves, and all."""
+    """Yield sets of deleted files that may reappear: single ones, adjacent ones, halves, and all."""
     ordered = sorted(names)
     yield from ({name} for name in ordered)
     yield from map(set, pairwise(ordered))
@@ -228,10 +228,10 @@ def test_removed_files_that_come_back_after_a_power_loss_change_nothing() -> Non
     stuck: dict[int, bytes] = {}
     for _ in range(6):
         before = {name: broker.disk.peek(GENERATION / name) for name in broker.disk.names(GENERATION)}
-        stuck |= publish_and_settle_most(broker, 6)
+        stuck |= publish_and_ack_most(broker, 6)
         now = broker.disk.names(GENERATION)
         gone |= {n: data for n, data in before.items() if n not in now and n[:4] in ("log-", "cold")}
-    settled_down(broker)
+    finish_compaction(broker)
     gone = {n: data for n, data in gone.items() if n not in broker.disk.names(GENERATION)}
     assert any(name.startswith("cold-") for name in gone)
     assert any(name.startswith("log-") for name in gone)
@@ -259,14 +259,14 @@ def test_with_many_queues_one_file_is_checked_per_loop_iteration(monkeypatch: py
 
     broker = broker_on()
     monkeypatch.setattr(MachineState, "live_bodies", ask_many)
-    publish_and_settle_most(broker, 30)
-    settled_down(broker)
+    publish_and_ack_most(broker, 30)
+    finish_compaction(broker)
     assert len(looks) > len(cold_names(broker)) > 1
     assert len(set(looks)) == len(looks)
 
 
 def test_checking_a_file_that_is_being_rewritten_loses_no_message(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The loop goes on asking during the rewrite. For a file that is mostly needed, it keeps only a number."""
+    """The liveness scan continues during the rewrite. For a mostly live file, it keeps only a count."""
     write, rewritten = Rewrite.run, 0
 
     def write_after_a_look(rewrite: Rewrite, *where: Any) -> None:
@@ -281,8 +281,8 @@ def test_checking_a_file_that_is_being_rewritten_loses_no_message(monkeypatch: p
     nothing = array(KEYS), array(NUMBERS)
     monkeypatch.setattr(Rewrite, "run", write_after_a_look)
     broker = broker_on()
-    stuck = publish_and_settle_most(broker, 30)
-    settled_down(broker)
+    stuck = publish_and_ack_most(broker, 30)
+    finish_compaction(broker)
     assert rewritten > 0
     require_bodies(broker, stuck)
 
@@ -337,7 +337,7 @@ def test_dead_files_are_deleted_even_if_a_file_vanishes_during_the_scan(monkeypa
 
 @pytest.mark.usefixtures("little_may_be_dead")
 def test_files_that_an_open_snapshot_holds_cause_no_checkpoint_loop() -> None:
-    """While a follower has no room for its image, the leader keeps the image's files."""
+    """The leader keeps a snapshot's files while the follower has no space for it."""
     broker = broker_on()
     positions = publish_all_then_lease(broker, 60)
     checkpoint_only_when_wanted(broker)
@@ -352,7 +352,7 @@ def test_files_that_an_open_snapshot_holds_cause_no_checkpoint_loop() -> None:
     assert len(checkpoints) <= 2
     files = len(cold_names(broker))
     image.close()
-    settled_down(broker)
+    finish_compaction(broker)
     broker.turn(300)
     assert len(cold_names(broker)) < files / 2
 
@@ -368,7 +368,7 @@ def test_dead_files_are_deleted_without_space_for_compaction() -> None:
     broker.disk.before_step = refuse_rewrites
     needed = positions[::4]
     broker.settle(sorted(set(positions) - set(needed)))
-    settled_down(broker)
+    finish_compaction(broker)
     assert broker.disk.errors > 0
     assert len(cold_names(broker)) > 30
     checkpoint_only_when_wanted(broker)
@@ -380,7 +380,7 @@ def test_dead_files_are_deleted_without_space_for_compaction() -> None:
 @pytest.mark.parametrize("seed", range(12))
 def test_compaction_on_a_full_disk_keeps_the_data_and_succeeds_later(seed: int) -> None:
     broker = broker_on(seed)
-    stuck = publish_and_settle_most(broker, 24)
+    stuck = publish_and_ack_most(broker, 24)
     rng = random.Random(seed)
 
     def fill_now_and_then(what: str) -> None:
@@ -388,14 +388,14 @@ def test_compaction_on_a_full_disk_keeps_the_data_and_succeeds_later(seed: int) 
         broker.disk.faults = Faults(write_error=float(is_cold and rng.random() < 0.5))
 
     broker.disk.before_step = fill_now_and_then
-    stuck |= publish_and_settle_most(broker, 24)
-    settled_down(broker)
+    stuck |= publish_and_ack_most(broker, 24)
+    finish_compaction(broker)
     require_bodies(broker, stuck)
     assert not any(".tmp" in name for name in broker.disk.names(GENERATION))
     broker.disk.before_step, broker.disk.faults = None, Faults()
     broker.restart(power=True)
     require_bodies(broker, stuck)
-    settled_down(broker)
+    finish_compaction(broker)
     require_bodies(broker, stuck)
     assert broker.journal.cold.tier.total_bytes < 3 * len(stuck) * (BODY_BYTES + 150)
 
@@ -417,7 +417,7 @@ def test_a_file_whose_only_live_bodies_are_empty_is_kept_and_rewritten() -> None
         first, second = broker.fetch(2)
         broker.settle([second])
         empty.append(first)
-    settled_down(broker)
+    finish_compaction(broker)
     assert broker.journal.cold.rewrites
     broker.restart()
     for position in empty:
@@ -434,7 +434,7 @@ def test_fragmented_files_do_not_delay_the_scan_of_later_ones(monkeypatch: pytes
     crowded = [each for _ in range(20) for each in broker.publish(*[b"x"] * 400)]
     assert broker.fetch(10_000) == crowded
     broker.settle(crowded[::2])
-    publish_and_settle_most(broker, 10)
+    publish_and_ack_most(broker, 10)
     checkpoint_only_when_wanted(broker)
     broker.restart()
     first, *_, last = files = list(broker.journal.cold.tier.files)

@@ -1,4 +1,4 @@
-"""A thinned entry keeps the numbers and bodies of the needed messages, and nothing else."""
+"""A compacted entry keeps only the offsets and bodies of its live messages."""
 
 from collections.abc import Iterable
 
@@ -106,7 +106,7 @@ def headers_of(payload: bytes, numbers: Iterable[int]) -> list[bytes]:
 @settings(deadline=None)
 @given(st.lists(st.binary(min_size=2, max_size=2), min_size=1, max_size=40), st.data())
 def test_a_body_that_was_removed_is_never_replaced_by_another_one(messages: list[bytes], data: st.DataObject) -> None:
-    """A response may still be read while its messages are settled and the file is rewritten."""
+    """A response may still be read while its messages are acked and the file is rewritten."""
     kept = sorted(data.draw(st.sets(st.integers(0, len(messages) - 1), min_size=1)))
     thinned = codec.thin(published([("a", body) for body in messages]), runs_of(kept))
     assert thinned is not None
