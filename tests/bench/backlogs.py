@@ -22,7 +22,7 @@ COPY_BYTES_MAX = 512 * MIB
 
 
 async def backlog_small(own: OwnCluster) -> None:
-    """Many small messages: in order, then fewer, of which every second one is settled."""
+    """Measure a backlog of small messages, and then a smaller one in which every second message is acked."""
     for messages, worst_case in ((SMALL_MESSAGES, False), (SETTLED_MESSAGES, True)):
         count = max(1_000, int(messages * own.scale))
         await _run(own, Backlog("bench-small", count, SMALL_BYTES), worst_case=worst_case)

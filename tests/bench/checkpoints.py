@@ -124,7 +124,7 @@ class Filler:
                 self.apply(CloseSession(caller))
 
     def settle_every_second(self) -> Caller:
-        """Let a new consumer fetch a batch and settle half of it."""
+        """Let a new consumer fetch a batch and ack half of it."""
         caller = self.login()
         reply = self.apply(LeaseMessages(caller, "q", BATCH, 1 << 40, LEASE_MS))
         assert isinstance(reply, Leased)
@@ -134,7 +134,7 @@ class Filler:
         return caller
 
     def change(self, commands: int) -> None:
-        """Apply further commands: publishes of one message, fetches of one, and their settlements."""
+        """Apply further single-message publishes, fetches and acks."""
         caller = self.login()
         for _ in range(commands // 4):
             self.publish([(1, 1)])

@@ -330,7 +330,7 @@ async def test_hung_workers_cannot_exhaust_send_memory(amqp: Amqp, max_share: in
         await work(quiet, LARGE)
 
 
-async def test_a_hung_worker_holds_few_large_headers(amqp: Amqp) -> None:
+async def test_hung_worker_buffers_a_bounded_amount_of_headers(amqp: Amqp) -> None:
     async with tenant(amqp, "shop") as shop:
         await publish(shop.channel, "q", *[b"1"] * 100, headers={"note": "x" * 60_000})
         worker = await hang(amqp, "shop", "shop")

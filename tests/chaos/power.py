@@ -1,4 +1,4 @@
-"""Members whose disks can lose power: who does so when it is killed, and what that takes from its disk."""
+"""Simulated power loss for killed members: which members are affected, and which data they lose."""
 
 import random
 from collections.abc import Iterable

@@ -91,7 +91,7 @@ class Chaos:
     leader_changes: int = 0
 
     async def run_round(self, fault: str) -> Round:
-        """Do one fault, mend it, and wait until the load goes on."""
+        """Inject one fault, heal it, and wait until the load recovers."""
         await self._confirms(CONFIRMS_BEFORE)
         leader = await self.cluster.wait_leader(deadline_s=RECOVERY_S)
         each = Round(len(self.rounds) + 1, fault, began=time.monotonic())

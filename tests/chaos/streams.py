@@ -129,7 +129,7 @@ class StreamLoad:
 
     # --- consumers ---
     async def consume(self, broker: sybline.Broker, name: str, queue: str) -> None:
-        """Take message by message; settle most, return some, and now and then close with messages in hand."""
+        """Consume messages one by one: ack most, nack some, and sometimes close with unacked ones."""
         history, settings = self.load.history, self.load.settings
         rng = random.Random(f"{self.load.seed}/{name}")
         await wait_for(lambda: history.deliveries, what="a message by a call")

@@ -1,4 +1,4 @@
-"""What the checker is told: for each step of the broker, what users asked for, and what the queues show afterwards."""
+"""The checker's input for each step of the broker: the requests, and the resulting state of the queues."""
 
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -16,7 +16,7 @@ REMOVED, DEAD_LETTERED, REDRIVEN, ACKED = "removed", "dead-lettered", "redriven"
 
 
 class Published(NamedTuple):
-    """A message, and what its publisher was told."""
+    """A message and the outcome that its publisher received."""
 
     id: int
     exchange: str

@@ -1,4 +1,4 @@
-"""A way to the API server that can be cut or can go silent, for a client of this machine."""
+"""A local proxy for the API server that can drop or freeze its connections."""
 
 import asyncio
 from collections.abc import Callable

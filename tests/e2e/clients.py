@@ -1,4 +1,4 @@
-"""Clients for a test that is not a coroutine: a load that goes on meanwhile. At the end, the checker examines it."""
+"""A background load for synchronous tests, whose history the checker verifies at the end."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

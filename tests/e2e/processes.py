@@ -1,4 +1,4 @@
-"""Long commands. Their progress is shown, and they end with the process that started them."""
+"""Long-running commands that show their progress and end with their parent process."""
 
 import os
 import signal

@@ -66,7 +66,7 @@ def _rights(request: Request) -> Iterator[Right]:
 
 
 def granted(namespace: str, name: str) -> set[Right]:
-    """Return the rights that roles give to a service account, in any namespace."""
+    """Return the permissions that roles grant to a service account, in any namespace."""
     bindings = _items("rolebindings") + _items("clusterrolebindings")
     rights: set[Right] = set()
     for binding in bindings:

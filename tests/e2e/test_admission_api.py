@@ -22,7 +22,7 @@ def test_default_requests_are_raised_to_the_limit_range_minimum(api: KubernetesA
     assert [pod["spec"]["containers"][0]["resources"]["requests"]["memory"] for pod in pods] == ["256Mi"] * 3
 
 
-def test_a_policy_that_requires_a_label_on_every_object_admits_a_cluster(api: KubernetesApi, names: Names) -> None:
+def test_cluster_passes_an_admission_policy_that_requires_labels(api: KubernetesApi, names: Names) -> None:
     groups = ["", "apps", "policy", "networking.k8s.io"]
     rules = [{"operations": ["CREATE"], "apiGroups": groups, "apiVersions": ["v1"], "resources": ["*"]}]
     ours = "has(object.metadata.labels) && object.metadata.labels.exists(key, key.startsWith('sybline.io/'))"

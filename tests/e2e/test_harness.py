@@ -67,7 +67,7 @@ def kind_calls(bare: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     return calls
 
 
-def test_kind_gets_a_cluster_of_its_own_whose_logs_outlive_a_failed_run(kind_calls: Path) -> None:
+def test_kind_run_uses_a_dedicated_cluster_and_keeps_logs_on_failure(kind_calls: Path) -> None:
     assert cluster.main() == 7
     calls = [line.split() for line in kind_calls.read_text().splitlines() if line.startswith("kind")][1:]
     assert [call[1] for call in calls] == ["create", "load", "export", "delete"]

@@ -156,7 +156,7 @@ def test_rejected_child_object_does_not_block_the_others(api: KubernetesApi, nam
     assert reconcile_once(api, names)["SpecValid"]["status"] == "True"
 
 
-def test_a_service_of_an_application_with_the_clusters_name_is_not_modified(api: KubernetesApi, names: Names) -> None:
+def test_foreign_service_with_the_cluster_name_is_not_modified(api: KubernetesApi, names: Names) -> None:
     spec: Json = {"selector": {"app": "shop"}, "ports": [{"port": 80}]}
     key = ("v1", "Service", names.namespace, names.client_service)
     name = {"name": names.client_service, "namespace": names.namespace}

@@ -145,7 +145,7 @@ def test_operator_issues_ca_certificate_and_client_bundle_by_default(world: Worl
     assert "ownerReferences" not in world.secret(world.names.ca_secret)["metadata"]
 
 
-def test_a_new_ca_is_trusted_before_it_is_used_and_the_request_is_recorded_at_the_end(world: World) -> None:
+def test_requested_ca_rotation_trusts_before_use_and_records_completion(world: World) -> None:
     world.apply()
     before = world.settle()["tls"]["serial"]
     world.apply(rotateCA="please")

@@ -22,7 +22,7 @@ async def test_a_retry_keeps_the_order_of_its_group(broker: Broker) -> None:
         assert (await receive(consumer)).body == b"1"
 
 
-async def test_a_priority_does_not_overtake_its_own_group(broker: Broker) -> None:
+async def test_priority_does_not_reorder_messages_within_a_group(broker: Broker) -> None:
     await broker.create_queue("q", max_priority=9)
     await broker.publish("q", b"1", group="g")
     await broker.publish("q", b"2", group="g", priority=9)

@@ -6,7 +6,7 @@ from sybline import Broker, PublishError
 from tests.support.examples import count_ready, drain, receive
 
 
-async def test_reject_fails_the_publish_for_all_queues_of_the_key(broker: Broker) -> None:
+async def test_overflow_reject_fails_the_publish_for_all_bound_queues(broker: Broker) -> None:
     await broker.create_queue("small", key="k", max_messages=1)
     await broker.create_queue("large", key="k")
     await broker.publish("k", b"1")
@@ -15,7 +15,7 @@ async def test_reject_fails_the_publish_for_all_queues_of_the_key(broker: Broker
     assert await drain(broker, "large") == [b"1"]
 
 
-async def test_skip_leaves_out_only_the_full_queue_and_names_it(broker: Broker) -> None:
+async def test_overflow_skip_omits_and_reports_only_the_full_queue(broker: Broker) -> None:
     await broker.create_queue("small", key="k", max_messages=1, overflow="skip")
     await broker.create_queue("large", key="k")
     await broker.publish("k", b"1")

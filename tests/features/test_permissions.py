@@ -78,7 +78,7 @@ async def test_disabled_user_loses_all_permissions_and_tags(api):
                 await call(ann, "", method, **fields)
 
 
-async def test_a_role_adds_to_the_expressions_and_its_deny_overrides_them(api):
+async def test_role_extends_regex_permissions_and_its_deny_overrides_them(api):
     permit(api, ".*", ".*", "^(events|new)$")
     rights = [{"action": each, "deny": ["events/pay.*"]} for each in ("SubmitBatchedMessages", "AddRoutingKey")]
     async with api.client() as admin, api.client("ann") as ann:
@@ -122,7 +122,7 @@ async def test_an_impersonator_publishes_as_another_user_until_it_loses_the_tag(
         assert await publish(channel, "jobs", user_id="bob") == reply
 
 
-async def test_a_requester_needs_no_expression_for_its_replies(amqp, api):
+async def test_requester_needs_no_permission_for_its_replies(amqp, api):
     permit(api, write=DEFAULT)
     requester, responder = await confirming(amqp, user="ann"), await confirming(amqp)
     await requester.call("basic.consume", queue=limits.DIRECT_REPLY_TO, no_ack=True)

@@ -95,7 +95,7 @@ async def test_a_replaced_reader_stands_by_and_takes_over_when_the_other_ends(br
 
 
 @pytest.mark.parametrize(("unfiltered", "offsets"), [(False, [1, 4]), (True, [1, 2, 4])])
-async def test_a_filter_is_exact_and_does_not_hold_back_the_offset(
+async def test_stream_filter_is_exact_and_the_offset_advances_past_skipped_messages(
     broker: Broker, unfiltered: bool, offsets: list[int]
 ) -> None:
     await fill(broker, 0)

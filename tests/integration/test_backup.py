@@ -101,7 +101,7 @@ def chunk_keys(s3: S3Server, store: Store) -> list[str]:
     return [each["Key"] for each in sorted(found, key=lambda each: -each["Size"])]
 
 
-async def test_a_backup_under_load_outlives_its_source_and_restores_under_another_name(
+async def test_backup_taken_under_load_restores_into_a_differently_named_cluster(
     source: Cluster, store: Store, own_cluster: MakeCluster
 ) -> None:
     leader = source[await source.wait_leader()]

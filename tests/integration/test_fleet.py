@@ -18,14 +18,12 @@ pytestmark = [pytest.mark.integration, pytest.mark.timeout(1500)]  # a minute on
 SEED = 32
 
 
-async def test_a_fleet_loses_nothing_while_members_are_killed(tmp_path: Path) -> None:
+async def test_many_clients_lose_nothing_while_members_are_killed(tmp_path: Path) -> None:
     outcome = await run_chaos(tmp_path, FLEET_QUICK, SEED)
     assert outcome.is_clean, f"seed {SEED}: {outcome.summary()}"
 
 
-async def test_a_fleet_is_served_at_every_step_of_an_upgrade_from_release_0_5(
-    own_cluster: Callable[..., Cluster],
-) -> None:
+async def test_clients_are_served_throughout_an_upgrade_from_release_0_5(own_cluster: Callable[..., Cluster]) -> None:
     fifth = await asyncio.to_thread(installed, FIFTH)
     cluster = own_cluster(settings={"NODE_TTL": f"{FLEET_LOAD.lease_s:g}"})
     for member in cluster.members.values():

@@ -115,7 +115,7 @@ async def test_a_client_that_calls_and_never_reads_is_disconnected(member: Membe
         await flood(raw, lambda n: h2.header_frames(n, UNKNOWN), stream=3)
 
 
-async def test_responses_that_are_never_read_stop_their_handlers(member: Member) -> None:
+async def test_unread_responses_apply_backpressure_to_their_handlers(member: Member) -> None:
     async with bounded(member, window=0) as raw:
         for stream in range(1, 201, 2):
             raw.send(h2.headers(stream, REFLECT), h2.data(stream, DESCRIBING, ends=False))

@@ -90,7 +90,7 @@ async def test_client_survives_a_leader_crash_between_login_and_publish(
     assert not any(NO_AUTH in text for text in old_client.seen_texts)
 
 
-async def test_a_broken_connection_is_retried_blindly_without_an_error(cluster: Cluster, old_client: OldClient) -> None:
+async def test_broken_connection_is_retried_transparently(cluster: Cluster, old_client: OldClient) -> None:
     await old_client.connect()
     await old_client.create_queue("broken", "broken", 1000, 3, has_dl_queue=False)
     [*_] = await old_client.get_messages("broken", 1)

@@ -125,7 +125,7 @@ async def test_a_deleted_queue_leaves_no_binding(clients: list[Client]) -> None:
                 await each.publish(key, b"a")
 
 
-async def test_a_queue_recreated_has_no_old_binding(client: Client) -> None:
+async def test_recreated_queue_has_no_old_binding(client: Client) -> None:
     await filled(client, "q8b", b"old")
     await client.call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName="q8b"))
     await client.create_queue("q8b", key="q8b-new")

@@ -103,7 +103,7 @@ async def test_readers_get_every_message_in_order_although_every_member_is_damag
             await reaches(cluster, member, "sybline_damaged_files", 0)
 
 
-async def test_without_a_copy_other_queues_work_and_an_administrator_discards_the_lost_messages(tmp_path):
+async def test_unrepairable_messages_can_be_discarded_while_other_queues_work(tmp_path):
     with Cluster(tmp_path, members=1, amqp=True, settings=STEADY) as cluster:
         await fill(cluster)
         member = cluster[1]

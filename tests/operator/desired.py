@@ -1,4 +1,4 @@
-"""A cluster as a spec wants it. Tests build its objects from this."""
+"""The desired state of a cluster, from which tests build its objects."""
 
 from typing import Any
 

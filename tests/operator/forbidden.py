@@ -1,4 +1,4 @@
-"""Specs that must be refused on both sides: by the rules of the resource definition, and by `parse_spec`."""
+"""Specs that both the CRD's validation rules and `parse_spec` must reject."""
 
 from dataclasses import dataclass
 from typing import Any, Final
@@ -8,7 +8,7 @@ from sybline_operator.json_object import Json
 
 @dataclass(frozen=True)
 class Forbidden:
-    """A spec, what it attempts, and words of the refusal on the operator's side."""
+    """An invalid spec, what it attempts, and part of the operator's error."""
 
     name: str
     spec: Json

@@ -78,7 +78,7 @@ def test_different_block_reason_emits_a_separate_event(resource: Resource) -> No
     assert [reason for reason, *_ in resource.events()] == ["AddMemberRefused", "PromoteMemberRefused"]
 
 
-def test_plain_waiting_causes_no_event(resource: Resource) -> None:
+def test_normal_waiting_emits_no_event(resource: Resource) -> None:
     resource.reconcile_once(waits("Waiting", "orders-1 catches up"), Condition("Available", True, "Serving"))
     assert resource.events() == []
 

@@ -104,7 +104,7 @@ def test_an_eviction_with_an_unknown_result_is_not_followed_by_a_deletion(stub: 
     assert stub.asked == [EVICTION]
 
 
-def test_the_budget_does_not_matter_if_no_member_can_be_spared_or_the_pod_is_not_ready(stub: ApiStub) -> None:
+def test_budget_is_bypassed_without_spare_members_or_for_an_unready_pod(stub: ApiStub) -> None:
     three = cluster(3)
     unready = replace(three, pods=tuple(replace(pod, ready=False) for pod in three.pods))
     for seen in (cluster(2), unready):

@@ -63,7 +63,7 @@ def facts(seen: Observed) -> dict[str, Condition]:
     return {fact.type: fact for fact in describe(seen, make_plan(goal, seen), goal, generation=1)[1]}
 
 
-def test_a_wrong_password_is_reported_as_such_and_the_cluster_as_serving(locked_out: Observed) -> None:
+def test_wrong_password_is_reported_without_marking_the_cluster_unavailable(locked_out: Observed) -> None:
     told = facts(locked_out)
     assert told["Available"].is_true
     assert told["QuorumHealthy"].is_true

@@ -97,7 +97,7 @@ def test_mounted_volume_gets_no_owner_reference_before_bootstrap(kube: Kube) -> 
     assert owners(kube, CLAIM) == [("SyblineCluster", "1")]
 
 
-def test_secrets_of_an_earlier_operator_lose_the_label_by_which_argo_cd_prunes_them(kube: Kube) -> None:
+def test_argo_cd_tracking_label_is_removed_from_old_secrets(kube: Kube) -> None:
     settle(kube)
     label = {"app.kubernetes.io/instance": "orders"}
     paths = [f"{ROOT}/secrets/orders-{which}" for which in ("admin", "peer", "ca")]

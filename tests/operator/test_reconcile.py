@@ -73,7 +73,7 @@ def test_statefulset_write_conflict_is_not_reported_as_a_rejection(kube: Kube) -
     assert workload["template"]["spec"]["containers"][0]["image"] == "sybline:2"
 
 
-def test_a_new_cluster_waits_for_secrets_that_a_quota_rejects(kube: Kube) -> None:
+def test_new_cluster_waits_while_a_quota_blocks_its_secrets(kube: Kube) -> None:
     """If disks existed, the operator would take a missing Secret for a lost one, and never make it."""
     secrets = f"{ROOT}/secrets"
     refused = {"message": "exceeded quota: secrets"}
@@ -183,7 +183,7 @@ def test_admin_session_is_closed_even_if_the_api_server_fails(kube: Kube, monkey
     members.close.assert_called_once()
 
 
-def test_a_service_whose_webhook_is_down_blocks_nothing_else(kube: Kube) -> None:
+def test_webhook_outage_for_a_service_blocks_nothing_else(kube: Kube) -> None:
     settle(kube)
     certificate = kube.objects[f"{ROOT}/secrets/orders-tls"]["data"]["tls.crt"]
     kube.objects[CLUSTER]["spec"] = {"replicas": 5, "service": {"type": "LoadBalancer"}}
@@ -242,7 +242,7 @@ def grow(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"storage": {"size": "20Gi"}, "service": {"type": "NodePort"}}
 
 
-def test_a_disk_whose_webhook_is_down_blocks_nothing_else(kube: Kube) -> None:
+def test_webhook_outage_for_a_volume_blocks_nothing_else(kube: Kube) -> None:
     grow(kube)
     fail(kube, "PATCH", CLAIM)
     told = reconcile_once(kube)["Progressing"]

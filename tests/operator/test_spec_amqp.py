@@ -63,7 +63,9 @@ def test_no_amqp_configuration_is_rendered_unless_enabled(spec: Json) -> None:
 
 
 @pytest.mark.parametrize(("tls", "port", "protocol"), [({}, 5671, "tls"), ({"mode": "Disabled"}, 5672, "tcp")])
-def test_members_services_and_the_policy_agree_on_the_port(tls: Json, port: int, protocol: str, tmp_path: Path) -> None:
+def test_amqp_port_matches_across_pods_services_and_network_policy(
+    tls: Json, port: int, protocol: str, tmp_path: Path
+) -> None:
     desired = wanted(amqp=ON, tls=tls, networkPolicy={"clients": [SHOP]})
     template, clients, peers, policy, _ = objects(desired)
     assert member_settings(desired, tmp_path).amqp_port == port

@@ -15,7 +15,9 @@ from tests.operator.test_spec_amqp import ON, SHOP, files, member_settings, obje
 
 
 @pytest.mark.parametrize(("tls", "port", "protocol"), [({}, 15671, "tls"), ({"mode": "Disabled"}, 15672, "http")])
-def test_members_services_and_the_policy_agree_on_the_port(tls: Json, port: int, protocol: str, tmp_path: Path) -> None:
+def test_management_port_matches_across_pods_services_and_network_policy(
+    tls: Json, port: int, protocol: str, tmp_path: Path
+) -> None:
     desired = wanted(management=ON, tls=tls, networkPolicy={"clients": [SHOP]})
     template, clients, peers, policy, _ = objects(desired)
     assert member_settings(desired, tmp_path).management_port == port
@@ -28,7 +30,7 @@ def test_members_services_and_the_policy_agree_on_the_port(tls: Json, port: int,
 
 
 @pytest.mark.parametrize("rest", [{}, {"rest": True}])
-def test_a_load_balancer_has_the_port_only_together_with_rest(rest: Json) -> None:
+def test_load_balancer_exposes_the_management_port_only_with_rest(rest: Json) -> None:
     clients = objects(wanted(management=ON, service={"type": "LoadBalancer", **rest}))[1]
     assert ("management" in [port["name"] for port in clients["spec"]["ports"]]) == bool(rest)
 

@@ -167,7 +167,7 @@ class TlsWorld:
         return [each.authorities for each in self.lately(CLIENTS_FOLLOW_S)]
 
     def lately(self, lag_s: float) -> list[Material]:
-        """Return the material in force, and that of so long ago."""
+        """Return the current TLS material, and that of the given time ago."""
         ends = [since for since, _ in self.written[1:]] + [float("inf")]
         return [each for (_, each), end in zip(self.written, ends, strict=True) if end > self.now_s - lag_s]
 

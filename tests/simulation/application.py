@@ -1,4 +1,4 @@
-"""What the simulated process runs above the node: what an application must offer, and the edge it works behind."""
+"""The interface of the application that a simulated process runs on top of its Raft node."""
 
 import random
 from collections.abc import Callable

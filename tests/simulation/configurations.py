@@ -1,4 +1,4 @@
-"""The named fault configurations: what a cluster is made of, what its clients do, and what goes wrong how often."""
+"""The named simulator configurations: cluster layout, client workload and fault rates."""
 
 from dataclasses import dataclass, field
 

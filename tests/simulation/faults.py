@@ -1,4 +1,4 @@
-"""What goes wrong, by name, and for how long. Each fault heals by itself; the simulation ends what is left."""
+"""The simulator's faults and their durations. Each heals by itself or at the end of the run."""
 
 import random
 from collections import Counter

@@ -1,4 +1,4 @@
-"""What administrators were told about changes of the membership, and whether it is true."""
+"""Checks the replies to membership changes against the log."""
 
 from collections import Counter
 from collections.abc import Callable

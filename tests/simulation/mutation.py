@@ -1,7 +1,4 @@
-"""A change of the product's source while it runs: how a rule of it is switched off for a test.
-
-Which rules there are stands in `mutation_table.py`.
-"""
+"""Patches the broker's source at runtime to disable a safety rule. `mutation_table.py` lists the rules."""
 
 import inspect
 import textwrap

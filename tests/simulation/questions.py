@@ -1,4 +1,4 @@
-"""Changes of the membership asked for on any member: the product's way to the leader and back, but for its futures."""
+"""Routes membership changes from any member to the leader with the production code, but without futures."""
 
 from collections.abc import Callable
 from typing import cast

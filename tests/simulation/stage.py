@@ -1,4 +1,4 @@
-"""Members whose messages travel only when they are delivered, while time stands still. They act only when told to."""
+"""A scripted cluster with a stopped clock, in which the test delivers each message."""
 
 import random
 from types import SimpleNamespace

@@ -151,7 +151,7 @@ def test_disconnected_member_pins_no_old_files_on_the_leader(stage: Stage) -> No
 
 
 @pytest.mark.slow
-def test_a_member_catches_up_although_a_checkpoint_takes_less_time_than_its_snapshot_transfer(stage: Stage) -> None:
+def test_member_catches_up_even_if_checkpoints_outpace_the_snapshot_transfer(stage: Stage) -> None:
     leader, behind = stage.nodes[LEADER], stage.nodes[BEHIND]
     for _ in range(100):
         stage.propose(LEADER, 15)
@@ -214,7 +214,7 @@ def test_other_disk_errors_stop_the_member(stage: Stage) -> None:
         pass_heartbeats(stage, 1)
 
 
-def test_a_paused_follower_gets_the_newest_snapshot_so_that_the_leader_need_not_keep_old_files(stage: Stage) -> None:
+def test_paused_transfer_restarts_from_the_newest_snapshot(stage: Stage) -> None:
     fill(stage.disks[BEHIND])
     pass_heartbeats(stage, 2)
     before = stage.journal(LEADER).checkpoint_index

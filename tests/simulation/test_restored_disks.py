@@ -70,7 +70,7 @@ def test_a_rolled_back_follower_gets_the_entries_again_and_the_leader_logs_it() 
     ],
     ids=["heartbeat", "entry", "payload", "snapshot"],
 )
-def test_a_follower_stops_at_a_leader_that_contradicts_its_committed_entries(message, is_restarted: bool) -> None:
+def test_follower_stops_if_the_leader_contradicts_its_committed_entries(message, is_restarted: bool) -> None:
     stage = led_by_1()
     if is_restarted:
         stage.start(2)
@@ -79,7 +79,7 @@ def test_a_follower_stops_at_a_leader_that_contradicts_its_committed_entries(mes
     assert stage.journal(2).last == 11
 
 
-def test_a_follower_compares_also_entries_that_it_has_compacted() -> None:
+def test_follower_detects_conflicts_in_compacted_entries() -> None:
     stage = led_by_1(60, forgetful=(2,))
     stage.finish_background(2)
     while stage.journal(2).first == 1:

@@ -1,4 +1,4 @@
-"""What a run ends with when an invariant is broken."""
+"""The exception that ends a run when an invariant is violated."""
 
 PROVES_NOTHING = "proves nothing"  # the kind for a run that has not reached what its configuration is about
 

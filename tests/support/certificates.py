@@ -1,4 +1,4 @@
-"""Certificates made on the spot, good and bad, and the ways in which files of them are replaced."""
+"""Generates valid and invalid certificates, and replaces their files in several ways."""
 
 import secrets
 import ssl

@@ -72,7 +72,7 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """One attempt to settle or return one message."""
+    """One attempt to ack or nack a message."""
 
     kind: str
     queue: str
@@ -208,7 +208,7 @@ class _View:
             self.session_ends[consumer].append(start)
 
     def may_be_settled(self, queue: str, tag: str) -> bool:
-        """Return whether a settle of one of the tag's messages succeeded or may have."""
+        """Return whether an ack of one of the tag's messages succeeded or may have succeeded."""
         return any(
             answer.kind == SETTLE and answer.outcome != FAILED
             for message_id in self.ids_of.get((queue, tag), ())

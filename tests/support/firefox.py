@@ -1,4 +1,4 @@
-"""Firefox as people have it, driven by WebDriver BiDi. Playwright drives only Firefox of its own making."""
+"""Drives stock Firefox over WebDriver BiDi, because Playwright supports only its own build."""
 
 import asyncio
 import contextlib

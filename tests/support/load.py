@@ -282,7 +282,7 @@ class _Publisher:
 
 
 class _Consumer:
-    """Fetches, and settles, returns or abandons what it got."""
+    """Fetches messages, and acks, nacks or abandons them."""
 
     def __init__(self, load: Load, number: int) -> None:
         self.load, self.number = load, number

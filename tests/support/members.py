@@ -298,7 +298,7 @@ class Root:
         return reply.index
 
     async def settle_all(self, member: Member) -> None:
-        """Fetch and settle what the queue holds."""
+        """Fetch and ack all messages of the queue."""
         fetch = LeaseMessages(self.caller, "q", 10_000, limits.MESSAGE_BYTES_MAX, 60_000)
         while positions := positions_of(await propose(member, fetch)):
             await propose(member, Ack(self.caller, "q", ranges_of(positions), True))

@@ -1,4 +1,4 @@
-"""Nodes around a table, whose messages travel only when told to, on a clock that stands still."""
+"""Raft nodes with a stopped clock, whose messages the test delivers."""
 
 import random
 from collections.abc import Callable, Iterable

@@ -1,4 +1,4 @@
-"""Sessions that the documents show, typed in a shell as they stand there."""
+"""Runs the manual's terminal sessions verbatim in a shell."""
 
 import asyncio
 import os

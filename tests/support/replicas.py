@@ -123,7 +123,7 @@ class Replicas:
     """Three state machines that get the same log, and shorthands for a test to write that log."""
 
     def __init__(self, *, version: int = versions.KNOWN) -> None:
-        """`version`: of the rules in force."""
+        """Start the replicas at the state version `version`."""
         self.machine = StateMachine()
         self._decoding = StateMachine()
         self._restored = restarted(self.machine)
@@ -293,12 +293,12 @@ def check_live_bodies(machine: StateMachine) -> None:
 
 
 def reason_of(reply: AnyReply) -> Reason:
-    """Return why a command was refused."""
+    """Return why a command was rejected."""
     assert isinstance(reply, Rejected), reply
     return reply.reason
 
 
 def failures_of(reply: AnyReply) -> dict[int, Reason]:
-    """Return why which positions could not be settled."""
+    """Return the positions that could not be acked or nacked, with the reasons."""
     assert isinstance(reply, AckResult), reply
     return {failure.position + number: failure.reason for failure in reply.failed for number in range(failure.count)}

@@ -1,4 +1,4 @@
-"""Probes of errors that close the connection, and of the features of RabbitMQ that Sybline refuses."""
+"""Probes of connection errors, and of the RabbitMQ features that Sybline rejects."""
 
 from tests.amqp_suites.differential import frames
 from tests.amqp_suites.differential.client import Probe

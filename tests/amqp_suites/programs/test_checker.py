@@ -61,11 +61,11 @@ def test_a_run_fails_if_a_confirmed_message_is_lost(tmp_path: Path) -> None:
         ("raise SystemExit(3)", "ended with status 3"),
     ],
 )
-def test_a_run_at_a_follower_fails_for_any_other_fault(tmp_path: Path, fault: str, error: str) -> None:
+def test_run_connected_to_a_follower_fails_on_each_program_fault(tmp_path: Path, fault: str, error: str) -> None:
     with pytest.raises(ProgramError, match=error):
         check(program(fault), Broker(), tmp_path / "run")
 
 
-def test_a_run_at_the_leader_fails_if_the_program_never_reconnected(tmp_path: Path) -> None:
+def test_run_connected_to_the_leader_fails_without_a_reconnect(tmp_path: Path) -> None:
     with pytest.raises(ProgramError, match="never reconnected"):
         check(program("", at_leader=True), Broker(), tmp_path / "run")

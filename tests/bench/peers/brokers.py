@@ -1,4 +1,4 @@
-"""What all brokers have in common: a cluster of three members on loopback, queues, and a client with three words."""
+"""The interface of all benchmarked brokers: a three-member cluster on loopback, queues and a minimal client."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""What is measured: the same work for every broker, with the three words of `Program`. `go/main.go` has it in Go."""
+"""The measurements, written against `Program` so that every broker does the same work. See also `go/main.go`."""
 
 import asyncio
 import contextlib

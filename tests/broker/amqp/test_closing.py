@@ -81,7 +81,7 @@ async def test_a_close_is_not_confirmed_if_the_outcome_of_an_ack_is_unknown(memb
     assert ending(await begin_close(channel, level).receive()) == ("connection", 320)
 
 
-async def test_a_broken_connection_stores_what_it_has_sent_and_counts_an_attempt(member: Amqp) -> None:
+async def test_broken_connection_commits_its_publishes_and_counts_a_failed_attempt(member: Amqp) -> None:
     channel = await holding(member, b"1", b"poison", arguments=ONE_ATTEMPT)
     await fill(channel, "out")
     channel.send("queue.declare", queue="out", nowait=True)

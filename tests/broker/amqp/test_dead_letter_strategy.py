@@ -13,7 +13,7 @@ TARGET = {"x-dead-letter-exchange": "missing"}
 @pytest.mark.parametrize(
     ("strategy", "is_parked"), [({}, False), ({STRATEGY: "at-most-once"}, False), ({STRATEGY: "at-least-once"}, True)]
 )
-async def test_only_at_least_once_parks_a_dead_letter_without_a_route(
+async def test_only_strategy_at_least_once_parks_unroutable_dead_letters(
     amqp: Amqp, strategy: dict[str, str], is_parked: bool
 ) -> None:
     channel = await amqp.channel()

@@ -114,7 +114,7 @@ async def test_idle_and_slow_clients_are_disconnected_at_the_login_deadline(amqp
     await served.call("queue.declare", queue="q")
 
 
-async def test_a_login_beyond_the_limit_waits_and_then_replaces_the_oldest(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pending_login_above_the_limit_waits_and_then_evicts_the_oldest(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "AMQP_LOGINS_MAX", 2)
     async with serving_amqp() as amqp:
         served, oldest, second = await amqp.channel(), await greeted(amqp), await greeted(amqp)

@@ -125,7 +125,7 @@ async def test_resource_alarm_blocks_publishers_but_not_consumers(member: Amqp, 
     assert (await confirms(channel, 1), await drain(worker)) == (["ack"], [bytes(size)])
 
 
-async def test_a_client_without_the_capability_is_blocked_without_a_notice(member: Amqp) -> None:
+async def test_client_without_the_blocked_capability_gets_no_notification(member: Amqp) -> None:
     channel = await member.channel(properties={"capabilities": {}})
     await fill(channel, "q")
     member.api.log.short = DISK_ALARM

@@ -38,7 +38,7 @@ async def test_a_stopping_member_sends_nothing_after_a_close_ok(member: Amqp) ->
     assert (await client.wait_for_end()).name == END
 
 
-async def test_a_failed_login_gets_a_close_only_if_the_client_asked_for_one(member: Amqp) -> None:
+async def test_failed_login_sends_close_only_with_the_client_capability(member: Amqp) -> None:
     assert ending(await (await member.dial()).log_in(password="wrong")) == ("connection", 403)
     assert (await (await member.dial()).log_in(password="wrong", properties={"capabilities": {}})).name == END
 
@@ -95,7 +95,7 @@ async def test_simultaneous_close_gets_a_close_ok(member: Amqp) -> None:
     assert (await client.control.receive()).name == "connection.closeok"
 
 
-async def test_the_prefetch_of_py_amqp_counts_for_each_consumer(member: Amqp) -> None:
+async def test_py_amqp_prefetch_applies_per_consumer(member: Amqp) -> None:
     channel = await member.channel(properties={"product": "py-amqp"})
     await channel.call("basic.qos", prefetch_count=2)
     for queue in ("requests", "replies"):

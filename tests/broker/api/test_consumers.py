@@ -85,7 +85,7 @@ async def test_the_oldest_unacked_message_need_not_be_the_first_of_the_queue(api
     assert found.counts.oldest_unacked_ms == found.consumers[0].oldest_unacked_ms == 100_000
 
 
-async def test_an_idle_poller_disappears_and_a_hanging_one_stays(api: Api, client: Client, other: Client) -> None:
+async def test_idle_poller_is_unlisted_and_a_hanging_one_stays_listed(api: Api, client: Client, other: Client) -> None:
     await client.publish("q", b"a")
     await client.fetch("q", 5)
     await other.fetch("q", 3)
@@ -112,7 +112,7 @@ async def test_every_member_lists_the_consumers_of_all_members(client: Client, a
         await wait_until(both_list_both, what="the reports of both members")
 
 
-async def test_under_a_leader_that_ignores_reports_a_consumer_is_known_by_its_leases(
+async def test_consumers_are_listed_from_leases_if_the_leader_ignores_reports(
     api: Api, client: Client, at_follower: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(api.polls, "on_note", lambda _: b"")

@@ -44,7 +44,7 @@ def test_message_id_is_sixteen_bytes_and_encodes_its_position(position: int) -> 
     assert RequestedIds([message_id], IDS).ranges == (PositionRange(position, 1),)
 
 
-def test_an_id_of_another_cluster_or_of_no_entry_has_no_position() -> None:
+def test_foreign_or_invalid_id_has_no_position() -> None:
     foreign = (MessageIds("another").encode(PER_ENTRY), IDS.tag + bytes(8), IDS.tag + b"\xff" * 8, b"\xff" * 16)
     for message_id in foreign:
         assert RequestedIds([message_id], IDS).ranges == (PositionRange(0, 1),)
@@ -130,7 +130,7 @@ def test_messages_of_equal_key_and_size_share_a_run() -> None:
     assert read_batch(batch(*[("k", b"abc")] * 256)) == (("k",), (EnqueueRun(0, 256, 3),), b"abc" * 256)
 
 
-def test_one_message_and_a_batch_of_one_are_the_same_content() -> None:
+def test_single_message_converts_like_a_batch_of_one() -> None:
     message = batch(("k", b"abc"))
     assert one_message(message[0]) == read_batch(message)
 

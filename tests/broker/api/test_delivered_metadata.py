@@ -178,7 +178,7 @@ async def test_long_poll_keeps_a_queue_from_expiring(api: Api, client: Client, m
     assert [each.data for each in (await polling).messages] == [b"x"]
 
 
-async def test_a_stream_takes_over_the_subscription_with_its_name(api: Api, client: Client) -> None:
+async def test_consume_rpc_takes_over_the_subscription_of_the_same_name(api: Api, client: Client) -> None:
     declare(api, "mine", exclusive=True, overflow="skip")
     request = pb.ConsumeRequest(queue="mine", subscription="s", keepalive=True)
     async with stream(client, "Consume") as first, stream(client, "Consume") as second:

@@ -171,7 +171,7 @@ async def test_names_that_rabbitmq_accepts_are_bound_and_listed_page_by_page(cli
 
 
 @pytest.mark.parametrize(("name", "version"), [("a.b", 3), ("a,b", 4), ("*", 4), ("a ", 4)])
-def test_a_name_that_earlier_members_reject_waits_for_their_upgrade(api: Api, name: str, version: int) -> None:
+def test_name_unsupported_by_older_members_needs_their_upgrade(api: Api, name: str, version: int) -> None:
     assert needed_by(DeclareExchange(api.admin, name, "topic")) == version
     for names in ((name, "k", ""), ("q", name, ""), ("q", "k", name)):
         features = QueueFeatures(dead_letter_routing_key=names[2])

@@ -71,7 +71,7 @@ async def test_the_header_syb_repeated_accepts_only_true(client: Client, queue: 
         await client.call("GetMessages", request, more=(("syb-repeated", "yes"),))
 
 
-async def test_in_state_version_1_every_fetch_acts_as_with_syb_repeated(client: Client, api: Api, queue: str) -> None:
+async def test_state_version_1_treats_every_fetch_as_a_retry(client: Client, api: Api, queue: str) -> None:
     api.log.machine._state.version = versions.FIRST
     await client.publish(queue, b"a")
     first = await client.fetch(queue)
@@ -188,7 +188,7 @@ async def test_access_list_applies_to_an_empty_queue(api: Api, client: Client, q
 
 
 # --- who polls ---
-async def test_the_leader_remembers_its_own_pollers(api: Api, client: Client, queue: str) -> None:
+async def test_leader_records_its_local_pollers(api: Api, client: Client, queue: str) -> None:
     await client.fetch(queue)
     assert api.polls.others_poll(queue, b"another session.")
     assert api.log.notes == []

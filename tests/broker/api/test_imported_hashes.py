@@ -125,7 +125,9 @@ async def test_concurrent_logins_of_one_user_share_one_hash(api: Api, stalled_ha
         await logins
 
 
-async def test_guesses_are_throttled_before_their_delay_has_ended(api: Api, stalled_hashes: threading.Event) -> None:
+async def test_guesses_count_toward_the_throttle_while_their_response_is_delayed(
+    api: Api, stalled_hashes: threading.Event
+) -> None:
     api.log.apply(CreateUser(api.admin, "ann", GUEST))
     count = limits.FAILED_LOGINS_PER_MINUTE
     async with Client(api.address) as client:

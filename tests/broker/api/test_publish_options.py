@@ -170,7 +170,7 @@ async def test_confirm_names_the_full_queue_that_was_skipped(api: Api, client: C
     assert len(await client.fetch("q")) == 3
 
 
-def test_skips_cover_only_messages_that_were_stored() -> None:
+def test_skipped_queues_are_reported_only_for_stored_messages() -> None:
     rows = [EnqueueRun(0, 2, 1), EnqueueRun(0, 1, 1), EnqueueRun(1, 1, 1), EnqueueRun(0, 4, 1)]
     keys = (
         KeyRejected(0, Rejected(Reason.SKIPPED, "small"), stored=1),

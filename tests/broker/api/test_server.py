@@ -63,7 +63,7 @@ async def test_a_port_in_use_is_an_error_that_names_it(api: Api) -> None:
 
 
 @pytest.mark.parametrize("host", ["::1", "localhost", ""])
-async def test_it_listens_only_on_the_configured_host(api: Api, host: str) -> None:
+async def test_server_listens_only_on_the_configured_host(api: Api, host: str) -> None:
     server = ApiServer(api.api_context, host=host, port=0, reflection=False, engine=ENGINE)
     await server.start()
     with socket.create_connection((host or "127.0.0.1", server.port), timeout=60):

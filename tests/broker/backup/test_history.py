@@ -52,7 +52,7 @@ def test_diverged_backup_histories_are_listed_and_neither_is_chosen(other: Liste
     assert choose([production, other], production.id, "the store") == production.manifest
 
 
-def test_a_cluster_that_release_0_3_restored_continues_its_predecessor() -> None:
+def test_cluster_restored_by_release_0_3_continues_the_backup_history() -> None:
     successor = backup(B, 30, 6, term=2)
     assert latest(backup(A, 20, 5), successor) == successor.manifest
 

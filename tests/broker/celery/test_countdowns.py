@@ -83,7 +83,7 @@ async def test_a_worker_with_many_countdowns_still_gets_a_task_that_is_due(
 
 @pytest.mark.parametrize("exchange", ["", "tasks"])
 @pytest.mark.parametrize("options", [{"max_attempts": 1}, {"message_ttl_ms": 5_000}])
-async def test_every_countdown_is_scheduled_where_a_nack_would_lose_the_task(
+async def test_countdowns_always_use_delayed_delivery_if_a_nack_would_lose_the_task(
     api: Api, options: dict[str, int], exchange: str
 ) -> None:
     def program(connection: Connection) -> list[Any]:

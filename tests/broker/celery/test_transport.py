@@ -272,7 +272,7 @@ async def test_documented_role_is_sufficient_for_a_worker(api: Api) -> None:
     assert await use(api, program, user="shop:shop") == (1, 1, None)
 
 
-async def test_a_role_may_allow_only_the_keys_that_release_0_2_0_published_to(api: Api) -> None:
+async def test_role_limited_to_the_routing_keys_of_release_0_2_0_still_works(api: Api) -> None:
     role = {"role": "sender", "actions": {"SubmitBatchedMessages": "allow:orders/paid"}}
     async with api.client() as admin:
         await admin.call("CreateRole", mq_pb2.CreateRoleRequest(role=json.dumps(role)))

@@ -41,7 +41,7 @@ def test_invalid_arguments_are_reported(arguments: list[str], told: str, capsys:
     assert told in capsys.readouterr().err
 
 
-def test_a_fleet_needs_a_consumer_for_each_queue(
+def test_fleet_benchmark_needs_a_consumer_for_each_queue(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", "unused")
@@ -50,7 +50,7 @@ def test_a_fleet_needs_a_consumer_for_each_queue(
 
 
 @pytest.mark.parametrize(("cores", "is_advised"), [(0.3, False), (0.95, True)])
-def test_a_fleet_reports_when_the_benchmark_itself_is_the_bottleneck(cores: float, is_advised: bool) -> None:
+def test_fleet_benchmark_reports_when_it_is_itself_the_bottleneck(cores: float, is_advised: bool) -> None:
     shown = Figures("fleet", 200, 50, messages=10, seconds=1.0, client_cores=cores).show("text")
     assert f"this process used {cores:.2f} cores" in shown
     assert ("run several at once" in shown) == is_advised

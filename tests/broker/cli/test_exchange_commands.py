@@ -84,7 +84,7 @@ async def test_an_export_restores_exchanges_and_bindings_but_not_those_of_tempor
 
 
 @pytest.mark.slow
-async def test_bindings_of_queues_that_a_file_omits_stay_without_delete(api: Api, typed: Typed, file: Path) -> None:
+async def test_bindings_of_omitted_queues_are_kept_without_the_delete_flag(api: Api, typed: Typed, file: Path) -> None:
     await typed(f"definitions apply {file}")
     declare_queue(api, "other")
     api.log.apply(AddBinding(api.admin, "events", "k", "other"))

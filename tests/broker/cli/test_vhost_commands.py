@@ -22,7 +22,7 @@ async def succeeds(typed: Typed, line: str) -> list[str]:
     return [" ".join(each.split()) for each in said.splitlines()]
 
 
-async def test_a_virtual_host_keeps_the_options_that_a_command_does_not_name(typed: Typed) -> None:
+async def test_vhost_update_keeps_unspecified_options(typed: Typed) -> None:
     await succeeds(typed, "vhosts create shop --max-queues 2 --max-bytes 2048 --tag eu")
     await succeeds(typed, "vhosts create shop")
     assert await typed("vhosts create shop --max-queues 3") == (
@@ -147,7 +147,7 @@ async def test_a_removed_user_leaves_no_role_of_a_deleted_virtual_host(typed: Ty
     assert (await succeeds(typed, "roles list user."))[1:] == ["user.anna 0 Ack"]
 
 
-async def test_show_reports_which_policy_each_changed_option_comes_from(typed: Typed) -> None:
+async def test_show_reports_the_policy_behind_each_changed_option(typed: Typed) -> None:
     await succeeds(typed, 'policies set short ^q {"max-length":50,"message-ttl":60000} --priority -2')
     await succeeds(typed, 'policies set cap . {"max-length":10} --operator')
     await succeeds(typed, "queues create q --max-messages 100")

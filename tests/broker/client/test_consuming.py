@@ -292,7 +292,7 @@ async def test_buffered_messages_are_requeued_when_a_consumer_closes(api: Api, b
     assert (stats.ready, stats.leased) == (2, 0)
 
 
-async def test_a_stored_ack_outlives_the_stream(
+async def test_committed_ack_survives_a_broken_stream(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subscription, "SUSPENDED_S", 0.0)

@@ -120,7 +120,7 @@ async def test_deleting_a_queue_ends_its_consumer_with_an_error(broker: sybline.
     assert raised.value.reason == "QUEUE_NOT_FOUND"
 
 
-def test_run_leaves_the_delay_to_a_queue_with_a_backoff() -> None:
+def test_run_uses_the_queue_backoff_instead_of_its_own_delay() -> None:
     with sybline.testing.broker().blocking() as broker:
         broker.create_queue("q", retry_delay_ms=1, max_attempts=3, dead_letters=True)
         broker.publish("q", b"x")

@@ -116,7 +116,7 @@ async def test_a_message_with_an_idempotency_key_may_be_skipped_or_not_mandatory
         await broker.publish("nowhere", body, idempotency_key="c", mandatory=False)
 
 
-async def test_only_a_message_that_is_not_mandatory_may_reach_no_queue(broker: sybline.Broker) -> None:
+async def test_unroutable_message_is_accepted_only_if_not_mandatory(broker: sybline.Broker) -> None:
     await broker.create_exchange("events", "topic")
     await broker.create_queue("full", max_messages=1)
     await broker.publish("full", b"x")
@@ -180,7 +180,7 @@ def test_the_options_stay_with_their_messages_when_an_unsent_one_times_out() -> 
     [invalid("key_numbers", "there is no routing key of number {}", 0), MembersTooOld("member 2 is too old")],
     ids=["an old member", "a new member beside an old one"],
 )
-async def test_old_members_fail_only_the_messages_that_need_new_ones(
+async def test_old_members_fail_only_messages_that_use_new_features(
     broker: sybline.Broker, frames: Frames, error: Exception
 ) -> None:
     with pytest.raises(sybline.PublishError):  # A rejection says nothing about the version of the cluster.

@@ -205,14 +205,14 @@ async def test_publish_with_unknown_outcome_is_not_retryable(api: Api) -> None:
             await broker.publish("q", b"y")
 
 
-async def test_another_event_loop_gets_an_error_instead_of_hanging(broker: sybline.Broker) -> None:
+async def test_use_from_another_event_loop_raises_instead_of_hanging(broker: sybline.Broker) -> None:
     await broker.publish("q", b"x")
     for use in (lambda: broker.publish("q", b"x"), lambda: broker.create_queue("q"), broker.consume("q").__anext__):
         with pytest.raises(RuntimeError, match="another event loop"):
             await asyncio.to_thread(lambda use=use: asyncio.run(use()))
 
 
-async def test_a_password_that_is_rejected_is_sent_once_for_each_publish(api: Api) -> None:
+async def test_rejected_password_is_tried_once_per_publish(api: Api) -> None:
     broker = sybline.connect(api.address, username=ADMIN, password="wrong", patience_s=WAIT_S)
     for _ in range(2):
         with pytest.raises(sybline.LoginRefused):

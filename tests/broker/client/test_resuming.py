@@ -106,7 +106,7 @@ async def test_ack_lost_at_an_unresponsive_member_is_resent(
 
 
 @pytest.mark.parametrize("can_resume", [True, False])
-async def test_a_crash_counts_as_an_attempt_however_old_its_rpc_is(
+async def test_crash_counts_a_failed_attempt_regardless_of_rpc_age(
     api: Api, broker: sybline.Broker, relay: Relay, monkeypatch: pytest.MonkeyPatch, can_resume: bool
 ) -> None:
     if not can_resume:

@@ -50,7 +50,7 @@ NEVER_RUN = [generator, async_generator, lambda message: generator(message), "no
 @pytest.mark.parametrize(
     "handle", [coroutine, partial(coroutine, 1), AsyncCallable(), lambda message: coroutine(message), *NEVER_RUN]
 )
-def test_a_blocking_run_keeps_the_message_of_a_handler_that_did_not_run(
+def test_blocking_run_does_not_ack_if_the_handler_never_ran(
     blocking: sybline.BlockingBroker, handle: Callable[[Any], object]
 ) -> None:
     blocking.create_queue("q", max_attempts=1)  # a nack would delete the message
@@ -61,7 +61,7 @@ def test_a_blocking_run_keeps_the_message_of_a_handler_that_did_not_run(
 
 
 @pytest.mark.parametrize("handle", [forgets_await, *NEVER_RUN])
-async def test_an_async_run_keeps_the_message_of_a_handler_that_did_not_run(handle: Callable[[Any], object]) -> None:
+async def test_async_run_does_not_ack_if_the_handler_never_ran(handle: Callable[[Any], object]) -> None:
     async with sybline.testing.broker() as broker:
         await broker.create_queue("q", max_attempts=1)
         await broker.publish("q", b"x")

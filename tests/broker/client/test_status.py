@@ -78,7 +78,7 @@ async def test_closing_a_broker_flushes_its_publishers_and_raises_their_errors(
     assert "was not confirmed: routing key does not exist" in caplog.text
 
 
-async def test_an_abandoned_broker_closes_with_a_warning_but_not_while_its_consumer_lives(
+async def test_unreferenced_broker_closes_with_a_warning_once_its_consumers_are_released(
     api: Api, broker: sybline.Broker
 ) -> None:
     await broker.publish("q", b"x")

@@ -8,7 +8,7 @@ from sybline.config import ConfigError
 from sybline.config.sources import read_yaml
 
 
-def test_json_is_read_as_json_and_its_values_keep_their_spelling() -> None:
+def test_json_settings_file_preserves_values_verbatim() -> None:
     content = (
         b'{\n\t"development": true,\n\t"member": {\n\t\t"cluster_id": 1.10, "name": "\\ud83d\\udd25", "id": null}}'
     )

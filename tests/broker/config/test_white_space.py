@@ -32,7 +32,7 @@ def test_every_source_drops_whitespace_around_a_value(key: str, tmp_path: Path) 
     assert [show_setting(value_of(each.settings, key)) for each in loads] == [value] * 3
 
 
-def test_a_secret_is_the_same_as_a_variable_as_a_file_and_in_the_settings_file(tmp_path: Path) -> None:
+def test_secret_is_read_identically_from_every_source(tmp_path: Path) -> None:
     secret, settings = tmp_path / "secret", tmp_path / "member.yaml"
     secret.write_text("s3cret \r\n\n")
     settings.write_text("passwords:\n  pepper: |\n    s3cret\n")

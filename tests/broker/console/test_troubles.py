@@ -20,7 +20,7 @@ def queue(*, keys: str = "k", most: int = 100, most_bytes: int = 0, overflow: st
     )
 
 
-def test_a_queue_is_full_by_the_limit_and_the_overflow_of_its_policy() -> None:
+def test_queue_fullness_uses_the_policys_limit_and_overflow() -> None:
     governed = queue(ready=10)
     governed.effective_options.max_messages = 10
     assert [each.text for each in find_troubles(governed)] == ["It holds 10 of 10 messages."]

@@ -50,7 +50,7 @@ def test_valid_file_is_identified_by_its_content(file: Path) -> None:
     assert load_definitions(None) is None
 
 
-def test_a_member_starts_with_a_placeholder_file_because_it_deletes_nothing(file: Path) -> None:
+def test_placeholder_definitions_file_does_not_prevent_startup(file: Path) -> None:
     file.write_text("# no queues yet\n")
     loaded = load_definitions(file)
     assert loaded is not None

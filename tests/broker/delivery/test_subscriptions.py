@@ -66,7 +66,7 @@ async def test_active_consumer_stays_active_on_a_new_stream_after_the_old_one_ac
     assert other.received == []
 
 
-async def test_the_consumer_of_a_dead_member_is_replaced_and_that_of_a_living_one_is_not():
+async def test_active_consumer_is_replaced_only_if_its_member_is_dead():
     scene = scene_with(single_active_consumer=True)
     first = await scene.consume(10, "t", acks=True)
     second = await scene.consume(10, "t", member=1)
@@ -118,7 +118,7 @@ async def test_a_standby_consumer_learns_that_its_queue_was_deleted():
     assert standby.consumer.failure.reason is Reason.QUEUE_NOT_FOUND
 
 
-async def test_open_consumers_subscribe_when_their_queue_begins_to_track_them():
+async def test_open_consumers_subscribe_when_their_queue_enables_tracking():
     scene = Scene()
     worker = await scene.consume(1, "r")
     scene.log.apply(ConfigureQueue(scene.root, "r", 10, -1, 0, QueueFeatures(expires_ms=1_000)))

@@ -101,7 +101,7 @@ async def test_without_scope_permissions_only_groups_count(tmp_path: Path) -> No
         assert "oidc.scope_permissions is false" in site.causes()
 
 
-def test_the_console_recognises_granting_scopes_and_keeps_its_own_parameters(tmp_path: Path) -> None:
+def test_console_detects_permission_scopes_and_rejects_invalid_parameters(tmp_path: Path) -> None:
     scopes = ("mq.tag:administrator", "read:*/*", "read:messages", "api://sybline/use", "profile")
     assert SignOnOptions("", "", scopes=scopes).granting_scopes == [*scopes[:2]]
     with Issuer(tmp_path) as provider:
@@ -157,7 +157,7 @@ async def test_member_logs_the_received_and_the_expected_claims(site: Site) -> N
         assert secret[-20:] not in str(site.amqp.logs)
 
 
-async def test_only_the_keys_of_one_exchange_count_toward_the_limit(site: Site) -> None:
+async def test_scope_limit_counts_routing_keys_per_exchange(site: Site) -> None:
     def token(exchange: str) -> str:
         scopes = (f"sybline.write:*/{exchange.format(at)}/orders.europe.created.number-{at}.*" for at in range(100))
         return site.provider.token(scope=" ".join(scopes), groups=["senders"])

@@ -63,7 +63,7 @@ async def test_a_renewal_needs_a_valid_token_of_the_same_subject(site: Site) -> 
         assert (await client.control.ask("connection.updatesecret", new_secret=secret, reason=""))["reply_code"] == 530
 
 
-async def test_a_service_account_may_outlive_its_token_but_not_its_user(tmp_path: Path) -> None:
+async def test_service_account_session_may_outlive_its_token_but_not_its_user(tmp_path: Path) -> None:
     async with serving_logins(tmp_path, service_accounts={"outlive_token": True}) as site:
         await site.bind("worker", "CONSUMER")
         channel = await hold_message(site, site.kubernetes.token(2, sub=WORKER))
@@ -77,7 +77,7 @@ async def test_a_service_account_may_outlive_its_token_but_not_its_user(tmp_path
         assert (await channel.client.wait_for_end())["reply_code"] == 320
 
 
-async def test_no_session_survives_its_jwt(site: Site) -> None:
+async def test_session_expires_with_its_jwt(site: Site) -> None:
     await site.rest.log_in()
     await site.rest.publish("q", "x", "y")
     token = site.provider.token(5)
@@ -241,7 +241,7 @@ async def test_token_passed_as_a_path_is_not_echoed_in_the_error(
     assert token.split(".")[1] not in shown
 
 
-async def test_errors_and_logs_name_a_token_as_the_listings_do(site: Site) -> None:
+async def test_errors_logs_and_listings_use_the_same_token_identity(site: Site) -> None:
     for scope, path in (("", "/whoami"), ("management", "/queues/other"), ("management", "/parameters")):
         token = site.provider.token(scope=f"sybline.read:%2F/q sybline.tag:{scope}")
         assert "'oidc:ann'" in (await site.management.ask(path, authorization=f"Bearer {token}")).text

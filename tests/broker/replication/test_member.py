@@ -375,7 +375,7 @@ async def test_leader_with_a_hanging_disk_steps_down_and_publishes_continue(
         await group.equal_states()
 
 
-async def test_a_leader_with_a_full_disk_does_not_transfer_leadership_to_another_full_disk(
+async def test_leadership_is_not_transferred_between_members_with_full_disks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(Group(tmp_path)) as group:

@@ -58,7 +58,7 @@ async def test_an_idle_cluster_compares_its_states_without_writing(group: Group,
 
 
 @pytest.mark.parametrize("is_leader", [False, True])
-async def test_a_diverged_member_keeps_the_evidence_and_gets_a_snapshot(
+async def test_diverged_member_saves_its_state_for_diagnosis_and_gets_a_snapshot(
     group: Group, root: Root, is_leader: bool
 ) -> None:
     victim = await group.leader() if is_leader else (await group.followers())[0]

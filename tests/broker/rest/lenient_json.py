@@ -1,4 +1,4 @@
-"""What schemathesis is told of the JSON of protobuf. It loads this module in its own process."""
+"""Schemathesis hooks for protobuf's JSON mapping. Schemathesis loads this module in its own process."""
 
 from typing import Any
 

@@ -65,7 +65,7 @@ async def test_basic_auth_user_can_ack_at_any_member_but_another_user_cannot(sit
 
 
 @pytest.mark.parametrize("is_by_id", [True, False])
-async def test_ending_its_session_requeues_the_messages_and_the_password_continues_working(
+async def test_ending_a_basic_auth_session_requeues_messages_and_keeps_the_password_valid(
     site: Site, *, is_by_id: bool
 ) -> None:
     await site.create_queue("orders")

@@ -118,7 +118,7 @@ async def running_member(directory: Path, http_port: int) -> AsyncIterator[Membe
         await member.stop()
 
 
-async def test_rest_has_a_port_of_its_own_and_can_leave_the_metrics_port_without_a_restart(tmp_path: Path) -> None:
+async def test_rest_has_its_own_port_and_can_be_disabled_on_the_metrics_port_live(tmp_path: Path) -> None:
     http, rest = free_port(), free_port()
     optional = tmp_path / "sybline.yaml.optional"
     optional.write_text(f"listen: {{rest_port: {rest}}}")

@@ -5,7 +5,7 @@ from tests.broker.rest.rest_site import Site
 SHOP = {"syb-vhost": "shop%2Feu"}
 
 
-async def test_generic_short_and_original_routes_act_in_the_virtual_host_of_the_header(site: Site) -> None:
+async def test_vhost_header_applies_to_every_kind_of_route(site: Site) -> None:
     await site.create_queue("q")
     assert (await site.ask("POST", "/Vhosts/PutVhost", {"name": "shop/eu"})).status == 200
     assert (await site.ask("GET", "/info/queues/q", **SHOP)).status == 404

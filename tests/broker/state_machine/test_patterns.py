@@ -104,7 +104,7 @@ def test_a_pattern_of_state_version_4_keeps_its_meaning(expression: str, matchin
     assert list(filter(version4.compile_pattern(expression).matches, names)) == matching
 
 
-def test_a_policy_keeps_its_syntax_through_an_upgrade_and_checkpoints_until_it_is_changed() -> None:
+def test_policy_keeps_its_pattern_syntax_across_upgrades_until_changed() -> None:
     replicas = Replicas(version=4)
 
     def put(priority: int) -> None:

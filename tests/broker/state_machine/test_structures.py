@@ -239,7 +239,7 @@ def test_move_records_map_both_ways_across_checkpoints(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_pairs_are_found_by_number_and_by_range(seed: int) -> None:
+def test_pair_index_supports_point_and_range_lookups(seed: int) -> None:
     rng = random.Random(seed)
     model = {rng.randrange(1000): n for n in range(30)}
     pairs = SortedPairs(model.items())

@@ -7,7 +7,7 @@ from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import Replicas, reason_of
 
 
-def test_nothing_expires_until_an_administrator_resumes() -> None:
+def test_nothing_expires_while_expiry_is_suspended() -> None:
     log = Replicas()
     log.apply(stream_declaration(log.root, "s", "k", retention_ms=1_000, retention_bytes=1))
     for name, options in (("timed", QueueFeatures(message_ttl_ms=1_000)), ("unused", QueueFeatures(expires_ms=1_000))):

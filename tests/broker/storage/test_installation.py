@@ -35,7 +35,7 @@ def receive(pair: JournalPair, *, share: float = 1.0, runs_jobs: bool = True) ->
     return installation
 
 
-def test_most_bytes_are_not_read_again_after_the_last_chunk(pair: JournalPair) -> None:
+def test_most_snapshot_bytes_are_verified_before_the_last_chunk(pair: JournalPair) -> None:
     installation = receive(pair)
     with mock.patch.object(SimulatedFile, "read_at", autospec=True, side_effect=SimulatedFile.read_at) as read_at:
         installation.run_verify()

@@ -354,7 +354,7 @@ def test_snapshot_on_a_full_disk_can_be_aborted() -> None:
     assert finish_install(send_image(source, target, 100)) == b"thirty"
 
 
-def test_a_read_error_is_an_error_and_not_an_empty_log() -> None:
+def test_read_error_is_not_mistaken_for_an_empty_log() -> None:
     disk = SimulatedDisk(random.Random(2))
     journal = journal_on(disk, options=JournalOptions(segment_bytes=600, recent_bytes=0))
     journal.set_vote(1, 1)

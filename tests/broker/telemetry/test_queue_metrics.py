@@ -134,7 +134,7 @@ def test_removals_of_a_deleted_queue_are_not_merged_with_a_same_named_queue() ->
     assert removed == {'sybline_messages_removed_total{queue="q",vhost="shop",reason="queue_deleted"}': 4}
 
 
-def test_the_queues_of_a_deleted_virtual_host_count_as_other() -> None:
+def test_queues_of_a_deleted_vhost_count_toward_the_aggregate() -> None:
     page = scrape(replace(queue("q", ready=5), vhost=7))
     assert {name: n for name, n in page.items() if "backlog" in name} == {'sybline_queue_backlog{queue="_other"}': 5}
 

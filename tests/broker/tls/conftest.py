@@ -1,4 +1,4 @@
-"""TLS is each loop's own code, so these tests run on the loop that members run on."""
+"""Each event loop has its own TLS implementation, so these tests run on the production loop."""
 
 import asyncio
 from collections.abc import Callable, Mapping

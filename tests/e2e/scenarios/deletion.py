@@ -1,4 +1,4 @@
-"""Deletions: of a resource that is made again over its disks, and of a namespace in the middle of a change."""
+"""Deleting a cluster and recreating it on its volumes, and deleting a namespace during a change."""
 
 import asyncio
 import json

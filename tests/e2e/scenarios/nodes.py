@@ -192,7 +192,7 @@ def _all_lead_clients(life: Life) -> bool:
 
 
 def scale_while_one_is_away(life: Life) -> None:
-    """Scale down while the member that should stay is away. This is refused, and done as soon as it is back."""
+    """Scale down while a remaining member is down. The operator waits until it is back."""
     away = f"{life.name}-0"
     pods = len(life.kube.list("pod"))
     life.kube.apply(

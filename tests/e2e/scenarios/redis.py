@@ -117,7 +117,7 @@ def _check_outage(life: Life) -> None:
 
 
 def _log_in(life: Life) -> str:
-    """Log in as a new program does, and return why that was refused; "": it was not."""
+    """Log in as a new client, and return the error, or an empty string on success."""
 
     async def log_in() -> str:
         async with Client(life.addresses()[0], trust=life.trust()) as client:
@@ -137,7 +137,7 @@ def _ready_servers(life: Life) -> int:
 
 
 def _deployment() -> Json:
-    """Return a server with the rights that docs/operations/redis.md gives to members, and no others."""
+    """Return a Redis server with exactly the permissions of docs/operations/redis.md."""
     tls = {"cert": "tls.crt", "key": "tls.key", "ca-cert": "ca.crt"}
     words = ["--port", "0", "--tls-port", str(PORT), "--save", "", "--dir", "/tmp"]
     words += [word for name, file in tls.items() for word in (f"--tls-{name}-file", f"{_CERTIFICATE_DIRECTORY}/{file}")]

@@ -131,7 +131,7 @@ def apply_live(life: Life) -> None:
 
 
 def refuse_configuration(life: Life) -> None:
-    """Write a configuration that the broker refuses. Nothing changes, and the status has every problem."""
+    """Apply an invalid configuration. Nothing changes, and the status lists every problem."""
     before, file = life.uids(), config_text(life)
     life.patch({"config": {"queues": {"lease_s": 9_999}, "quues": {"lease_s": 1}}})
     wait_for("the spec is refused", lambda: life.condition("SpecValid") == "False", deadline_s=SETTLED_S)

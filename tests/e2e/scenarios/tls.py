@@ -83,7 +83,7 @@ def _host(life: Life) -> str:
 
 
 def is_served(status: Json) -> bool:
-    """Return whether all members serve the certificate in force, and nothing is left to replace."""
+    """Return whether all members serve the current certificate and the rotation is complete."""
     tls = status.get("tls", {})
     return (
         tls.get("phase") == "Serving"
@@ -153,7 +153,7 @@ def _authorities(life: Life) -> int:
 
 # --- a Secret of the user ---
 def bring_along(life: Life) -> None:
-    """Use a Secret of the user. A broken one is refused, and the good certificate stays. Then go back."""
+    """Switch to a user-provided Secret and back. An invalid one is rejected, and the valid certificate stays."""
     authority = Authority()
     good = _issue(life, authority)
     _put(life, authority, good)
@@ -239,7 +239,7 @@ def _is_served(life: Life, trust: Trust) -> bool:
 
 # --- together with a restart ---
 def restart_within(life: Life) -> None:
-    """Lose a member's pod during a rotation. It comes back with the certificate in force, and the rotation ends."""
+    """Delete a pod during a rotation. It returns with the current certificate, and the rotation completes."""
     before = life.status()["tls"]["serial"]
     newcomers = Newcomers(life)
     life.patch({"tls": {"rotateCA": secrets.token_hex(4)}})

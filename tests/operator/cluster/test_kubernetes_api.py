@@ -69,7 +69,7 @@ def test_delete_ignores_a_missing_or_recreated_object(stub: ApiStub, api: Kubern
         api.delete("v1", "Pod", "here", "orders-0")
 
 
-def test_a_write_that_is_forbidden_is_not_sent(stub: ApiStub) -> None:
+def test_write_is_not_sent_if_the_leadership_check_fails(stub: ApiStub) -> None:
     def forbid() -> None:
         raise ApiError("write", 0, "another replica holds the Lease")
 

@@ -35,7 +35,7 @@ def optional_settings(desired: Wanted) -> Any:
         ({"clients": [SHOP], "metrics": [SHOP, PROMETHEUS]}, False),
     ],
 )
-def test_rest_stays_on_the_metrics_port_only_if_all_who_reach_it_are_clients(
+def test_rest_stays_on_the_metrics_port_only_if_just_clients_can_reach_it(
     policy: dict[str, Any], is_on_http_port: bool
 ) -> None:
     settings = optional_settings(wanted(networkPolicy=policy))

@@ -327,7 +327,7 @@ def test_rollout_does_not_wait_for_a_learner_that_needs_it_to_catch_up() -> None
     settle(world, Goal(3, "b"))
 
 
-def test_a_change_that_lets_members_catch_up_does_not_wait_for_removals() -> None:
+def test_rollout_needed_for_catch_up_does_not_wait_for_removals() -> None:
     world = World("a")
     settle(world, Goal(5, "a"))
     world.starved = {(1, "a"), (2, "a")}

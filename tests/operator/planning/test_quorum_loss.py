@@ -33,7 +33,7 @@ def test_status_advises_checking_nodes_that_are_down() -> None:
         assert not loss.is_offered
 
 
-def test_an_election_is_not_a_lost_quorum_until_it_takes_too_long() -> None:
+def test_election_counts_as_quorum_loss_only_after_a_timeout() -> None:
     seen = replace(LostWorld.of(3).observe(), membership=None)
     for seconds, refusal in ((0.0, None), (limits.ELECTION_S, Refusal.NO_QUORUM)):
         waited = replace(seen.recovery, without_quorum_s=seconds)
@@ -165,7 +165,7 @@ def test_restarting_members_are_awaited_and_reported() -> None:
     assert loss.text.endswith("enough to elect a leader are starting: wait")
 
 
-def test_a_majority_that_responds_without_a_leader_gets_the_advice_to_wait_for_the_election() -> None:
+def test_responsive_majority_without_a_leader_is_advised_to_wait() -> None:
     world = lost(2)
     world.leader = 0
     world.without_quorum_s = 10_000.0

@@ -31,7 +31,7 @@ def test_mismatched_request_is_rejected_with_its_cause(change) -> None:
     assert repr(request_of(world)) in message
 
 
-def test_a_request_too_early_or_with_a_quorum_is_rejected() -> None:
+def test_recovery_request_is_rejected_if_premature_or_with_a_quorum() -> None:
     world = lost(1, 2)
     request = request_of(world)
     world.without_quorum_s = 0.0
@@ -240,7 +240,7 @@ def test_cancelled_recovery_does_not_restart_if_the_newer_member_is_briefly_unre
     assert world.record is not None, "asked for once more, it begins"
 
 
-def test_no_survivor_is_offered_while_a_member_starts_that_may_have_a_longer_log() -> None:
+def test_no_recovery_is_offered_while_a_possibly_newer_member_is_starting() -> None:
     world = _with_more_on_a_silent_node()
     world.node_is_back(1)
     assert request_of(world).startswith("orders-1/")

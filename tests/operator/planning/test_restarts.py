@@ -219,9 +219,7 @@ def test_terminating_pod_does_not_approve_an_operator_restart() -> None:
     assert (found.cause, found.may_restart) == (Cause.OPERATOR, False)
 
 
-def test_a_second_operator_upgrade_waits_although_a_default_was_written_into_the_spec(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_second_operator_upgrade_needs_approval_despite_a_no_op_spec_change(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first upgrade has begun. Pods that it has not reached have another spec, with the same result."""
     said = wanted("sybline:1", image="sybline:1")
     seen = running(wanted("sybline:1"))

@@ -85,7 +85,7 @@ async def test_scaler_is_active_above_the_activation_target(
 
 
 @pytest.mark.parametrize("method", ["IsActive", "GetMetrics"])
-async def test_an_unreachable_cluster_is_an_error_but_keeps_its_target(scaler: Scaler, method: str) -> None:
+async def test_unreachable_cluster_fails_the_metric_but_still_reports_the_target(scaler: Scaler, method: str) -> None:
     scaler.backlog = None
     with pytest.raises(grpc.aio.AioRpcError) as raised:
         await scaler.call(method, reference())

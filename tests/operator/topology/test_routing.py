@@ -102,7 +102,7 @@ async def test_duplicate_resource_never_deletes_the_exchange_and_later_inherits_
         ("Delete", False, True, False),
     ],
 )
-async def test_an_exchange_with_bindings_is_deleted_only_by_a_deletion_that_the_operator_saw(
+async def test_exchange_with_bindings_is_deleted_only_on_an_observed_deletion(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     world.queue("orders")

@@ -76,7 +76,9 @@ async def test_a_resource_that_was_never_applied_deletes_no_user(world: World) -
 
 
 @pytest.mark.parametrize("is_restored", [True, False], ids=["restored", "recreated"])
-async def test_a_user_that_is_missing_under_a_new_cluster_is_disabled(world: World, *, is_restored: bool) -> None:
+async def test_user_without_a_resource_is_disabled_after_the_cluster_is_recreated(
+    world: World, *, is_restored: bool
+) -> None:
     path = world.user("app")
     await world.settle()
     promote(world)

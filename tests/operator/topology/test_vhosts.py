@@ -122,7 +122,7 @@ async def test_a_tenant_reaches_no_vhost_that_it_was_not_granted(tenant: World, 
     assert ({tenant.reason(path) for path in paths}, tenant.machine.applied_index) == ({"NotAllowed"}, before)
 
 
-async def test_the_default_vhost_may_be_named(world: World) -> None:
+async def test_default_vhost_can_be_referenced_by_name(world: World) -> None:
     world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop.", "vhost": "/"}])
     first, second = world.queue("orders", vhost="/", onDelete="Delete"), world.queue("rival", name="shop.orders")
     await world.settle()
@@ -221,7 +221,7 @@ async def test_a_restored_user_is_disabled_and_gains_no_other_vhost(tenant: Worl
         ("Delete", False, True, True),
     ],
 )
-async def test_a_vhost_is_deleted_by_its_policy_and_only_if_the_operator_saw_the_deletion(
+async def test_vhost_deletion_follows_its_policy_and_needs_an_observed_deletion(
     world: World, policy: str, *, is_seen: bool, stays: bool, stays_if_empty: bool
 ) -> None:
     path = world.vhost("shop", onDelete=policy)

@@ -165,7 +165,7 @@ async def test_compressed_requests_are_accepted(client: Client, compression: grp
 
 
 @pytest.mark.usefixtures("queue")
-async def test_a_request_that_is_damaged_or_expands_too_far_is_not_served(api: Api, client: Client) -> None:
+async def test_corrupt_or_oversized_compressed_request_is_rejected(api: Api, client: Client) -> None:
     bomb = zlib.compress(submit(bytes(api.api_context.read_bytes_max)))
     async with raw_client(api.server.port) as raw:
         for stream, encoding, request in ((1, "deflate", bomb), (3, "gzip", gzip.compress(submit(b"x"))[:-9])):

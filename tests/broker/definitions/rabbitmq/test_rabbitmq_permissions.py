@@ -140,7 +140,7 @@ def test_full_permissions_cover_all_queues_and_exchanges_and_no_accounts() -> No
     assert not [action for action in rights if re.search("User|Role|Account|Manage", action)]
 
 
-def test_a_prefix_stays_a_prefix_where_that_is_exact() -> None:
+def test_prefix_expression_translates_to_a_prefix_pattern_if_exact() -> None:
     rights, reasons = convert(r"^shop\.", r"^shop\.", r"^shop\.")
     assert rights["GetMessages"] == rights["CreateQueue"] == rights["AddRoutingKey"] == {"allow": ["shop.*"]}
     assert rights["SubmitMessage"] == {"allow": ["shop.x/*"]}, "it may not use the default exchange"
@@ -199,7 +199,7 @@ def test_an_unsupported_expression_allows_nothing_and_is_reported() -> None:
     assert r"its write expression (a)\1 allows nothing" in reasons["user u"]
 
 
-async def test_a_pattern_that_only_state_version_4_accepts_prevents_no_other_change() -> None:
+async def test_legacy_pattern_of_state_version_4_does_not_block_other_changes() -> None:
     policies = {"p": {"pattern": "^q**$", "definition": {"max-length": 1}}}
     current = replace(EMPTY, users={"root": {"roles": ["ROOT"]}}, policies=policies)
     check_rules("file", current)

@@ -50,7 +50,7 @@ def test_no_hash_is_imported_during_an_upgrade() -> None:
     assert "earlier release" in reason
 
 
-def test_a_certificate_user_is_bound_to_a_user_of_its_own() -> None:
+def test_certificate_user_is_imported_with_its_own_identity_binding() -> None:
     names = ("CN=shop,O=Acme", "CN=shop/O=Acme")
     permissions = [{"user": each, "configure": "", "write": ".*", "read": ""} for each in names]
     export = {"users": [{"name": each, "password_hash": ""} for each in names], "permissions": permissions}

@@ -144,7 +144,7 @@ def test_new_leader_corrects_the_clock_before_the_first_command(
     assert leader.lag_ms == CLOCK_LAG_MS
 
 
-def test_a_correction_that_was_lost_with_its_term_is_proposed_again(leader: Leader) -> None:
+def test_clock_correction_lost_in_a_term_change_is_proposed_again(leader: Leader) -> None:
     leader.step_all_clocks(HOUR_MS)
     leader.commands.correct_clock()
     leader.queued.clear()

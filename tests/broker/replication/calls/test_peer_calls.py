@@ -341,7 +341,7 @@ def test_commands_batched_during_a_leader_change_are_forwarded_once(bench: Bench
 
 
 @pytest.mark.parametrize("leader", [MEMBER, PEER])
-def test_a_full_disk_of_the_leader_is_named_to_the_caller(bench: Bench, leader: int) -> None:
+def test_caller_is_notified_that_the_leaders_disk_is_full(bench: Bench, leader: int) -> None:
     bench.lead(leader)
     answer = bench.propose()
     if leader == MEMBER:

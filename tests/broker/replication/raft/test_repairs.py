@@ -158,7 +158,7 @@ def test_a_start_notices_a_short_or_missing_file_and_repairs_it(kind, has_sideca
         scene.require_everything()
 
 
-def test_a_member_that_has_lost_all_cold_files_gets_files_of_the_usual_size(monkeypatch):
+def test_repair_of_all_cold_files_produces_normally_sized_files(monkeypatch):
     monkeypatch.setattr("sybline.replication.raft.repair.peer_copies.ENTRIES_PER_REQUEST", 2)
     scene = Scene()
     member = scene.followers[0]

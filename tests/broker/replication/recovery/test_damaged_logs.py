@@ -29,7 +29,7 @@ def test_members_that_can_repair_each_other_need_no_recovery() -> None:
     assert damaged((3,), (4,))[1].can_start
 
 
-def test_a_majority_that_would_wait_for_a_missing_member_can_be_recovered() -> None:
+def test_recovery_is_allowed_if_a_damaged_majority_waits_for_a_missing_member() -> None:
     assert not damaged((3,), (10,))[1].can_start
 
 

@@ -86,7 +86,7 @@ def test_connection_expires_15_s_after_its_last_renewal(replicas: Replicas) -> N
     assert (replicas.machine.has_session(renewed), queues(replicas)) == (False, [])
 
 
-def test_the_consumers_of_a_expired_connection_end_with_it_and_count_a_failed_attempt(replicas: Replicas) -> None:
+def test_consumers_of_an_expired_connection_end_and_count_a_failed_attempt(replicas: Replicas) -> None:
     login = connect(replicas, "a")
     replicas.declare("q")
     replicas.publish("q")

@@ -140,7 +140,9 @@ def test_logout_is_rejected_when_the_revocation_table_is_full(
     assert reason_of(replicas.apply(CloseSession(second))) is Reason.LIMIT
 
 
-def test_one_user_cannot_fill_the_revocation_table(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logouts_of_one_user_leave_revocation_capacity_for_others(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "ENDED_SESSIONS_MAX", 8)
     replicas.user("ann")
     for user, allowed in (("root", 8), ("ann", 2)):

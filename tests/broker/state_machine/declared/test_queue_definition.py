@@ -45,7 +45,7 @@ def test_every_valid_policy_applies_to_every_queue():
 
 
 @pytest.mark.slow
-def test_an_upgraded_queue_keeps_its_own_options_and_drops_no_earlier_under_any_policy():
+def test_upgraded_queue_keeps_its_options_and_never_drops_messages_sooner():
     rng = random.Random(2)
     for _ in range(3_000):
         definition = random_definition(rng)

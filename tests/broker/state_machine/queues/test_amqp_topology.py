@@ -98,7 +98,7 @@ def test_queue_bound_to_its_own_name_needs_permission_on_that_key(replicas: Repl
     assert publish(replicas, BY_QUEUE_NAME, "missing", user) is Reason.FORBIDDEN
 
 
-def test_dead_lettering_by_name_needs_a_permission_on_every_name(replicas: Replicas) -> None:
+def test_dead_lettering_by_queue_name_needs_a_wildcard_permission(replicas: Replicas) -> None:
     target = {"dead_letter_exchange": BY_QUEUE_NAME, "dead_letter_routing_key": "own.dead"}
     own = Permission("CreateQueue", ("own.*", BY_QUEUE_NAME), ())
     confined = user_with(replicas, "confined", own, Permission(PUBLISH, ("own.*",), ()))

@@ -22,13 +22,13 @@ def routes_after_unbind(replicas: Replicas, arguments: bytes | None) -> bool:
     return bool(replicas.machine.vhost(0).queues_of("k", "amq.direct"))
 
 
-def test_a_binding_lasts_until_each_of_its_arguments_is_unbound() -> None:
+def test_binding_remains_until_every_argument_set_is_unbound() -> None:
     replicas = bound(4)
     assert [replicas.apply(AddBinding(replicas.root, *BINDING, b"a")) for _ in range(2)] == [Done(), Done(False)]
     assert [routes_after_unbind(replicas, each) for each in (b"other", b"", b"", b"a")] == [True, True, True, False]
 
 
-def test_an_unbind_of_another_protocol_removes_all_arguments() -> None:
+def test_non_amqp_unbind_removes_all_argument_sets() -> None:
     replicas = bound(4)
     replicas.apply(AddBinding(replicas.root, *BINDING, b"a"))
     assert not routes_after_unbind(replicas, None)

@@ -158,7 +158,7 @@ def test_parked_dead_letters_of_version_3_move_after_the_upgrade():
     assert replicas.fetch(replicas.root, "dead") == ids
 
 
-def test_a_queue_of_length_0_keeps_a_message_only_for_a_consumer(replicas):
+def test_zero_length_queue_accepts_a_message_only_for_a_waiting_consumer(replicas):
     declare(replicas, "dead")
     declare(replicas, "q", 0, overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="dead")
     root, dropped = replicas.root, replicas.publish("q")
@@ -171,7 +171,7 @@ def test_a_queue_of_length_0_keeps_a_message_only_for_a_consumer(replicas):
 
 
 @pytest.mark.parametrize(("size", "levels", "version"), [(1, 31, 3), (0, 31, 4), (1, 32, 4)])
-def test_options_that_earlier_members_reject_wait_for_version_4(replicas, size, levels, version):
+def test_new_options_require_state_version_4(replicas, size, levels, version):
     features = QueueFeatures(max_priority=levels)
     assert needed_by(c.DeclareQueue(replicas.root, "q", "q", size, -1, False, features=features)) == version
 

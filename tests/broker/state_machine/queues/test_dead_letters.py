@@ -417,7 +417,7 @@ def test_only_dead_letters_are_redriven(replicas: Replicas) -> None:
 
 
 @pytest.mark.parametrize(("version", "reply"), [(3, Rejected(Reason.NOT_DEAD_LETTER, "failures")), (4, Moved(1))])
-def test_a_queue_behind_a_dead_letter_exchange_is_redriven_from_version_4(version: int, reply: object) -> None:
+def test_redrive_from_a_dead_letter_exchange_target_needs_version_4(version: int, reply: object) -> None:
     replicas = Replicas(version=version)
     replicas.declare("failures")
     features = QueueFeatures(dead_letter_routing_key="failures")
@@ -427,7 +427,7 @@ def test_a_queue_behind_a_dead_letter_exchange_is_redriven_from_version_4(versio
     assert replicas.apply(Redrive(replicas.root, "failures", 1, positions=ranges_of(sent))) == reply
 
 
-def test_a_full_queue_drops_only_one_message_for_its_own_parked_dead_letter(replicas: Replicas) -> None:
+def test_admitting_a_parked_dead_letter_drops_only_one_message(replicas: Replicas) -> None:
     root = replicas.root
     features = QueueFeatures(overflow="drop_oldest", limits_exclude_unacked=True, dead_letter_routing_key="both")
     replicas.apply(DeclareQueue(root, "q", "q", 2, -1, False, features=features))

@@ -148,7 +148,7 @@ def test_expired_messages_are_never_leased_while_their_removal_is_pending(replic
 
 
 @pytest.mark.slow
-def test_a_run_without_a_dead_letter_target_expires_in_one_step(replicas):
+def test_message_range_without_a_dead_letter_target_expires_in_one_step(replicas):
     declare(replicas, "q", 100_000, message_ttl_ms=100)
     publish(replicas, "q", (100_000, DeliveryOptions(group="one")))
     assert replicas.tick(100) == 1

@@ -34,7 +34,7 @@ def test_a_dead_letter_that_its_full_target_drops_at_once_leaves_no_record() -> 
     assert replicas.fetch(replicas.root, "target") == [urgent]
 
 
-def test_a_dead_letter_keeps_its_priority_through_a_queue_without_levels() -> None:
+def test_dead_letter_keeps_its_priority_through_a_non_priority_queue() -> None:
     replicas = Replicas()
     declare(replicas, "work", 9, QueueFeatures(max_priority=5))
     declare(replicas, "wait", 9, QueueFeatures(message_ttl_ms=100, dead_letter_routing_key="work"))
@@ -44,7 +44,7 @@ def test_a_dead_letter_keeps_its_priority_through_a_queue_without_levels() -> No
     assert replicas.fetch(replicas.root, "work") == [urgent, ordinary]
 
 
-def test_a_queue_that_is_its_own_target_does_not_drop_the_messages_that_are_being_rejected() -> None:
+def test_self_dead_lettering_queue_does_not_drop_messages_being_rejected() -> None:
     replicas = Replicas()
     features = QueueFeatures(overflow="drop_oldest", dead_letter_routing_key="q", limits_exclude_unacked=True)
     declare(replicas, "q", 1, features)

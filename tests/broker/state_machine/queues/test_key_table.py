@@ -68,7 +68,7 @@ def test_a_timetable_finds_the_earliest_message_after_any_changes(seed, monkeypa
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_delayed_ranges_find_the_earliest_and_are_stored_as_other_ranges(seed, monkeypatch):
+def test_delayed_ranges_find_the_earliest_message_and_serialize_like_plain_ranges(seed, monkeypatch):
     monkeypatch.setattr(ranges, "CHUNK_RANGES", 4)
     monkeypatch.setattr("sybline.state_machine.queues.structures.delays._STALE_ENTRIES", 2)
     rng = random.Random(seed)

@@ -35,7 +35,7 @@ def test_fetch_returns_only_messages_that_the_session_does_not_hold(version: int
     assert replicas.fetch(replicas.root, "q", 4) == [sent[at] for at in second]
 
 
-def test_a_session_that_has_all_messages_polls_without_log_entries(replicas: Replicas) -> None:
+def test_session_holding_all_messages_polls_without_log_entries(replicas: Replicas) -> None:
     replicas.publish("q")
     replicas.fetch(replicas.root, "q")
     consumer = replicas.root.consumer

@@ -137,7 +137,7 @@ def test_a_lease_in_a_dead_letter_queue_makes_room_for_a_parked_dead_letter(repl
 
 
 @ROOM_FOR_ONE
-def test_routed_dead_letters_use_the_room_of_leased_messages(
+def test_routed_dead_letters_can_use_capacity_freed_by_leases(
     replicas: Replicas, ann: Caller, size: int, max_bytes: int
 ) -> None:
     declare(replicas, size, max_bytes)
@@ -149,7 +149,7 @@ def test_routed_dead_letters_use_the_room_of_leased_messages(
 
 
 @ROOM_FOR_ONE
-def test_a_redrive_uses_the_room_of_leased_messages(replicas: Replicas, ann: Caller, size: int, max_bytes: int) -> None:
+def test_redrive_can_use_capacity_freed_by_leases(replicas: Replicas, ann: Caller, size: int, max_bytes: int) -> None:
     declare(replicas, size, max_bytes, dead_letter=True)
     replicas.apply(ConfigureQueue(replicas.root, "q-dlq", 100, -1, 0))
     replicas.discard(ann, "q", hold(replicas, ann, 3)[:2])
