@@ -172,6 +172,7 @@ def test_broad_excepts_stand_only_at_the_named_edges() -> None:
         "broker/src/sybline/tracing.py",  # It records the error of any handler, and raises it again.
         "broker/src/sybline/state_machine/machine.py",
         "broker/src/sybline/replication/state_check.py",
+        "broker/src/sybline/definitions/planning.py",  # It raises all but a denial again.
         "broker/src/sybline/api/messaging/consume.py",
     }
     found = []

@@ -22,7 +22,7 @@ from sybline.state_machine.permissions.actions import (
     Action,
 )
 from sybline.state_machine.permissions.messages import Perform
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import IMPERSONATE, SEE_CLIENTS, SEE_CLUSTER
 from sybline.state_machine.permissions.questions import Question
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.permissions.topology import DefineExchange, DefineQueue, change_policy
@@ -60,8 +60,8 @@ _OPERATIONS: Final[Mapping[str, Sequence[GuardedOperation]]] = {
     "Change policies": [change_policy(is_operator=False)],
     "Change access lists": [Perform(Action.MANAGE_QUEUE_ACCESS)],
     "Manage members, settings, virtual hosts and operator policies": [change_policy(is_operator=True)],
-    "See the members": [Privilege.SEE_CLUSTER],
-    "See the connections of all users": [Privilege.SEE_CLIENTS],
+    "See the members": [SEE_CLUSTER],
+    "See the connections of all users": [SEE_CLIENTS],
     "List users, roles and sessions": [Perform(Action.LIST_ACCOUNTS)],
     "Create a user": [Perform(Action.CREATE_USER)],
     "Delete a user, or end its sessions": [Perform(Action.DELETE_USER)],
@@ -72,7 +72,7 @@ _OPERATIONS: Final[Mapping[str, Sequence[GuardedOperation]]] = {
     "Set expressions, or change topic permissions": [Perform(Action.CREATE_ROLE), Perform(Action.ASSIGN_ROLE)],
     "Change your own password": [Perform(Action.CHANGE_PASSWORD)],
     "Set another user's password": [*map(Perform, SET_PASSWORD_NEEDS)],
-    "Publish with another user's `user_id`": [Privilege.IMPERSONATE],
+    "Publish with another user's `user_id`": [IMPERSONATE],
 }
 
 

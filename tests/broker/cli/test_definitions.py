@@ -302,7 +302,7 @@ async def test_a_disabled_user_is_enabled_only_by_a_file_that_says_so(api: Api, 
     for value, change in (("false", "enable user shop"), ("true", "disable user shop")):
         file.write_text(f"users: {{shop: {{roles: [PRODUCER, clerk], disabled: {value}}}}}")
         assert await typed(f"definitions apply {file}") == (0, change)
-        assert ("DENY" in api.log.machine.vhost(0).roles_of("shop")) == (value == "true")
+        assert ("DENY" in api.log.machine.vhost(0).user("shop").roles) == (value == "true")
 
 
 async def test_a_new_dead_letter_queue_gets_the_consumers_of_its_queue_and_an_old_one_keeps_its_own(

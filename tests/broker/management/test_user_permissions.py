@@ -141,7 +141,7 @@ async def test_the_topic_permissions_in_a_translated_role_last_until_the_next_im
     assert (changed.status, "may include topic permissions" in changed.text) == (400, True)
     assert not await may_publish(old_site, "pay.1")
     await old_site.change("POST", "/definitions", export)
-    assert (await old_site.get("/topic-permissions"), old_site.api.log.machine.vhost(0).roles_of("ann")) == (
+    assert (await old_site.get("/topic-permissions"), old_site.api.log.machine.vhost(0).user("ann").roles) == (
         [topic],
         (),
     )

@@ -120,14 +120,14 @@ def test_an_applied_user_has_exactly_its_roles_and_stays_disabled(replicas: Repl
     assert apply_user(replicas, None) == Rejected(Reason.USER_NOT_FOUND, "ann")
     assert apply_user(replicas, roles=("typo",)) == Rejected(Reason.ROLE_NOT_FOUND, "typo")
     assert apply_user(replicas, roles=("PRODUCER",)) == Done()
-    assert machine.vhost(0).roles_of("ann") == ("PRODUCER", "user.ann")
+    assert machine.vhost(0).user("ann").roles == ("PRODUCER", "user.ann")
     assert machine.vhost(0).may("ann", Question(Action.GET_MESSAGES, "orders"))
     assert apply_user(replicas, owner=TWO) == Rejected(Reason.OTHER_OWNER, "ann", ("one",))
     assert apply_user(replicas, None, permissions=()) == Done()
     assert not machine.vhost(0).may("ann", Question(Action.GET_MESSAGES, "orders"))
     replicas.apply(AssignRole(replicas.root, "ann", "DENY"))
     assert apply_user(replicas) == Done()
-    assert machine.vhost(0).roles_of("ann") == ("DENY", "user.ann")
+    assert machine.vhost(0).user("ann").roles == ("DENY", "user.ann")
 
 
 def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: Replicas) -> None:
@@ -144,7 +144,7 @@ def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: 
     assert not machine.vhost(0).may("ann", Question(Action.GET_MESSAGES, "orders"))
     revoked = replicas.login("ann", "revoked")
     assert apply_user(replicas, THIRD) == Done()
-    assert (machine.vhost(0).roles_of("ann"), passwords(replicas)) == (("user.ann",), (THIRD, None))
+    assert (machine.vhost(0).user("ann").roles, passwords(replicas)) == (("user.ann",), (THIRD, None))
     assert replicas.apply(DeleteQueue(revoked, "orders")) == Rejected(Reason.UNAUTHENTICATED)
     apply_user(replicas, FIRST)
     assert passwords(replicas) == (FIRST, THIRD), "later rotations have their grace period"
@@ -159,7 +159,7 @@ def test_a_user_that_an_administrator_disables_around_a_restore_stays_so(replica
     if is_before:
         restore(replicas)
     assert apply_user(replicas) == Done()
-    assert "DENY" in replicas.machine.vhost(0).roles_of("ann")
+    assert "DENY" in replicas.machine.vhost(0).user("ann").roles
 
 
 def test_a_controller_takes_neither_a_root_user_nor_itself_nor_a_shared_role(replicas: Replicas) -> None:
@@ -213,11 +213,11 @@ def test_an_owner_releases_a_user_or_deletes_it_with_its_role(replicas: Replicas
     apply_user(replicas)
     assert replicas.apply(ReleaseUser(root, "ann", "two", True)) == Rejected(Reason.OTHER_OWNER, "ann", ("one",))
     assert replicas.apply(ReleaseUser(root, "ann", "one", False)) == Done()
-    assert (machine.user_owner("ann"), machine.vhost(0).roles_of("ann")) == (None, ("user.ann",))
+    assert (machine.user_owner("ann"), machine.vhost(0).user("ann").roles) == (None, ("user.ann",))
     apply_user(replicas)
     assert replicas.apply(ReleaseUser(root, "ann", "one", True)) == Done()
     assert replicas.apply(ReleaseUser(root, "ann", "one", True)) == Done(changed=False)
-    assert machine.vhost(0).roles_of("ann") is None
+    assert machine.vhost(0).user("ann") is None
     assert "user.ann" not in machine.role_names()
 
 

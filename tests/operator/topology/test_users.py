@@ -124,11 +124,11 @@ async def test_drift_is_repaired_but_a_disabled_user_stays_disabled(world: World
         await world.settle()
         assert text in world.status(path)["lastDrift"]["message"]
         assert (await accepts(world, password), await accepts(world, "other")) == (True, False)
-        assert world.machine.vhost(0).roles_of(USER) == (f"user.{USER}",)
+        assert world.machine.vhost(0).user(USER).roles == (f"user.{USER}",)
     del world.kube.objects[world.secret_path("app")]
     world.by_hand(AssignRole(admin, USER, "DENY"))
     await world.settle()
-    assert (world.reason(path), "DENY" in world.machine.vhost(0).roles_of(USER)) == ("Disabled", True)
+    assert (world.reason(path), "DENY" in world.machine.vhost(0).user(USER).roles) == ("Disabled", True)
     assert [await accepts(world, each) for each in (password, world.secret("app")["SYB_PASSWORD"])] == [True, True]
 
 

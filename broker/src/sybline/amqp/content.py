@@ -17,7 +17,7 @@ from sybline.service.amqp_model.messages import check_copies, check_user_id, rea
 from sybline.service.amqp_model.names import check_text, stored_exchange
 from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import MOVE_MESSAGES
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.versions import MOVED_MESSAGES
 
@@ -151,7 +151,7 @@ class ContentReader:
     def _read_moved(self, values: dict[str, bytes], headers: FieldTable) -> None:
         """Read the properties of a moved message. Its delay has passed, and only its dead letters follow CC."""
         machine = self._client.machine()
-        if machine.decide(self._client.login, Privilege.MOVE_MESSAGES):
+        if machine.decide(self._client.login, MOVE_MESSAGES):
             raise AmqpError(ReplyCode.ACCESS_REFUSED, "moving messages needs the tag impersonator or the role ROOT")
         if self.target.method.exchange:
             raise precondition_failed(f"the header {ORIGIN_HEADER} needs the default exchange")

@@ -207,9 +207,8 @@ class Fetcher:
     async def _has_current_work(self, call: Call, queue: str, note: bytes, *, is_repeated: bool) -> bool:
         """Return whether there is something to lease or renew, after the leader confirmed the state."""
         await self._gate.catch_up(call, note=note)
+        self._gate.check(call, Consume(queue))
         machine, caller = self._machine(), call.caller
-        if (rejected := machine.decide(caller, Consume(queue))) is not None:
-            raise rejection_error(rejected)
         has_work = self._has_work(queue, caller, is_repeated=is_repeated)
         if has_work is None:
             raise queue_not_found(queue)

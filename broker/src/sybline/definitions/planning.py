@@ -1,6 +1,7 @@
 """Reads the definitions of a cluster, and plans the changes after which they match a file."""
 
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -26,7 +27,6 @@ from sybline.definitions.model import (
     define_vhost_options,
 )
 from sybline.definitions.spellings import Spelling
-from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, CLUSTER_ACTIONS, MONITORING, Action
 from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhosts_pb2
 
 
@@ -47,21 +47,19 @@ async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False
     if defined.state_version < VHOSTS_SINCE:
         return defined
     me = await call("Accounts.WhoAmI", accounts.WhoAmIRequest())
-    is_monitor = MONITORING in (*me.tags, *defined.users.get(me.username, {}).get("tags", ()))
     with_users = {name for user in users.users for name in user.vhosts}
     empty_roles = {role.name for role in roles.roles if not role.rights}
-    if is_monitor or _may_read(me):
-        defined = await _add_policies(call, defined, me)
+    with _unless_denied():
+        defined = await _add_policies(call, defined)
     vhosts = {}
     for vhost in (await call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())).vhosts:
         found = Definitions({}, {}, {}, {})
         if not vhost.is_default:
             inside = partial(call, vhost=vhost.name)
-            rights = await inside("Accounts.WhoAmI", accounts.WhoAmIRequest())
-            if is_monitor or _may_read(rights):
-                found = define(await _list_queues(inside), (), accounts.ListUsersResponse(), settings)
-                found = await _add_policies(inside, await _add_exchanges(inside, found), rights)
-                found = replace(found, sections=frozenset(VHOST_SECTIONS))
+            with _unless_denied():
+                seen = define(await _list_queues(inside), (), accounts.ListUsersResponse(), settings)
+                seen = await _add_policies(inside, await _add_exchanges(inside, seen))
+                found = replace(seen, sections=frozenset(VHOST_SECTIONS))
             for user in (await _list_users(inside)).users if vhost.name in with_users else ():
                 if any((access := define_access(user, empty_roles)).values()):
                     found.users[user.name] = access
@@ -69,10 +67,14 @@ async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False
     return replace(defined, vhosts=vhosts, default_vhost=me.vhost)
 
 
-def _may_read(me: accounts_pb2.WhoAmIResponse) -> bool:
-    """Return whether the caller has a permission that concerns the virtual host, and so may list its policies."""
-    allowed = {right.action for right in me.rights if right.allow and ANY not in right.deny}
-    return bool(allowed - {action.value for action in CLUSTER_ACTIONS - {Action.MANAGE_CLUSTER}})
+@contextmanager
+def _unless_denied() -> Iterator[None]:
+    """Leave a block once the member denies a call. Members of every release give their verdicts this way."""
+    try:
+        yield
+    except Exception as error:  # Each way of calling has its own error type.
+        if getattr(error, "reason", "") != "FORBIDDEN":
+            raise
 
 
 async def _list_queues(call: Calling) -> list[queues_pb2.Queue]:
@@ -92,15 +94,14 @@ async def _add_exchanges(call: Calling, defined: Definitions) -> Definitions:
     return defined.with_exchanges(exchanges.exchanges, bindings.bindings)
 
 
-async def _add_policies(call: Calling, defined: Definitions, me: accounts_pb2.WhoAmIResponse) -> Definitions:
+async def _add_policies(call: Calling, defined: Definitions) -> Definitions:
     """Add the policies of a virtual host, and the claims of controllers if the caller may list them."""
     pb = vhosts_pb2
     defined = defined.with_policies((await call("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies)
-    unlimited = {right.action for right in me.rights if ANY in right.allow and not right.deny}
-    if ADMINISTRATOR not in me.tags and not unlimited >= {Action.CREATE_QUEUE.value, Action.DELETE_QUEUE.value}:
-        return defined
-    claims = await list_all(call, "Vhosts.ListClaims", pb.ListClaimsRequest(), pb.ListClaimsResponse())
-    return defined.with_claims(claims.claims)
+    with _unless_denied():
+        claims = await list_all(call, "Vhosts.ListClaims", pb.ListClaimsRequest(), pb.ListClaimsResponse())
+        defined = defined.with_claims(claims.claims)
+    return defined
 
 
 async def export_definitions(

@@ -37,7 +37,7 @@ from sybline.service.amqp_model.errors import AmqpError
 from sybline.service.call import Call, Context, HttpContext
 from sybline.service.error_mapping import describe
 from sybline.service.errors import CallError, Word
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import SEE_CLUSTER
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 Handler: TypeAlias = Callable[[ManagementRequest], Awaitable[Response]]
@@ -254,7 +254,7 @@ class _Endpoint:
             if "vhost" in asked.path:
                 await asked.catch_up()  # Another member may just have deleted it.
                 asked = await asked.enter(asked.path["vhost"])
-                if not (asked.sees_contents() or (self._handler in _MONITORED and asked.may(Privilege.SEE_CLUSTER))):
+                if not (asked.sees_contents() or (self._handler in _MONITORED and asked.may(SEE_CLUSTER))):
                     raise no_permissions(asked.user, asked.vhost)
             services.gate.shares.admit(asked.call)
             return await self._handler(asked)

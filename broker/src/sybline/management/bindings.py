@@ -16,7 +16,7 @@ from sybline.management.context import Json, ManagementRequest, RequestActor, co
 from sybline.management.errors import not_found
 from sybline.management.exchanges import DEFAULTS, list_all, read_name
 from sybline.management.properties_keys import hash_arguments, properties_key
-from sybline.management.queues import check_visible, is_listed
+from sybline.management.queues import is_listed
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.amqp_model.exchanges import bind_exchange, unbind_exchange
 from sybline.service.amqp_model.queues import QueueMethods
@@ -110,7 +110,7 @@ async def _find_bindings_to(request: ManagementRequest) -> list[Variant]:
     if (queue := request.path.get("queue")) is None:
         bindings = names.bindings_to(read_name(request), to_exchange=True)
     else:
-        check_visible(request, queue)
+        request.gate.check(request.call, See("queue", queue))
         exists = request.machine.queue_number(names.key(queue))
         implicit = [Binding("", queue, queue, to_exchange=False)] if exists else []
         bindings = [*implicit, *names.bindings_to(queue, to_exchange=False), *_find_key_bindings(request, queue)]

@@ -14,7 +14,7 @@ from sybline.management.queues import list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.service.activity import ConnectionChannels
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import SEE_CLIENTS
 from sybline.state_machine.vhosts.names import account_of
 
 _PROTOCOLS: Final = {"amqp": "AMQP 0-9-1"}
@@ -31,7 +31,7 @@ async def find_connections(request: ManagementRequest) -> list[bytes]:
         return found is not None and found.vhost in numbers and found.user == request.path.get("user", found.user)
 
     return await request.select(
-        request.machine.connections("" if request.may(Privilege.SEE_CLIENTS) else request.user), is_wanted
+        request.machine.connections("" if request.may(SEE_CLIENTS) else request.user), is_wanted
     )
 
 
@@ -121,7 +121,7 @@ async def list_consumers(request: ManagementRequest) -> Response:
     directory, nodes, sees_others = (
         request.context.services.directory,
         list_node_names(request),
-        request.may(Privilege.SEE_CLIENTS),
+        request.may(SEE_CLIENTS),
     )
     count, local = await directory.count_all_streams(request.call), directory.group_streams()
     found: list[tuple[ManagementRequest, str, ConsumerInfo]] = []

@@ -18,8 +18,8 @@ from sybline.service.errors import CallError, no_session
 from sybline.service.member import MemberServices
 from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.machine import StateMachine
-from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.privileges import SEE_CLUSTER, USE_MANAGEMENT, USE_VHOST_ROUTES, Privilege
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey
@@ -118,7 +118,7 @@ class ManagementRequest:
             if error.code != "NOT_FOUND":
                 raise
             self._check_session()
-            if self.may(Privilege.SEE_CLUSTER):
+            if self.may(SEE_CLUSTER):
                 raise not_found("virtual host", vhost) from error
             raise no_permissions(self.account, vhost) from error
 
@@ -136,18 +136,18 @@ class ManagementRequest:
     def sees_contents(self) -> bool:
         """Return whether the user may look into the request's virtual host, which it may name."""
         self._check_session()
-        return self.may(Privilege.USE_VHOST_ROUTES)
+        return self.may(USE_VHOST_ROUTES)
 
-    def check_tag(self, tag: str) -> None:
+    def check_tag(self, routes: Privilege) -> None:
         """Check the tag that RabbitMQ requires for a route. A user with roles needs none."""
-        if not self.may(Privilege.USE_ADMIN_ROUTES if tag == ADMINISTRATOR else Privilege.USE_POLICY_ROUTES):
-            raise ManagementError(401, "user {} needs the tag {}", self.account, tag)
+        if not self.may(routes):
+            raise ManagementError(401, "user {} needs the tag {}", self.account, routes.name)
 
     async def admit_user(self) -> None:
         """Check that the user may use this API at all."""
-        if not self.may(Privilege.USE_MANAGEMENT):
+        if not self.may(USE_MANAGEMENT):
             await self.catch_up()
-            if not self.may(Privilege.USE_MANAGEMENT):
+            if not self.may(USE_MANAGEMENT):
                 raise ManagementError(401, "Not management user: user {} needs the tag management", self.account)
 
     def may(self, operation: GuardedOperation) -> bool:

@@ -27,7 +27,6 @@ from sybline.management.responses import respond
 from sybline.service.amqp_model import messages
 from sybline.service.amqp_model.exchanges import check_destination
 from sybline.service.amqp_model.names import stored_exchange
-from sybline.service.error_mapping import forbidden
 from sybline.service.errors import Word
 from sybline.service.header_sets import amqp_header_set
 from sybline.service.validation import check_body_size
@@ -42,8 +41,8 @@ from sybline.state_machine.commands import (
     PositionRange,
 )
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Consume
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.messages import Consume, Perform
+from sybline.state_machine.permissions.privileges import USE_MESSAGES
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Delivery, PartlyEnqueued, Reason, Rejected
 
@@ -75,8 +74,7 @@ class _GetBody(msgspec.Struct):
 # --- publish ---
 async def publish(request: ManagementRequest) -> Response:
     """Publish a message, and respond once it is committed."""
-    if not request.may(Privilege.USE_MESSAGES):  # Before it may send a large body.
-        raise forbidden(Action.SUBMIT_BATCHED_MESSAGES, "")
+    request.gate.check(request.call, USE_MESSAGES)  # Before it may send a large body.
     api_context, call = request.api_context, request.call
     bytes_max = api_context.body_bytes_max * 4 // 3 + BODY_BYTES_MAX
     if (size := min(announced_bytes(request.http) or bytes_max, bytes_max)) > LARGE_BYTES:
@@ -198,7 +196,7 @@ def _list_ranges(positions: Iterable[int]) -> tuple[PositionRange, ...]:
 def _check_access(request: ManagementRequest, queue: str) -> None:
     machine, actor, key = request.machine, RequestActor(request), request.call.caller.key(queue)
     actor.check(Consume(queue))
-    actor.check_permission(Action.BATCH_ACK, queue)
+    actor.check(Perform(Action.BATCH_ACK, (queue,)))
     if not machine.queue_number(key):
         raise not_found("queue", queue)
     actor.check_not_foreign(queue)

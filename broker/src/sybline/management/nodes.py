@@ -17,7 +17,7 @@ from sybline.replication.calls.stop_verdict import StopReason, may_stop
 from sybline.replication.interface import MemberView
 from sybline.replication.pressure import Resource
 from sybline.service.consumers import member_names
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import CHECK_ALIVENESS, SEE_CLUSTER
 from sybline.util.process import open_files, open_files_max
 
 _PREFIX: Final = "rabbit@"  # Tools put this before the host name that they are given.
@@ -48,7 +48,7 @@ def show_cluster_state(request: ManagementRequest) -> dict[str, str]:
 
 
 async def _find_nodes(request: ManagementRequest) -> dict[str, MemberView]:
-    await request.gate.admit_to(request.call, Privilege.SEE_CLUSTER)
+    await request.gate.admit_to(request.call, SEE_CLUSTER)
     names = list_node_names(request)
     return {names[each.info.id]: each for each in request.log.membership().members}
 
@@ -103,7 +103,7 @@ def _show(request: ManagementRequest, name: str, member: MemberView) -> Json:
 # --- health checks ---
 async def check_aliveness(request: ManagementRequest) -> Response:
     """Like `check_service`. As in RabbitMQ, the tag `administrator` does not replace permissions here."""
-    if not request.may(Privilege.CHECK_ALIVENESS):
+    if not request.may(CHECK_ALIVENESS):
         raise no_permissions(request.account, request.vhost)
     return await check_service(request)
 

@@ -14,7 +14,7 @@ from sybline.management.nodes import own_node, show_cluster_state
 from sybline.management.queues import QueueRoutes, list_queue_names
 from sybline.management.responses import respond, respond_to_change, respond_with_items, respond_with_list
 from sybline.management.vhosts import show_vhost
-from sybline.state_machine.permissions.actions import ADMINISTRATOR
+from sybline.state_machine.permissions.privileges import USE_ADMIN_ROUTES
 
 COMPATIBLE_VERSION: Final = "4.2.0"  # Tools choose their requests by RabbitMQ's version.
 # NServiceBus does not start without `stream_queue`, from which it infers that quorum queues work.
@@ -73,7 +73,7 @@ class OverviewRoutes:
 
     async def get_vhost(self, request: ManagementRequest) -> Response:
         await request.catch_up()
-        request.check_tag(ADMINISTRATOR)
+        request.check_tag(USE_ADMIN_ROUTES)
         return respond(request, await self._show_vhost(request))
 
     async def _show_vhost(self, request: ManagementRequest) -> Json:

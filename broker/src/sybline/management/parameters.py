@@ -6,12 +6,12 @@ from sybline.management.context import Json, ManagementRequest, collect
 from sybline.management.policies import find_policies, show_policy
 from sybline.management.responses import respond_with_items
 from sybline.management.vhosts import show_limits
-from sybline.state_machine.permissions.actions import POLICYMAKER
+from sybline.state_machine.permissions.privileges import USE_POLICY_ROUTES
 
 
 async def list_parameters(request: ManagementRequest) -> Response:
     """List the parameters of all components or of one. The others, such as shovels, never have any."""
-    request.check_tag(POLICYMAKER)
+    request.check_tag(USE_POLICY_ROUTES)
     found = await collect(await request.list_scopes(), _find_parameters)
     return await respond_with_items(request, [each for _, each in found])
 

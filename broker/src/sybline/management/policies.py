@@ -11,8 +11,7 @@ from sybline.management.context import Json, ManagementRequest, collect
 from sybline.management.errors import not_found
 from sybline.management.responses import respond, respond_to_change, respond_with_list
 from sybline.state_machine.commands import Policy
-from sybline.state_machine.permissions.actions import ADMINISTRATOR, POLICYMAKER
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import SEE_POLICIES, USE_ADMIN_ROUTES, USE_POLICY_ROUTES
 
 KINDS: Final = ("policies", "operator-policies")  # The first segment of the path.
 
@@ -50,7 +49,7 @@ def show_policy(request: ManagementRequest, policy: Policy) -> Json:
 async def find_policies(request: ManagementRequest, *, is_operator: bool) -> list[Policy]:
     """Return the policies of one kind, if the user may see them."""
     found = await request.select(request.names.policies(), lambda each: each.is_operator == is_operator)
-    return found if request.may(Privilege.SEE_POLICIES) else []
+    return found if request.may(SEE_POLICIES) else []
 
 
 async def list_policies(request: ManagementRequest) -> Response:
@@ -61,7 +60,7 @@ async def list_policies(request: ManagementRequest) -> Response:
 
 
 async def _find_named(request: ManagementRequest) -> Policy:
-    request.check_tag(ADMINISTRATOR if _is_operator(request) else POLICYMAKER)
+    request.check_tag(USE_ADMIN_ROUTES if _is_operator(request) else USE_POLICY_ROUTES)
     wanted = request.path["policy"], _is_operator(request)
     for policy in await request.vhosts.list_policies(request.call):
         if (policy.name, policy.is_operator) == wanted:

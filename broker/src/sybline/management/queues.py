@@ -19,12 +19,12 @@ from sybline.management.responses import respond, respond_to_change, respond_wit
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.names import check_not_reserved
 from sybline.service.amqp_model.queues import QueueMethods
-from sybline.service.error_mapping import forbidden
 from sybline.service.validation import check_queue_name
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_own
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import See
 from sybline.state_machine.reads.state import QueueStats, totals_of
 from sybline.state_machine.vhosts.names import QueueKey
@@ -43,12 +43,6 @@ async def list_queue_names(request: ManagementRequest) -> list[str]:
     return await request.select(request.names.queue_names(), lambda name: is_listed(request, name))
 
 
-def check_visible(request: ManagementRequest, queue: str) -> None:
-    """Check that the user may see a queue. Others do not learn whether it exists (A-2)."""
-    if not request.may(See("queue", queue)):
-        raise forbidden(Action.PEEK_QUEUE, queue)
-
-
 class QueueRoutes:
     """The handlers."""
 
@@ -63,7 +57,7 @@ class QueueRoutes:
     async def get_queue(self, request: ManagementRequest) -> Response:
         name = request.path["queue"]
         await request.catch_up()
-        check_visible(request, name)
+        request.gate.check(request.call, See("queue", name))
         if not request.machine.queue_number(request.names.key(name)):
             raise not_found("queue", name)
         consumers = await request.context.services.directory.count_streams(request.call, request.names.key(name))
@@ -175,7 +169,7 @@ async def put_queue(request: ManagementRequest) -> Response:
 async def _find_queue(request: ManagementRequest, action: Action) -> str:
     name = request.path["queue"]
     await request.catch_up()
-    request.gate.check(request.call, action, (name,))
+    request.gate.check(request.call, Perform(action, (name,)), (name,))
     if not _exists(request, name):
         raise not_found("queue", name)
     return name

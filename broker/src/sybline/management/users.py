@@ -19,7 +19,7 @@ from sybline.state_machine import commands, versions
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import ACT_AS_ROOT
 
 # Tools require a hash, and some send it back. An empty one would then remove the password, so this stands in for it.
 _HIDDEN_HASH: Final = "aGlkZGVu"
@@ -60,7 +60,7 @@ def show_user(request: ManagementRequest, name: str) -> Json | None:
     """Return a user, or None if it does not exist."""
     if (user := request.names.user(name)) is None:
         return None
-    if request.machine.is_root(name):
+    if request.names.may(name, ACT_AS_ROOT):
         return {"name": name, "tags": user.tags if ADMINISTRATOR in user.tags else (ADMINISTRATOR, *user.tags)}
     return {"name": name, "tags": [each for each in user.tags if each != ADMINISTRATOR or user.has_active_tags]}
 
@@ -121,7 +121,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     await request.catch_up()
     if request.machine.version < commands.SetUserTags.since:
         raise ManagementError(400, "users can be written once all members are upgraded")
-    is_root, was_root = _decide_root(request, name, tags), request.machine.is_root(name)
+    is_root, was_root = _decide_root(request, name, tags), request.names.may(name, ACT_AS_ROOT)
     user, accounts = request.names.user(name), request.accounts
     password = await _find_new_password(request, name, body, imported)
     if user is None and password is not None:
@@ -141,10 +141,10 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
 def _decide_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
     """Return whether a user is to have ROOT. It keeps that with the tag, and gets it only while tags have no effect."""
     machine = request.machine
-    was_root = machine.is_root(name)
+    was_root = request.names.may(name, ACT_AS_ROOT)
     is_root = ADMINISTRATOR in tags and (was_root or machine.version < versions.EVALUATED_PERMISSIONS)
     # Apply would reject only a later step. Besides, comparing passwords would let the caller guess that of ROOT.
-    if (is_root or was_root) and not request.may(Privilege.ACT_AS_ROOT):
+    if (is_root or was_root) and not request.may(ACT_AS_ROOT):
         raise forbidden(Action.ASSIGN_ROLE, ROOT)
     if name == request.user and ADMINISTRATOR not in tags and (was_root or machine.has_tag(name, ADMINISTRATOR)):
         raise ManagementError(400, "user {} cannot remove its own tag administrator; let another one do it", name)

@@ -15,6 +15,7 @@ from sybline.service.errors import Word
 from sybline.state_machine.accounts.expressions import EVERYTHING
 from sybline.state_machine.commands import Expressions, VhostSettings
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, Action
+from sybline.state_machine.permissions.privileges import ACT_AS_ROOT
 
 _LIMITS: Final = {"max-connections": "max_connections", "max-queues": "max_queues"}
 
@@ -67,7 +68,7 @@ async def put_vhost(request: ManagementRequest) -> Response:
     name, user = request.path["name"], request.user
     is_created = await set_vhost(request, name, await read_body(request, VhostBody))
     is_stored = request.machine.credential(user) is not None  # Otherwise only the scopes of its token count.
-    if is_created and is_stored and request.machine.has_tag(user, ADMINISTRATOR) and not request.machine.is_root(user):
+    if is_created and is_stored and request.machine.has_tag(user, ADMINISTRATOR) and not request.may(ACT_AS_ROOT):
         inside = await request.enter(name)
         await request.permissions.set_permissions(inside.call, user, Expressions(EVERYTHING, EVERYTHING, EVERYTHING))
     return respond_to_change(is_created=is_created)

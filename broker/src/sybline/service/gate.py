@@ -20,11 +20,11 @@ from sybline.service.password_callers import PasswordCallers
 from sybline.service.port_shares import PortShares
 from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.privileges import Connect
+from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.privileges import HAVE_SESSION, Connect
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
-from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 
 def require_token(call: Call) -> bytes:
@@ -37,16 +37,6 @@ def require_token(call: Call) -> bytes:
     if token is None:
         raise call_error("FAILED_PRECONDITION", "this method needs a token, not a password", reason="TOKEN_REQUIRED")
     return token[0]
-
-
-def _name_entity(rejected: Rejected, entities: Sequence[str]) -> Rejected:
-    """Name the first entity in a denial that has none. It comes from the request, so it reveals nothing (A-2).
-
-    The state machine leaves it out if no role has the action, because it must reply as earlier releases do.
-    """
-    if rejected.reason is Reason.FORBIDDEN and entities and not rejected.subject:
-        return Rejected(rejected.reason, entities[0], rejected.values)
-    return rejected
 
 
 class Gate:
@@ -116,25 +106,14 @@ class Gate:
         machine, number = self._machine(), self._api_context.find_vhost(name)
         if number is None:
             return None
-        entered = caller.in_vhost(number)
-        if not machine.has_session(entered):
+        denied = machine.decide(caller, Connect(number, is_call=True)) if number else machine.authenticate(caller)
+        if denied and denied.reason is Reason.UNAUTHENTICATED:
             raise no_session(self._cluster_id)
-        return (
-            entered
-            if not number or machine.vhost(DEFAULT_VHOST).may(caller.user, Connect(number, is_call=True))
-            else None
-        )
+        return None if denied else caller.in_vhost(number)
 
     async def read_vhost(self, call: Call) -> VhostReads:
-        """Catch up with the leader, and return the caller's virtual host. Do not keep it across an await.
-
-        Raises:
-            CallError: the caller's session or virtual host has just ended.
-        """
-        await self.catch_up(call)
-        if (rejected := self._machine().authenticate(call.caller)) is not None:
-            raise rejection_error(rejected)
-        return self._machine().vhost(call.caller.vhost)
+        """Like `admit_current`, for a call that needs only a session."""
+        return await self.admit_current(call, HAVE_SESSION)
 
     async def _look_up(self, token_hash: bytes, user: str | None) -> Caller | None:
         caller = self._machine().caller_of(token_hash, user)
@@ -152,28 +131,31 @@ class Gate:
             until_ms = await self._stored.ends_ms(token[0])
         return until_ms
 
-    async def admit(self, call: Call, action: Action, entities: Sequence[str] = ()) -> None:
-        """Check that the caller has a permission, catching up with the leader before a denial.
+    async def admit(self, call: Call, action: Action, names: Sequence[str] = ()) -> None:
+        """Like `admit_to`, for a plain action."""
+        if self._machine().decide(call.caller, operation := Perform(action, names)) is not None:
+            await self.admit_current(call, operation, names)
+
+    async def admit_to(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
+        """Check that the caller may perform an operation, catching up with the leader before a denial."""
+        if self._machine().decide(call.caller, operation) is not None:
+            await self.admit_current(call, operation, names)
+
+    async def admit_current(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> VhostReads:
+        """Catch up, check a permission, and return the caller's virtual host. Do not keep that across an await.
 
         Raises:
-            CallError: PERMISSION_DENIED, or UNAUTHENTICATED if the session has just ended.
+            CallError: It is denied, or the caller's session or virtual host has just ended.
         """
-        if self._machine().authorise(call.caller, action, entities) is not None:
-            await self.catch_up(call)
-            self.check(call, action, entities)
+        await self.catch_up(call)
+        self.check(call, operation, names)
+        return self._machine().vhost(call.caller.vhost)
 
-    async def admit_to(self, call: Call, operation: GuardedOperation, entities: Sequence[str] = ()) -> None:
-        """Like `admit`, for any operation. The `entities` are only for the error's text."""
-        if self._machine().decide(call.caller, operation) is not None:
-            await self.catch_up(call)
-            if (rejected := self._machine().decide(call.caller, operation)) is not None:
-                raise rejection_error(_name_entity(rejected, entities))
-
-    def check(self, call: Call, action: Action, entities: Sequence[str] = ()) -> None:
-        """Like `admit`, but checks only the local state. Call it after `catch_up`."""
-        rejected = self._machine().authorise(call.caller, action, entities)
-        if rejected is not None:
-            raise rejection_error(_name_entity(rejected, entities))
+    def check(self, call: Call, operation: GuardedOperation, names: Sequence[str] = ()) -> None:
+        """Check in the local state. A denial without a name gets the first of the request's `names` (A-2)."""
+        if (rejected := self._machine().decide(call.caller, operation)) is not None:
+            is_unnamed = names and rejected.reason is Reason.FORBIDDEN and not rejected.subject
+            raise rejection_error(Rejected(rejected.reason, names[0], rejected.values) if is_unnamed else rejected)
 
     async def catch_up(self, call: Call, *, note: bytes = b"") -> bytes:
         """Wait until this member has applied everything committed so far, and return the leader's reply to `note`.

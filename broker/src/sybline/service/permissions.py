@@ -23,6 +23,7 @@ from sybline.state_machine.accounts.listing import ListedRole, ListedUser
 from sybline.state_machine.accounts.permission_admin import list_needed_actions
 from sybline.state_machine.commands import Expressions, SetPermissions, SetTopicPermissions, TopicExpressions
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
@@ -99,7 +100,7 @@ class PermissionOperations:
         check_user_name(command.username)
         vhost = await self._gate.read_vhost(call)
         for action in list_needed_actions(command):
-            self._gate.check(call, action)
+            self._gate.check(call, Perform(action))
         if (user := vhost.user(command.username)) is None:
             raise unknown_user_named(command.username)
         return user
@@ -153,7 +154,7 @@ class PermissionOperations:
     async def delete_unused_roles(self, call: Call) -> None:
         """Delete the shared roles that nobody has, if the caller may. Otherwise they would reach the limit."""
         caller, clock = call.caller.in_vhost(DEFAULT_VHOST), self._api_context.clock
-        if self._machine().authorise(caller, Action.DELETE_ROLE, ()) is not None:
+        if self._machine().decide(caller, Perform(Action.DELETE_ROLE)) is not None:
             return
         async with self._changing_roles:
             for role in list(self._machine().roles()):

@@ -9,6 +9,7 @@ from sybline.service.error_mapping import rejection_error
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import Connect
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
@@ -54,10 +55,9 @@ class PortShares:
         machine, caller = self._machine(), caller.in_vhost(DEFAULT_VHOST)
         if not machine.decide(caller, Connect(DEFAULT_VHOST, is_call=True)):
             return DEFAULT_VHOST
-        return next(
-            (each for each in machine.vhost_names() if not machine.decide(caller, Connect(each))), DEFAULT_VHOST
-        )
+        own = (each for each in machine.vhost_names() if not machine.decide(caller, Connect(each)))
+        return next(own, DEFAULT_VHOST)
 
     def _is_exempt(self, call: Call) -> bool:
         """Whoever may change the share must still get in, to find the leak or to raise the limit."""
-        return self._machine().authorise(call.caller, Action.MANAGE_CLUSTER, ()) is None
+        return self._machine().decide(call.caller, Perform(Action.MANAGE_CLUSTER)) is None

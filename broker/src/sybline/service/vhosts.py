@@ -6,7 +6,7 @@ from typing import Final
 from sybline import limits
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import forbidden, rejection_error
+from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import Word
 from sybline.service.gate import Gate
 from sybline.service.validation import (
@@ -21,7 +21,7 @@ from sybline.state_machine.commands import DeletePolicy, DeleteVhost, Policy, Pu
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, read_max_age_ms
 from sybline.state_machine.declared.policy_keys import ALTERNATE, MAX_AGE
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.privileges import Connect, Privilege
+from sybline.state_machine.permissions.privileges import SEE_POLICIES, Connect
 from sybline.state_machine.permissions.topology import change_policy
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
@@ -40,15 +40,11 @@ class VhostOperations:
 
     def list_visible(self, call: Call) -> dict[str, int]:
         """Return the number of each virtual host that the caller may name, sorted by name. Catch up first."""
-        machine, user = self._machine(), call.caller.user
-        if not machine.has_session(call.caller):
+        machine, caller = self._machine(), call.caller
+        if not machine.has_session(caller):
             raise rejection_error(Rejected(Reason.UNAUTHENTICATED))
         named = sorted((name, number) for number, name in self._api_context.vhost_names().items())
-        return {
-            name: number
-            for name, number in named
-            if machine.vhost(DEFAULT_VHOST).may(user, Connect(number, is_call=True))
-        }
+        return {name: number for name, number in named if not machine.decide(caller, Connect(number, is_call=True))}
 
     async def put_vhost(self, call: Call, name: str, settings: VhostSettings, max_share: int | None) -> None:
         """Create a virtual host, or replace its settings."""
@@ -73,10 +69,7 @@ class VhostOperations:
 
     async def list_policies(self, call: Call) -> list[Policy]:
         """Return the policies of the caller's virtual host."""
-        vhost = await self._gate.read_vhost(call)
-        if not vhost.may(call.caller.user, Privilege.SEE_POLICIES):
-            raise forbidden(Action.PEEK_QUEUE, "")
-        return vhost.policies()
+        return (await self._gate.admit_current(call, SEE_POLICIES)).policies()
 
     async def put_policy(self, call: Call, policy: Policy) -> None:
         """Create or replace a policy in the caller's virtual host."""
@@ -84,7 +77,7 @@ class VhostOperations:
         for field, value in (("pattern", policy.pattern), ("definition", policy.definition)):
             if (size := len(value.encode())) > limits.POLICY_BYTES_MAX:
                 raise invalid(field, f"{field} of {{}} bytes exceeds the limit of {{}}", size, limits.POLICY_BYTES_MAX)
-        await self._admit_policy(call, is_operator=policy.is_operator)
+        await self._gate.admit_to(call, change_policy(is_operator=policy.is_operator))
         try:
             definition = compile_policy(policy, self._machine().version).definition
             read_max_age_ms(definition.get(MAX_AGE), MAX_AGE)
@@ -100,13 +93,10 @@ class VhostOperations:
     async def delete_policy(self, call: Call, name: str, *, is_operator: bool) -> AnyReply:
         """Delete a policy of the caller's virtual host, if it exists."""
         check_policy_name(name)
-        await self._admit_policy(call, is_operator=is_operator)
+        await self._gate.admit_to(call, change_policy(is_operator=is_operator))
         reply = await self._gate.execute(call, DeletePolicy(call.caller, name, is_operator))
         await self.wait_for_queues(call)
         return reply
-
-    async def _admit_policy(self, call: Call, *, is_operator: bool) -> None:
-        await self._gate.admit_to(call, change_policy(is_operator=is_operator))
 
     async def wait_for_queues(self, call: Call) -> None:
         """Wait while ticks apply the change. It is committed, so the call succeeds even if they take too long."""

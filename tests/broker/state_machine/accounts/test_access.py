@@ -33,6 +33,7 @@ from sybline.state_machine.commands import (
     Unbind,
 )
 from sybline.state_machine.permissions.actions import ADMIN_ACTIONS, ANY, KEY_ACTIONS, QUEUE_ACTIONS, Action
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.replies import Done, Leased, Moved, Reason, Rejected
 from tests.support.replicas import PASSWORD, Replicas, batch, reason_of
 
@@ -93,7 +94,7 @@ def test_a_built_in_role_permits_what_the_contract_lists_and_nothing_else(replic
     caller = replicas.user("ann", name)
     for action in Action:
         entities = () if action in ADMIN_ACTIONS else ("anything",)
-        refused = replicas.machine.authorise(caller, action, entities)
+        refused = replicas.machine.decide(caller, Perform(action, entities))
         assert (refused is None) is (action in BUILT_IN[name]), action
 
 
@@ -162,7 +163,7 @@ def test_a_redrive_needs_the_permission_on_source_and_target(replicas: Replicas)
 def test_a_command_that_comes_after_a_revocation_in_the_log_is_denied(replicas: Replicas) -> None:
     caller = replicas.user("ann", "PRODUCER")
     replicas.declare("q")
-    at_the_door = replicas.machine.authorise(caller, Action.SUBMIT_BATCHED_MESSAGES, ("q",))
+    at_the_door = replicas.machine.decide(caller, Perform(Action.SUBMIT_BATCHED_MESSAGES, ("q",)))
     assert at_the_door is None
     replicas.apply(UnassignRole(replicas.root, "ann", "PRODUCER"))
     assert reason_of(replicas.apply(batch(caller, ("q", b"x")))) is Reason.FORBIDDEN
@@ -277,7 +278,7 @@ def test_a_star_at_the_end_stands_for_all_names_that_begin_so_once_all_members_k
     caller = replicas.user("ann", "press", "news")
 
     def permitted(action: Action, *names: str) -> list[str]:
-        return [name for name in names if replicas.machine.authorise(caller, action, (name,)) is None]
+        return [name for name in names if replicas.machine.decide(caller, Perform(action, (name,))) is None]
 
     keys = ("secret.plans", "secret.", "secret", "s3", "s33", "plan")
     queues = ("news.a", "news.old", "news.older", "n", "nn")
@@ -371,12 +372,12 @@ class RolesAgainstModel(RuleBasedStateMachine):
     @invariant()
     def every_answer_agrees(self) -> None:
         for user in USERS:
-            assert self.replicas.machine.vhost(0).roles_of(user) == tuple(sorted(self.assigned[user]))
+            assert self.replicas.machine.vhost(0).user(user).roles == tuple(sorted(self.assigned[user]))
             for action in MODEL_ACTIONS:
                 entities = (ANY,) if action in ADMIN_ACTIONS else ENTITIES
                 for entity in entities:
                     asked = () if action in ADMIN_ACTIONS else (entity,)
-                    refused = self.replicas.machine.authorise(self.callers[user], action, asked)
+                    refused = self.replicas.machine.decide(self.callers[user], Perform(action, asked))
                     assert (refused is None) is self._may(user, action, entity)
 
     def _may(self, user: str, action: Action, entity: str) -> bool:

@@ -64,7 +64,7 @@ def test_a_new_cluster_has_no_user_until_the_first_administrator_is_created() ->
     assert machine.credential("root") is None
     replicas = Replicas()
     assert replicas.machine.is_bootstrapped
-    assert replicas.machine.vhost(0).roles_of("root") == ("ROOT",)
+    assert replicas.machine.vhost(0).user("root").roles == ("ROOT",)
     assert [credential.username for credential in replicas.machine.credentials()] == ["root"]
 
 
@@ -78,7 +78,7 @@ def test_the_first_administrator_is_never_created_again(replicas: Replicas) -> N
     replicas.root = replicas.login("ann", "ann-2")
     assert replicas.apply(UnassignRole(replicas.root, "root", "ROOT")) == Done()
     assert replicas.apply(BootstrapAdmin("root", PASSWORD)) == AGAIN
-    assert replicas.machine.vhost(0).roles_of("root") == ()
+    assert replicas.machine.vhost(0).user("root").roles == ()
     assert replicas.apply(DeleteUser(replicas.root, "root")) == Done()
     assert replicas.apply(BootstrapAdmin("root", PASSWORD)) == AGAIN
     assert replicas.machine.user_names() == ("ann",)
@@ -126,7 +126,7 @@ def test_a_new_user_of_an_old_name_starts_with_nothing(replicas: Replicas) -> No
     old_epoch = epoch(replicas, "ann")
     replicas.apply(DeleteUser(replicas.root, "ann"))
     assert replicas.apply(CreateUser(replicas.root, "ann", PASSWORD)) == Done()
-    assert replicas.machine.vhost(0).roles_of("ann") == ()
+    assert replicas.machine.vhost(0).user("ann").roles == ()
     assert replicas.machine.caller_of(token_named("ann"), "ann") is None
     late = OpenSession("ann", old_epoch, token_named("late"), consumer_named("late"), 1_000)
     assert reason_of(replicas.apply(late)) is Reason.INVALID_LOGIN
@@ -280,7 +280,7 @@ def test_a_role_assigned_twice_is_gone_after_one_unassignment(replicas: Replicas
     replicas.user("ann", "CONSUMER")
     assert replicas.apply(AssignRole(replicas.root, "ann", "CONSUMER")) == AGAIN
     assert replicas.apply(UnassignRole(replicas.root, "ann", "CONSUMER")) == Done()
-    assert replicas.machine.vhost(0).roles_of("ann") == ()
+    assert replicas.machine.vhost(0).user("ann").roles == ()
 
 
 def test_assignments_of_what_does_not_exist_name_it(replicas: Replicas) -> None:
@@ -427,7 +427,7 @@ def test_an_administrator_gives_another_user_a_new_password_which_ends_its_sessi
     assert credential is not None
     assert credential.password == OTHER_PASSWORD
     assert credential.epoch > before, "a login that compared the old password is refused"
-    assert replicas.machine.vhost(0).roles_of("ann") == ("PRODUCER",)
+    assert replicas.machine.vhost(0).user("ann").roles == ("PRODUCER",)
     assert reason_of(replicas.apply(batch(ann, ("k", b"x")))) is Reason.UNAUTHENTICATED
     assert reason_of(replicas.apply(SetPassword(admin, "nobody", OTHER_PASSWORD))) is Reason.USER_NOT_FOUND
 

@@ -2,6 +2,7 @@
 
 from sybline.state_machine.commands import AssignRole, EndSessions, Permission, RenewSession, ReplaceRole
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.replies import Done, Moved, Reason, Rejected, SessionOpened
 from tests.support.replicas import START_MS, Replicas, consumer_named, reason_of, token_named
 
@@ -15,8 +16,8 @@ def test_a_replaced_role_counts_at_once_for_all_that_have_it() -> None:
     ann = replicas.user("ann", "clerk")
     assert replicas.apply(ReplaceRole(replicas.root, "clerk", "2", PURGING)) == Done()
     assert replicas.apply(ReplaceRole(replicas.root, "clerk", "3", PURGING)) == Done(changed=False)
-    assert replicas.machine.authorise(ann, Action.PURGE_QUEUE, ("q",)) is None
-    assert replicas.machine.authorise(ann, Action.GET_MESSAGES, ("q",)) is not None
+    assert replicas.machine.decide(ann, Perform(Action.PURGE_QUEUE, ("q",))) is None
+    assert replicas.machine.decide(ann, Perform(Action.GET_MESSAGES, ("q",))) is not None
 
 
 def test_a_role_that_users_have_is_replaced_only_by_a_user_that_may_assign_roles() -> None:

@@ -24,6 +24,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.replies import Done, PartlyEnqueued, Reason, Rejected
 from tests.support.replicas import Replicas, frame, reason_of
 
@@ -174,7 +175,7 @@ def test_publishing_to_an_exchange_needs_the_permission_on_exchange_and_key(repl
 
 def test_an_exchange_with_the_name_of_a_reply_queue_is_not_open_to_everyone(replicas: Replicas) -> None:
     ann, entity = replicas.user("ann", "CONSUMER"), "sybline.reply.x/key"
-    assert replicas.machine.authorise(ann, Action.SUBMIT_MESSAGE, (entity,)) is not None
+    assert replicas.machine.decide(ann, Perform(Action.SUBMIT_MESSAGE, (entity,))) is not None
 
 
 def test_a_user_without_the_action_gets_the_reply_of_earlier_releases() -> None:

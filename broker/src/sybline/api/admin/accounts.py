@@ -30,7 +30,7 @@ from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.commands import Permission, RenewSession
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import ACT_AS_ROOT, SEE_CLIENTS
 from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS
 from sybline.state_machine.replies import Reason, Rejected, SessionOpened
 from sybline.v1 import accounts_pb2 as pb
@@ -110,7 +110,9 @@ class AccountAdministration:
         if user != call.caller.user:
             check_user_name(user)
         question = read_question(request)
-        await self._admit_about(call, user, Action.LIST_ACCOUNTS)
+        await self._gate.catch_up(call)
+        if user != call.caller.user:
+            self._gate.check(call, Perform(Action.LIST_ACCOUNTS))
         vhost = self._machine().vhost(call.caller.vhost)
         if (found := vhost.user(user)) is None:
             raise unknown_user_named(user)
@@ -122,8 +124,8 @@ class AccountAdministration:
 
         A hash allows offline guessing without the login throttle, including the passwords of ROOT users.
         """
-        await self._admit_listing(call)
-        if request.password_hashes and self._machine().decide(call.caller, Privilege.ACT_AS_ROOT):
+        await self._gate.admit_current(call, Perform(Action.LIST_ACCOUNTS))
+        if request.password_hashes and self._machine().decide(call.caller, ACT_AS_ROOT):
             text = "password hashes are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         vhost, names = self._machine().vhost(call.caller.vhost), self._api_context.vhost_names()
@@ -215,7 +217,7 @@ class AccountAdministration:
     # --- roles ---
     async def list_roles(self, call: Call, request: pb.ListRolesRequest) -> bytes:
         """Return a page of the roles."""
-        await self._admit_listing(call)
+        await self._gate.admit_current(call, Perform(Action.LIST_ACCOUNTS))
         roles = {role.name: role for role in self._machine().roles() if role.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(roles), request.page_size, request.page_token)
         shown = (
@@ -262,10 +264,9 @@ class AccountAdministration:
         """Return the sessions that the caller may see. A monitor sees the clients, as in the management API."""
         await self._gate.catch_up(call)
         machine = self._machine()
-        if user == call.caller.user or machine.authorise(call.caller, Action.LIST_ACCOUNTS, ()) is None:
+        if user == call.caller.user or machine.decide(call.caller, Perform(Action.LIST_ACCOUNTS)) is None:
             return machine.sessions(user)
-        if denied := machine.decide(call.caller, Privilege.SEE_CLIENTS):
-            raise rejection_error(denied)
+        self._gate.check(call, SEE_CLIENTS)
         return [each for each in machine.sessions(user) if each.connection or each.held]
 
     async def _add_channels(self, call: Call, sessions: list[pb.Session], vhosts: set[str]) -> None:
@@ -313,16 +314,6 @@ class AccountAdministration:
         )
 
     # --- helpers ---
-    async def _admit_listing(self, call: Call) -> None:
-        await self._gate.catch_up(call)
-        self._gate.check(call, Action.LIST_ACCOUNTS)
-
-    async def _admit_about(self, call: Call, user: str, action: Action) -> None:
-        """Authorize a call about a user. Only calls about other users need the permission."""
-        await self._gate.catch_up(call)
-        if user not in (call.caller.user, call.caller.account):
-            self._gate.check(call, action)
-
     def _left_ms(self, until_ms: int) -> int:
         return max(0, until_ms - self._log.now_ms())
 

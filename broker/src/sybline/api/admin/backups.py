@@ -23,7 +23,8 @@ from sybline.service.validation import invalid
 from sybline.service.waiters import LongCalls
 from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.messages import Perform
+from sybline.state_machine.permissions.privileges import ACT_AS_ROOT
 from sybline.v1 import backups_pb2 as pb
 
 BACKUPS_SERVICE_NAME: Final = "sybline.v1.Backups"
@@ -46,9 +47,8 @@ class BackupsService(grpc.GenericRpcHandler):
         return self._handler if handler_call_details.method == _PATH and self._api_context.open_snapshot else None
 
     async def _serve(self, call: Call) -> None:
-        await self._gate.catch_up(call)
-        self._gate.check(call, Action.MANAGE_CLUSTER)
-        if self._api_context.machine().decide(call.caller, Privilege.ACT_AS_ROOT):
+        await self._gate.admit_current(call, Perform(Action.MANAGE_CLUSTER))
+        if self._api_context.machine().decide(call.caller, ACT_AS_ROOT):
             text = "backups are only for users with the role ROOT"
             raise call_error("PERMISSION_DENIED", text, reason="FORBIDDEN", metadata={"role": ROOT})
         if self._streams >= limits.BACKUPS_AT_ONCE_MAX:

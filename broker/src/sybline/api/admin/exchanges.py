@@ -16,7 +16,7 @@ from sybline.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
 from sybline.service.activity import ActivityDirectory
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
-from sybline.service.error_mapping import forbidden, rejection_error
+from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import Word, escape
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.gate import Gate
@@ -83,9 +83,7 @@ class ExchangeAdministration:
     async def get_exchange(self, call: Call, request: pb.GetExchangeRequest) -> bytes:
         """Return one exchange. A caller that may not see it does not learn whether it exists (A-2)."""
         check_exchange_name(request.name, field="name")
-        vhost = await self._gate.read_vhost(call)
-        if not vhost.may(call.caller.user, See("exchange", request.name)):
-            raise forbidden(Action.CREATE_QUEUE, request.name)
+        vhost = await self._gate.admit_current(call, See("exchange", request.name))
         shown = describe_exchange(vhost, request.name)
         if request.with_rates:
             await self._add_rates(call, [shown])
@@ -120,18 +118,15 @@ class ExchangeAdministration:
 
     async def trace_route(self, call: Call, request: pb.TraceRouteRequest) -> bytes:
         """Return where a message would go. A caller does not learn whether something exists that it may not see."""
-        exchange, key, user = request.exchange, request.routing_key, call.caller.user
+        exchange, key = request.exchange, request.routing_key
         if exchange:
             check_exchange_name(exchange, field="exchange")
         check_binding_key(key, field="routing_key")
         headers = _read_headers(request.headers)
-        vhost = await self._gate.read_vhost(call)
-        if exchange in DEFAULT_EXCHANGES:
-            for queue in (key, *read_copies(headers)):
-                if not vhost.may(user, See("queue", queue)):
-                    raise forbidden(Action.PEEK_QUEUE, queue)
-        elif not vhost.may(call.caller.user, See("exchange", exchange)):
-            raise forbidden(Action.CREATE_QUEUE, exchange)
+        await self._gate.catch_up(call)
+        queues = [See("queue", each) for each in (key, *read_copies(headers))]
+        for each in queues if exchange in DEFAULT_EXCHANGES else [See("exchange", exchange)]:
+            self._gate.check(call, each)
         return explain_route(self._machine(), call.caller, exchange, key, headers).SerializeToString()
 
     # --- changes ---

@@ -21,6 +21,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.owners.owned import APPLY_USER_NEEDS
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.privileges import ACT_AS_ROOT
 from sybline.v1 import accounts_pb2, queues_pb2
 
 
@@ -86,7 +87,7 @@ class OwnerMethods:
         """Return the user's hash if it has this password, which tells the state machine that nothing rotates."""
         credential = self._credentials.of(username)
         # The command is rejected for a ROOT user, and the time that a comparison takes must not reveal its password.
-        is_root = self._machine().is_root(username)
+        is_root = self._machine().vhost(call.caller.vhost).may(username, ACT_AS_ROOT)
         if credential is None or is_root or credential.password.is_imported:  # No login renews an owned user's hash.
             return await self._credentials.hash(call, password)
         if await self._credentials.is_current(call, password, credential):

@@ -25,7 +25,7 @@ from sybline.service.context import ApiContext
 from sybline.service.declarations import (
     QueueDeclarations,
 )
-from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
+from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.state_machine import versions
@@ -35,7 +35,7 @@ from sybline.state_machine.declared.queue_requests import QueueRequest, show_def
 from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue
-from sybline.state_machine.permissions.privileges import Privilege, See
+from sybline.state_machine.permissions.privileges import LIST_EVERYTHING, See
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import QueueKey
@@ -58,7 +58,7 @@ class QueueAdministration:
         """Return a page of the queues that the caller may see."""
         vhost, user = await self._gate.read_vhost(call), call.caller.user
         names = vhost.queue_names(request.prefix)
-        if not vhost.may(user, Privilege.LIST_EVERYTHING):
+        if not vhost.may(user, LIST_EVERYTHING):
             names = [name for name in names if vhost.may(user, See("queue", name))]
         page, following = paginate_names(names, request.page_size, request.page_token)
         return pb.ListQueuesResponse(
@@ -68,9 +68,7 @@ class QueueAdministration:
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
         """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""
         check_queue_name(request.name, field="name")
-        vhost, user = await self._gate.read_vhost(call), call.caller.user
-        if not vhost.may(user, See("queue", request.name)):
-            raise forbidden(Action.PEEK_QUEUE, request.name)
+        vhost = await self._gate.admit_current(call, See("queue", request.name))
         consumers = (
             await self._consumers.list_consumers(call, vhost.key(request.name)) if request.with_consumers else []
         )

@@ -9,7 +9,7 @@ from sybline.api.delivery_columns import show_dead_letter
 from sybline.api.stream_reads import read_start
 from sybline.delivery.rows import Row
 from sybline.service.call import Call
-from sybline.service.error_mapping import forbidden, queue_not_found, rejection_error
+from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.header_sets import read_header_set
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name, invalid
@@ -118,9 +118,7 @@ class StreamAdministration:
     async def list_readers(self, call: Call, request: pb.ListReadersRequest) -> bytes:
         """Return the named readers of a stream."""
         check_queue_name(request.name, field="name")
-        vhost = await self._gate.read_vhost(call)
-        if not vhost.may(call.caller.user, See("queue", request.name)):
-            raise forbidden(Action.PEEK_QUEUE, request.name)
+        vhost = await self._gate.admit_current(call, See("queue", request.name))
         if not (number := self._machine().queue_number(vhost.key(request.name))):
             raise queue_not_found(request.name)
         if (stream := self._machine().stream(number)) is None:

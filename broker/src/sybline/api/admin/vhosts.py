@@ -9,7 +9,7 @@ from sybline.service.gate import Gate
 from sybline.service.validation import check_known_fields, check_notes, invalid
 from sybline.service.vhosts import VhostOperations
 from sybline.state_machine.commands import Policy, SetClaim, VhostSettings
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import SEE_POLICIES
 from sybline.state_machine.permissions.topology import ManageAllQueues
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.v1 import vhosts_pb2 as pb
@@ -32,7 +32,7 @@ class VhostAdministration:
     def _show(self, call: Call, name: str, number: int) -> pb.Vhost:
         """Every user may name the default virtual host, but sees its settings and figures only with a permission."""
         vhost = self._machine().vhost(number)
-        if not vhost.may(call.caller.user, Privilege.SEE_POLICIES):
+        if not vhost.may(call.caller.user, SEE_POLICIES):
             return pb.Vhost(name=name, is_default=number == DEFAULT_VHOST)
         settings, usage = vhost.settings, vhost.usage()
         return pb.Vhost(
@@ -84,8 +84,7 @@ class VhostAdministration:
 
     async def list_claims(self, call: Call, request: pb.ListClaimsRequest) -> bytes:
         """Return a page of the claims."""
-        await self._gate.admit_to(call, ManageAllQueues())
-        claims = (await self._gate.read_vhost(call)).owners()
+        claims = (await self._gate.admit_current(call, ManageAllQueues())).owners()
         page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
         shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
         return pb.ListClaimsResponse(claims=shown, next_page_token=following).SerializeToString()

@@ -10,7 +10,6 @@ from sybline.service.declarations import QueueDeclarations
 from sybline.service.errors import quote
 from sybline.service.gate import Gate
 from sybline.state_machine.commands import AnyCommand, Caller
-from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Reason, Rejected
@@ -66,13 +65,8 @@ class Actor(ABC):
         """Name a queue or an exchange in an error, as RabbitMQ does."""
         return f"{kind} {quote(name)} in vhost {quote(self.vhost_name)}"
 
-    def check_permission(self, action: Action, *entities: str) -> None:
-        """Check a permission in the local state."""
-        if (rejected := self.machine().authorise(self.login, action, entities)) is not None:
-            raise self.error(rejected)
-
     def check(self, operation: GuardedOperation) -> None:
-        """Like `check_permission`, for any operation."""
+        """Check a permission in the local state."""
         if (rejected := self.machine().decide(self.login, operation)) is not None:
             raise self.error(rejected)
 

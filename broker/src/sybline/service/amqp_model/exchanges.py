@@ -16,7 +16,7 @@ from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, 
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Publish
+from sybline.state_machine.permissions.messages import Perform, Publish
 from sybline.state_machine.permissions.privileges import DeclarePassively
 from sybline.state_machine.permissions.topology import SendMethod
 from sybline.state_machine.queues.routing.exchanges import Binding, ExchangeTraits
@@ -65,7 +65,7 @@ def is_public(client: Actor, name: str) -> bool:
 async def check_destination(client: Actor, method: methods.BasicPublish) -> None:
     """Fail a publish to a missing or internal exchange at once, so that the channel's later ones are not stored."""
     await client.catch_up()
-    client.check(Publish(Action.SUBMIT_BATCHED_MESSAGES, stored_exchange(method.exchange), method.routing_key, None))
+    client.check(Publish(Action.SUBMIT_BATCHED_MESSAGES, stored_exchange(method.exchange), method.routing_key))
     if not is_public(client, method.exchange):
         raise client.error(Rejected(Reason.EXCHANGE_NOT_FOUND, method.exchange))
 
@@ -118,7 +118,7 @@ async def delete_exchange(client: Actor, method: methods.ExchangeDelete) -> meth
     check_not_reserved("exchange", name)
     if method.if_unused:
         await client.catch_up()
-        client.check_permission(Action.DELETE_QUEUE, name)
+        client.check(Perform(Action.DELETE_QUEUE, (name,)))
         if (found := client.vhost().declared_exchange(name)) is not None and found.bindings:
             raise precondition_failed(f"{client.describe('exchange', name)} in use")
     await client.execute(commands.DeleteExchange(client.login, name))

@@ -27,7 +27,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, DeliveryOptions
 from sybline.state_machine.declared.arguments import DELAY, delay_ms
 from sybline.state_machine.metadata.header_values import COPY_HEADERS, is_amqp_set, list_copies
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import IMPERSONATE
 from sybline.state_machine.queues.dead_lettering import deaths
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo, Route
 
@@ -61,7 +61,7 @@ def check_user_id(values: dict[str, bytes], client: Actor) -> bool:
         return False
     if account_named(claimed) == user and client.machine().credential(claimed) is None:
         return False  # As in RabbitMQ, a token's own name is valid, but it must not pass for a stored user.
-    if client.machine().decide(client.login, Privilege.IMPERSONATE):
+    if client.machine().decide(client.login, IMPERSONATE):
         raise precondition_failed(f"user_id property set to {quote(claimed)} but authenticated user was '{user}'")
     return True
 

@@ -26,6 +26,7 @@ from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind, 
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import DeclarePassively
 from sybline.state_machine.permissions.topology import SendMethod
 from sybline.state_machine.queues.routing.exchanges import Binding
@@ -186,7 +187,7 @@ class QueueMethods:
     async def _check_own(self, action: Action, name: str) -> int:
         """Catch up, check that the client may change the queue, and return the number of its consumers."""
         consumers = await self._count_consumers(name)
-        self._client.check_permission(action, name)
+        self._client.check(Perform(action, (name,)))
         self._client.check_not_foreign(name)
         return consumers
 

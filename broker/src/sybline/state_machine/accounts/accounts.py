@@ -165,11 +165,6 @@ class Accounts:
         """Return how many roles are not built in."""
         return len(self._created)
 
-    def roles_of(self, user: str, vhost: int) -> Iterable[str]:
-        """Return the names of a user's roles in a virtual host; an unknown user has none."""
-        found = self.acting_user(user)
-        return () if found is None else [role.name for role in found.effective_roles(vhost)]
-
     def scope_of(self, caller: Caller) -> str:
         """Return the name under which the idempotency keys and producers of a caller are stored.
 
@@ -207,10 +202,9 @@ class Accounts:
     def grants_of(self, user: str, vhost: int) -> Grants:
         """Return the effective permissions of an existing user. They are cached until the user changes."""
         found = self._token_users.get(user) or self._users[user]
-        grants = found.grants.get(vhost)
-        if grants is None:
-            grants = found.grants[vhost] = found.build_grants(vhost)
-        return grants
+        if vhost not in found.grants:
+            found.grants[vhost] = found.build_grants(vhost)
+        return found.grants[vhost]
 
     # --- mutations ---
     def add_user(self, name: str, password: PasswordHash, epoch: int, version: int) -> User:

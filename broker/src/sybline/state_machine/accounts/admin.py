@@ -28,7 +28,7 @@ from sybline.state_machine.dedup.operations import Operation
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authenticate, authorise, decide, unlist
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.privileges import Privilege
+from sybline.state_machine.permissions.privileges import ACT_AS_ROOT
 from sybline.state_machine.permissions.subject import forbidden
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
@@ -94,7 +94,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         if _is_duplicate(state, command.caller, operation):
             return _ALREADY
         return Rejected(Reason.USER_NOT_FOUND, command.username)
-    if roles.ROOT in user.roles and decide(state, command.caller, Privilege.ACT_AS_ROOT):
+    if roles.ROOT in user.roles and decide(state, command.caller, ACT_AS_ROOT):
         return forbidden(Action.DELETE_USER, command.username)
     if len(state.accounts) == 1:
         return Rejected(Reason.LAST_USER)
@@ -151,7 +151,7 @@ def _find_for_new_login(state: State, command: SetPassword | SetIdentities) -> U
     user = state.accounts.user(command.username)
     if user is None:
         return Rejected(Reason.USER_NOT_FOUND, command.username)
-    if roles.ROOT in user.roles and decide(state, command.caller, Privilege.ACT_AS_ROOT):
+    if roles.ROOT in user.roles and decide(state, command.caller, ACT_AS_ROOT):
         return forbidden(Action.CHANGE_PASSWORD, command.username)
     return user
 
@@ -352,12 +352,8 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
 
 
 def _authorise_assignment(state: State, command: AssignRole | UnassignRole, action: Action) -> Rejected | None:
-    rejected = authorise(state, command.caller, action, ())
-    if rejected is not None:
-        return rejected
-    if command.role == roles.ROOT and decide(state, command.caller, Privilege.ACT_AS_ROOT):
-        return forbidden(action, command.role)
-    return None
+    lacks_root = command.role == roles.ROOT and decide(state, command.caller, ACT_AS_ROOT)
+    return authorise(state, command.caller, action, ()) or (forbidden(action, command.role) if lacks_root else None)
 
 
 # --- deduplication (G-4) ---

@@ -37,7 +37,7 @@ class Grant:
         for names in self._denied:
             if entity in names:
                 return False
-        if with_patterns and any(each.match(entity) for each in self._denied_patterns):
+        if self._denied_patterns and with_patterns and any(each.match(entity) for each in self._denied_patterns):
             return False
         if self._allows_any:
             return True

@@ -12,9 +12,7 @@ from sybline.state_machine.accounts.outside import EXTERNAL_BYTES
 from sybline.state_machine.accounts.roles import DENY
 from sybline.state_machine.accounts.users import User
 from sybline.state_machine.commands import Caller
-from sybline.state_machine.permissions.actions import (
-    Action,
-)
+from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict
 from sybline.state_machine.replies import Reason, Rejected
@@ -35,17 +33,17 @@ def decide(state: State, identity: Caller | tuple[User | None, Vhost], operation
     The identity is a caller, whose session must be valid, or a user in a virtual host, which need not be stored yet.
     """
     if isinstance(identity, Caller):
-        if (rejected := authenticate(state, identity)) is not None:
-            return rejected
         name, number = split_principal(identity.principal)
-        user, vhost = state.accounts.acting_user(name), state.vhosts[number]
+        if number not in state.vhosts or (vhost := state.vhosts[number]).is_deleted:
+            return _VHOST_NOT_FOUND
+        user = state.accounts.acting_user(name) if has_session(state, identity, name) else None
     else:
         user, vhost = identity
     if user is None:
         return _UNAUTHENTICATED
-    if (grants := user.grants.get(vhost.number)) is None:
-        grants = user.grants[vhost.number] = user.build_grants(vhost.number)
-    return operation.check(Subject(state, user, vhost, grants))
+    if vhost.number not in user.grants:
+        user.grants[vhost.number] = user.build_grants(vhost.number)
+    return operation.check(Subject(state, user, vhost, user.grants[vhost.number]))
 
 
 def authorise(state: State, caller: Caller, action: Action, names: Sequence[str]) -> Verdict:

@@ -12,6 +12,7 @@ from sybline.state_machine.accounts.expressions import matches, needs_of, needs_
 from sybline.state_machine.metadata.header_values import read_copies
 from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
+from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.vhosts.names import account_of
 
@@ -31,7 +32,7 @@ class Perform(Struct, gc=False):
         action, names, grant = self.action, self.names, who.grants.get(self.action)
         if grant is not None and (grant.is_unlimited or not names):
             return None
-        if (read := who.grants.consuming.get(action)) and len(names) == 1 and matches(read, names[0]):
+        if action in who.grants.consuming and len(names) == 1 and matches(who.grants.consuming[action], names[0]):
             return None
         for number, name in enumerate(names):
             rejected = who.check(action, name, needs_of(action, name, is_first=False) if number else None)
@@ -48,7 +49,9 @@ class Consume(Struct, gc=False):
 
     def check(self, who: Subject) -> Verdict:
         rejected, queue = Perform(self.action, (self.queue,)).check(who), who.vhost.queues.get(self.queue)
-        return rejected or who.check_list(self.action, self.queue, None if queue is None else queue.consumers)
+        if rejected or queue is None or queue.consumers is None:
+            return rejected
+        return who.check_list(self.action, self.queue, queue.consumers)
 
 
 class EnterQueue(Struct, gc=False):
@@ -67,15 +70,15 @@ class Publish(Struct, gc=False):
     action: Action
     exchange: str
     key: str
-    headers: bytes | None = b""  # With None, they are not known yet, and so neither is the route.
+    headers: bytes = b""
+    route: Sequence[Queue] | None = None  # It may depend on headers that have not arrived yet.
 
     def check(self, who: Subject) -> Verdict:
-        headers = self.headers
-        for key in (self.key, *read_copies(headers)) if headers else (self.key,):
+        for key in (self.key, *read_copies(self.headers)) if self.headers else (self.key,):
             if rejected := self._check_key(who, key):
                 return rejected
-        for queue in () if headers is None else who.vhost.route(self.exchange, self.key, headers) or ():
-            if rejected := who.check_list(self.action, queue.name, queue.producers):
+        for queue in self.route or ():
+            if queue.producers is not None and (rejected := who.check_list(self.action, queue.name, queue.producers)):
                 return rejected
         return None
 
@@ -89,7 +92,7 @@ class Publish(Struct, gc=False):
         if guard is not None and guard.keys and key not in guard.keys:
             if not any(who.may(action, on=each) for each in guard.keys):
                 return forbidden(action, key)
-        else:
+        elif action not in who.grants or not who.grants[action].is_unlimited:
             rejected = who.check(action, entity, needs_to_publish(exchange))
             if rejected and not _may_use_reply_queue(who, action, entity):
                 return rejected

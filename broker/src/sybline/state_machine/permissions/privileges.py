@@ -1,7 +1,6 @@
 """The operations that no role names: connecting, listing, and what tags allow (A-2, A-10, V-3)."""
 
-from collections.abc import Callable, Mapping
-from enum import StrEnum
+from collections.abc import Callable
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -23,7 +22,9 @@ from sybline.state_machine.permissions.subject import Subject, Verdict, destinat
 from sybline.state_machine.replies import Reason, Rejected
 
 _MANAGING: Final = (Action.CREATE_QUEUE, Action.DELETE_QUEUE, Action.MANAGE_QUEUE_ACCESS, Action.MANAGE_CLUSTER)
+_ADMINISTERING: Final = frozenset((Action.MANAGE_CLUSTER, Action.ASSIGN_ROLE))
 _USING: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, Action.REDRIVE_QUEUE)
+_IN_VHOST: Final = (*_MANAGING, *ENTITY_ACTIONS, *NAMED_ACTIONS)
 _MESSAGING: Final = (Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES)
 _UNGUESSABLE: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")  # F-12
 
@@ -36,22 +37,13 @@ class Connect(Struct):
 
     def check(self, who: Subject) -> Verdict:
         user, found = who.user, who.state.vhosts.get(self.vhost)
-        if self.is_call and (_is_monitor(who) or who.may(Action.MANAGE_CLUSTER, Action.ASSIGN_ROLE)):
+        if self.is_call and (not _ADMINISTERING.isdisjoint(who.grants) or _is_monitor(who)):
             return None
         if found is not None and not found.is_deleted:
             is_new = not (self.vhost or user.other_roles or user.is_provisioned)
             if is_new or who.has_role_in(self.vhost) or user.permissions_in(self.vhost).expressions is not None:
                 return None
         return Rejected(Reason.VHOST_NOT_FOUND)
-
-
-class PerformSomewhere(Struct):
-    """An action on at least one name."""
-
-    action: Action
-
-    def check(self, who: Subject) -> Verdict:
-        return None if who.may(self.action) else forbidden(self.action, "")
 
 
 class See(Struct):
@@ -61,7 +53,7 @@ class See(Struct):
     name: str
 
     def check(self, who: Subject) -> Verdict:
-        if _lists_everything(who) or who.may(*_MANAGING, *(_USING if self.kind == "queue" else ()), on=self.name):
+        if _lists_all(who) or who.may(*_MANAGING, *(_USING if self.kind == "queue" else ()), on=self.name):
             return None
         rejected = forbidden(Action.PEEK_QUEUE if self.kind == "queue" else Action.CREATE_QUEUE, self.name)
         if self.kind != "exchange":
@@ -90,26 +82,19 @@ class DeclarePassively(Struct):
         return forbidden(Action.CREATE_QUEUE, name)
 
 
-class Privilege(StrEnum):
+class Privilege(Struct, frozen=True):
     """An operation without arguments."""
 
-    LOG_IN = "LogIn"
-    USE_MESSAGES = "UseMessages"  # Publish or consume anything.
-    LIST_EVERYTHING = "ListEverything"  # In one virtual host.
-    SEE_POLICIES = "SeePolicies"  # And the settings of the virtual host.
-    SEE_CLUSTER = "SeeCluster"  # The members, and all virtual hosts.
-    SEE_CLIENTS = "SeeClients"  # Those of other users.
-    IMPERSONATE = "Impersonate"
-    MOVE_MESSAGES = "MoveMessages"
-    ACT_AS_ROOT = "ActAsRoot"
-    USE_MANAGEMENT = "UseManagement"  # This and the following ones concern the management API.
-    USE_VHOST_ROUTES = "UseVhostRoutes"
-    USE_POLICY_ROUTES = "UsePolicyRoutes"
-    USE_ADMIN_ROUTES = "UseAdminRoutes"
-    CHECK_ALIVENESS = "CheckAliveness"
+    name: str  # What a denial reports as missing.
+    rule: Callable[[Subject], object]
 
     def check(self, who: Subject) -> Verdict:
-        return None if _RULES[self](who) else Rejected(Reason.FORBIDDEN, "", (_MISSING.get(self, self).value,))
+        return None if self.rule(who) else Rejected(Reason.FORBIDDEN, "", (self.name,))
+
+
+def may_connect(who: Subject) -> bool:
+    """Return whether the user may connect to the virtual host of the decision."""
+    return Connect(who.vhost.number).check(who) is None
 
 
 def _is_monitor(who: Subject) -> bool:
@@ -117,12 +102,11 @@ def _is_monitor(who: Subject) -> bool:
 
 
 def _has_expressions(who: Subject) -> bool:
-    is_disabled = DENY in who.user.roles or DENY in who.user.roles_in(who.vhost.number)
-    return who.grants.expressions is not None and not is_disabled
+    return who.grants.expressions is not None and DENY not in (*who.user.roles, *who.user.roles_in(who.vhost.number))
 
 
-def _lists_everything(who: Subject) -> bool:
-    return not MANAGEMENT_TAGS.isdisjoint(who.grants.tags) and (_is_monitor(who) or _has_expressions(who))
+def _lists_all(who: Subject) -> bool:
+    return _is_monitor(who) or (_has_expressions(who) and not MANAGEMENT_TAGS.isdisjoint(who.grants.tags))
 
 
 def _may_use_route(who: Subject, *tags: str) -> bool:
@@ -130,25 +114,25 @@ def _may_use_route(who: Subject, *tags: str) -> bool:
     return who.has_role or not who.user.has_active_tags or not who.grants.tags.isdisjoint(tags)
 
 
-_P: Final = Privilege
-_MISSING: Final = {_P.SEE_CLUSTER: Action.MANAGE_CLUSTER, _P.SEE_CLIENTS: Action.LIST_ACCOUNTS}  # For the error.
-_RULES: Final[Mapping[Privilege, Callable[[Subject], object]]] = {
-    _P.LOG_IN: lambda who: not isinstance(who.user, TokenUser) or who.user.has_scopes or who.has_role,
-    _P.USE_MESSAGES: lambda who: who.may(*_MESSAGING),
-    _P.LIST_EVERYTHING: lambda who: who.may(Action.MANAGE_CLUSTER) or _lists_everything(who),
-    _P.SEE_POLICIES: lambda who: _lists_everything(who) or who.may(*_MANAGING, *ENTITY_ACTIONS, *NAMED_ACTIONS),
-    _P.SEE_CLUSTER: lambda who: _is_monitor(who) or who.may(Action.MANAGE_CLUSTER),
-    _P.SEE_CLIENTS: lambda who: _is_monitor(who) or who.may(Action.LIST_ACCOUNTS),
-    _P.IMPERSONATE: lambda who: IMPERSONATOR in who.grants.tags,
-    _P.MOVE_MESSAGES: lambda who: IMPERSONATOR in who.grants.tags or ROOT in who.user.roles,
-    _P.ACT_AS_ROOT: lambda who: ROOT in who.user.roles,
-    _P.USE_MANAGEMENT: lambda who: who.has_role or not who.user.is_provisioned or MANAGEMENT_TAGS & {*who.user.tags},
-    _P.USE_VHOST_ROUTES: lambda who: _may_use_route(who, ADMINISTRATOR) or not Connect(who.vhost.number).check(who),
-    _P.USE_POLICY_ROUTES: lambda who: _may_use_route(who, ADMINISTRATOR, POLICYMAKER),
-    _P.USE_ADMIN_ROUTES: lambda who: _may_use_route(who, ADMINISTRATOR),
-    # As in RabbitMQ, the tag `administrator` does not replace permissions here.
-    _P.CHECK_ALIVENESS: lambda who: (
-        (_may_use_route(who) if who.is_monotonic else ADMINISTRATOR not in who.grants.tags)
-        or not Connect(who.vhost.number).check(who)
-    ),
-}
+HAVE_SESSION: Final = Privilege("", lambda _: True)
+LOG_IN: Final = Privilege("LogIn", lambda who: type(who.user) is not TokenUser or who.user.has_scopes or who.has_role)
+USE_MESSAGES: Final = Privilege("SubmitBatchedMessages", lambda who: who.may(*_MESSAGING))
+LIST_EVERYTHING: Final = Privilege("ListEverything", lambda who: who.may(Action.MANAGE_CLUSTER) or _lists_all(who))
+SEE_POLICIES: Final = Privilege("PeekQueue", lambda who: _lists_all(who) or who.may(*_IN_VHOST))
+SEE_CLUSTER: Final = Privilege("ManageCluster", lambda who: _is_monitor(who) or who.may(Action.MANAGE_CLUSTER))
+SEE_CLIENTS: Final = Privilege("ListAccounts", lambda who: _is_monitor(who) or who.may(Action.LIST_ACCOUNTS))
+IMPERSONATE: Final = Privilege("Impersonate", lambda who: IMPERSONATOR in who.grants.tags)
+MOVE_MESSAGES: Final = Privilege("MoveMessages", lambda who: IMPERSONATOR in who.grants.tags or ROOT in who.user.roles)
+ACT_AS_ROOT: Final = Privilege("ActAsRoot", lambda who: ROOT in who.user.roles)
+
+# --- the management API ---
+USE_MANAGEMENT: Final = Privilege(
+    "UseManagement", lambda who: who.has_role or not who.user.is_provisioned or MANAGEMENT_TAGS & {*who.user.tags}
+)
+USE_VHOST_ROUTES: Final = Privilege("UseVhost", lambda who: _may_use_route(who, ADMINISTRATOR) or may_connect(who))
+USE_POLICY_ROUTES: Final = Privilege(POLICYMAKER, lambda who: _may_use_route(who, ADMINISTRATOR, POLICYMAKER))
+USE_ADMIN_ROUTES: Final = Privilege(ADMINISTRATOR, lambda who: _may_use_route(who, ADMINISTRATOR))
+CHECK_ALIVENESS: Final = Privilege(  # As in RabbitMQ, the tag `administrator` does not replace permissions here.
+    "CheckAliveness",
+    lambda who: may_connect(who) or (_may_use_route(who) if who.is_monotonic else ADMINISTRATOR not in who.grants.tags),
+)

@@ -1,6 +1,7 @@
 """Translates a question of `sybline users may` or of the console into the operations that a client would attempt."""
 
 from collections.abc import Iterator, Mapping
+from operator import methodcaller
 from typing import Final
 
 from msgspec import Struct, structs
@@ -8,20 +9,22 @@ from msgspec import Struct, structs
 from sybline.exchange_kinds import BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.state_machine.accounts.expressions import needs_of, needs_to_bind
 from sybline.state_machine.commands import Caller, DeclareQueue
+from sybline.state_machine.permissions import privileges
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, Action
 from sybline.state_machine.permissions.messages import Consume, EnterQueue, Perform, Publish
-from sybline.state_machine.permissions.privileges import Connect, DeclarePassively, PerformSomewhere, Privilege
 from sybline.state_machine.permissions.subject import GuardedOperation, Subject, Verdict
 from sybline.state_machine.permissions.topology import ChangeBinding, DefineQueue, SendMethod, change_policy
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.vhosts.vhost import Vhost
 
 BINDING_ACTIONS: Final = (Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY)
-_PUBLIC: Final = (Privilege.LIST_EVERYTHING, Privilege.SEE_CLUSTER, Privilege.SEE_CLIENTS, Privilege.USE_MANAGEMENT)
 # What can be asked without a name.
 GENERAL_QUESTIONS: Final[Mapping[str, GuardedOperation]] = {
-    **{each.value: PerformSomewhere(each) for each in Action},
-    **{each.value: each for each in _PUBLIC},
+    **{each.value: privileges.Privilege(each.value, methodcaller("may", each)) for each in Action},
+    "ListEverything": privileges.LIST_EVERYTHING,
+    "SeeCluster": privileges.SEE_CLUSTER,
+    "SeeClients": privileges.SEE_CLIENTS,
+    "UseManagement": privileges.USE_MANAGEMENT,
     "ChangePolicies": change_policy(is_operator=False),
 }
 
@@ -40,12 +43,13 @@ class Question(Struct):
 
     def _list_operations(self, vhost: Vhost) -> Iterator[GuardedOperation]:
         if self.amqp:
-            yield Connect(vhost.number)
+            yield privileges.Connect(vhost.number)
         if not (name := self.name):
             yield GENERAL_QUESTIONS[self.action]
         elif (action := Action(self.action)) in KEY_ACTIONS:
             is_queue = self.amqp or (name in vhost.queues and name not in vhost.routing.keys)
-            yield Publish(action, *self._split(vhost) or (BY_QUEUE_NAME if is_queue else "", name))
+            exchange, key = self._split(vhost) or (BY_QUEUE_NAME if is_queue else "", name)
+            yield Publish(action, exchange, key, b"", vhost.route(exchange, key))
         elif action in BINDING_ACTIONS and (self.target or self._split(vhost)):
             yield from self._list_for_binding(vhost, action, *self._split(vhost) or ("", name))
         elif action is Action.GET_MESSAGES:
@@ -72,7 +76,7 @@ class Question(Struct):
             has_key = not exchange and queue is not None and key in queue.keys
             if has_key or Binding(exchange, key, target, queue is None) in vhost.exchanges.bindings:
                 return
-        yield PerformSomewhere(action)
+        yield GENERAL_QUESTIONS[action]
         yield ChangeBinding(action, exchange, key, target or None) if exchange else Perform(action, (target, key))
 
     def _split(self, vhost: Vhost) -> tuple[str, str] | None:
@@ -85,4 +89,5 @@ class Question(Struct):
 
 
 def _declare_passively(vhost: Vhost, name: str) -> GuardedOperation:
-    return DeclarePassively("queue" if name in vhost.queues or vhost.exchanges.find(name) is None else "exchange", name)
+    is_queue = name in vhost.queues or vhost.exchanges.find(name) is None
+    return privileges.DeclarePassively("queue" if is_queue else "exchange", name)

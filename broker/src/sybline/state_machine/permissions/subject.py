@@ -59,11 +59,9 @@ class Subject(Struct, gc=False):
                 return None
         elif by_roles is None:
             return None
-        if expressions is None and isinstance(by_roles, Rejected):
-            return by_roles
         if expressions is None:
             # Members of earlier releases name no entity for NAMED_ACTIONS, and all members must reply alike.
-            return forbidden(action, "" if grant is None and action in NAMED_ACTIONS else name)
+            return by_roles or forbidden(action, "" if grant is None and action in NAMED_ACTIONS else name)
         if (ceiling := self.grants.ceiling(action)) is None or not (needs := needs or needs_of(action, name)):
             return forbidden(action, name)
         for access, needed in needs:

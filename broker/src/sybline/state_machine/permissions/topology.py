@@ -19,7 +19,7 @@ from sybline.state_machine.commands import AddBinding, ConfigureQueue, DeclareQu
 from sybline.state_machine.declared.queue_definition import TYPES
 from sybline.state_machine.permissions.actions import ADMINISTRATOR, ANY, KEY_ACTIONS, POLICYMAKER, Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue, Perform, Publish
-from sybline.state_machine.permissions.privileges import Connect
+from sybline.state_machine.permissions.privileges import may_connect
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_entity, forbidden
 from sybline.state_machine.queues.dead_lettering.dead_letter_routes import named_target
 from sybline.state_machine.queues.routing import topics
@@ -76,7 +76,7 @@ class DefineQueue(Struct):
         by_roles = _check_target(who, exchange, key)
         may_be_name = not exchange and who.state.version >= versions.DEAD_LETTERS_BY_NAME
         if may_be_name and named_target(who.vhost, key, kind) is not None:
-            may_publish = any(Publish(each, BY_QUEUE_NAME, key, None).check(who) is None for each in KEY_ACTIONS)
+            may_publish = any(Publish(each, BY_QUEUE_NAME, key).check(who) is None for each in KEY_ACTIONS)
             if not who.role_allows(_CREATE, "" if may_publish else key):  # Expressions alone need `read` too.
                 by_roles = forbidden(Action.SUBMIT_MESSAGE, key)
             elif key not in who.vhost.routing.keys:
@@ -182,7 +182,7 @@ class ManageAllQueues(Struct):
 
     def check(self, who: Subject) -> Verdict:
         actions, tags = (_CREATE, Action.DELETE_QUEUE), who.grants.tags
-        is_policymaker = self.by_policy and POLICYMAKER in tags and not Connect(who.vhost.number).check(who)
+        is_policymaker = self.by_policy and POLICYMAKER in tags and may_connect(who)
         has_no_deny = all(each and each.is_unlimited for each in map(who.grants.ceiling, actions))
         if has_no_deny and (is_policymaker or ADMINISTRATOR in tags):
             return None

@@ -1,19 +1,17 @@
 """The read-only queries of users, roles and sessions."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import Struct, structs
 
 from sybline.state_machine.accounts import identity_login, listing
 from sybline.state_machine.accounts.listing import ListedRole, ListedSession
-from sybline.state_machine.accounts.roles import ROOT
 from sybline.state_machine.accounts.users import User
 from sybline.state_machine.commands import Caller, ClientIdentity, Owner, PasswordHash, VerifiedLogin
 from sybline.state_machine.permissions import access
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
-from sybline.state_machine.permissions.privileges import Connect, Privilege
+from sybline.state_machine.permissions.privileges import LOG_IN, Connect
 from sybline.state_machine.permissions.questions import GENERAL_QUESTIONS
 from sybline.state_machine.permissions.subject import GuardedOperation, Verdict
 from sybline.state_machine.replies import Reason, Rejected
@@ -100,10 +98,8 @@ class AccountReads:
         found = identity_login.find_user(self._state, login)
         if isinstance(found, Rejected):
             return found
-        state = self._state
-        if needs_permissions and access.decide(state, (found, state.vhosts[DEFAULT_VHOST]), Privilege.LOG_IN):
-            return NO_PERMISSION
-        return None
+        identity = found, self._state.vhosts[DEFAULT_VHOST]
+        return NO_PERMISSION if needs_permissions and access.decide(self._state, identity, LOG_IN) else None
 
     def preview_login(self, login: VerifiedLogin) -> dict[int, tuple[listing.ListedUser, list[str]]] | Rejected:
         """Return whom an identity would act as in each virtual host, and what it could do where it may connect."""
@@ -140,17 +136,9 @@ class AccountReads:
         accounts = self._state.accounts
         return accounts.acting_user(user) is not None and tag in accounts.grants_of(user, DEFAULT_VHOST).tags
 
-    def is_root(self, user: str) -> bool:
-        """Return whether a user exists, and has the role ROOT in the default virtual host and so in all."""
-        return self._state.accounts.has_role(user, ROOT)
-
     def decide(self, caller: Caller, operation: GuardedOperation) -> Verdict:
         """Return a rejection unless the caller currently has the permission. Apply checks again (A-3)."""
         return access.decide(self._state, caller, operation)
-
-    def authorise(self, caller: Caller, action: Action, entities: Sequence[str]) -> Verdict:
-        """Decide a plain action."""
-        return access.decide(self._state, caller, Perform(action, entities))
 
     def has_created(self, caller: Caller, username: str) -> bool:
         """Return whether the caller's session created this user within the retry window (G-4)."""

@@ -134,11 +134,6 @@ class VhostReads:
         """Yield all users in the order of their creation, with their roles here."""
         return (listing.show_user(self._state, user, self.number) for user in self._state.accounts)
 
-    def roles_of(self, user: str) -> tuple[str, ...] | None:
-        """Return the names of the roles that are assigned to a user here, sorted, or None if the user is unknown."""
-        found = self.user(user)
-        return None if found is None else found.roles
-
     def permissions_of(self, user: str) -> tuple[Permission, ...]:
         """Return the merged permissions of an existing user's roles, one per action."""
         return listing.joined_permissions(self._state, user, self.number)

@@ -230,11 +230,11 @@ def _note_full_vhost(state: State, queues: Iterable[Queue], rejected: Rejected) 
 def find_queues(
     state: State, caller: Caller, key: str, action: Action, exchange: str = "", headers: bytes = b""
 ) -> tuple[Queue, ...] | Rejected:
-    """Return the queues of a key, if it has some and the caller may publish to it and to all of them."""
-    if (rejected := decide(state, caller, Publish(action, exchange, key, headers))) is not None:
-        return rejected
+    """Return the queues of a key, if it has some and an authenticated caller may publish to it and to all of them."""
     vhost = state.vhost_of(caller)
     queues = vhost.route(exchange, key, headers)
+    if (rejected := decide(state, caller, Publish(action, exchange, key, headers, queues))) is not None:
+        return rejected
     if queues is None:
         return (
             Rejected(Reason.EXCHANGE_NOT_FOUND, exchange) if exchange else Rejected(Reason.KEY_NOT_FOUND, key, (key,))
