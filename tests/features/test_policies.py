@@ -140,7 +140,7 @@ async def test_consumer_timeout_closes_the_channel_of_a_later_consumer(amqp, mon
         ({"definition": {}}, "at least one key"),
         ({"definition": {"alternate-exchange": "x"}, "operator": True}, "an operator policy has message-ttl"),
         ({"definition": {"queue-mode": "lazy"}, "operator": True}, "'queue-mode' is not supported"),
-        ({"pattern": r"(a)\1"}, "the pattern is no usable regular expression: the escape"),
+        ({"pattern": r"(a)\1"}, "the pattern is not a valid regular expression: the escape"),
         ({"apply_to": "topics"}, "apply-to must be one of all, queues"),
     ],
 )

@@ -229,7 +229,7 @@ async def test_a_member_that_cannot_start_ends_dev_with_its_reason(dev: Callable
     running = dev("--members=1")
     assert await running.wait_end() == 1
     assert str(tmp_path / "data" / "member-1") in running.err
-    assert "member 1 ended before it was ready" in running.err
+    assert "member 1 exited before it was ready" in running.err
     assert running.out == ""
 
 
@@ -285,7 +285,7 @@ async def test_a_cluster_that_does_not_let_the_show_begin_serves_all_the_same(
     assert await running.wait_end() == 0
     running = dev("--members=1", "--demo")
     await running.wait(lambda: "Ctrl-C" in running.out, "the endpoints")
-    assert "no demo: the cluster refused it: " in running.err  # a slow machine may give up the login before
+    assert "no demo: the cluster rejected a request: " in running.err  # a slow machine may give up the login before
 
 
 async def test_members_that_came_and_went_by_hand_keep_the_next_run_from_nothing_but_the_show(

@@ -84,7 +84,7 @@ def test_sentinels_and_a_redis_cluster_are_reached_as_the_spec_says() -> None:
         ({"sessions": {"store": "Redis", "realm": "shop"}}, r"spec\.sessions\.redis: is missing"),
         ({"sessions": sessions(addresses=["red is"])}, r"spec\.sessions\.redis\.addresses: 'red is' is not allowed"),
         ({"sessions": sessions(addresses=["redis://me:secret@redis"])}, r"spec\.sessions\.redis\.addresses: .*without"),
-        ({"sessions": sessions(addresses=["redis"])}, r"has no use without TLS"),
+        ({"sessions": sessions(addresses=["redis"])}, r"has no effect without TLS"),
         ({"config": {"redis": {"addresses": "redis"}}}, r"spec\.config\.redis .* spec\.sessions\.redis"),
         ({"config": {"sessions": {"store": "redis"}}}, r"spec\.config\.sessions\.store .* use spec\.sessions\.store"),
         ({"sessions": sessions(), "config": {"sessions": 5}}, r"spec\.config\.sessions: "),

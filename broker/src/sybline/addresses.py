@@ -33,7 +33,7 @@ def split_address(address: str) -> tuple[str, int | None]:
     if not colon:
         return host, None
     if not _PORT_TEXT.fullmatch(port) or not 1 <= int(port) <= limits.PORT_MAX:
-        raise ValueError("not a port")
+        raise ValueError("invalid port")
     return host, int(port)
 
 
@@ -53,8 +53,8 @@ def parse_member_address(text: str) -> str:
     except ValueError as error:
         if address.startswith(_GRPC_SCHEMES):
             return address
-        reason = "these are several; give each by itself" if "," in address else error
-        raise ValueError(f"{text!a} is not an address of a member: {reason}") from error
+        reason = "expected one address, got a list" if "," in address else error
+        raise ValueError(f"{text!a} is not a valid member address: {reason}") from error
     return f"{host}:{port or CLIENT_PORT}"
 
 

@@ -369,7 +369,7 @@ async def test_an_ack_after_a_lost_lease_closes_the_channel(member: Amqp) -> Non
     channel.send("basic.ack", delivery_tag=1)
     close = await channel.receive()
     assert (ending(close), counts(member)) == (("channel", 406), (0, 1))
-    assert "after its lease had ended" in close["reply_text"]
+    assert "after its lease had expired" in close["reply_text"]
 
 
 async def test_a_consumer_lives_longer_than_the_session_of_a_stream(member: Amqp) -> None:

@@ -66,11 +66,11 @@ async def test_another_protocol_gets_the_supported_header_and_a_close(amqp: Amqp
 PUBLISH = method_frame(1, "basic.publish", routing_key="q")
 BROKEN = {
     "larger than agreed": (struct.pack(">BHI", METHOD, 1, 4097), 501, "exceeds the limit of 4096"),
-    "no end mark": (HEARTBEAT[:-1] + b"\0", 501, "does not end"),
+    "no end mark": (HEARTBEAT[:-1] + b"\0", 501, "frame-end marker is missing"),
     "unknown frame type": (frame(9, 1, b""), 501, "type 9"),
     "unknown method": (frame(METHOD, 1, b"\0\x3c\0\xff"), 503, "unknown method 255 of class 60"),
     "no method": (frame(METHOD, 1, b""), 502, "extends beyond"),
-    "short content header": (PUBLISH + frame(2, 1, b"\0\x3c"), 502, "only 2 bytes"),
+    "short content header": (PUBLISH + frame(2, 1, b"\0\x3c"), 502, "2 bytes is too short"),
     "body longer than announced": (PUBLISH + header_frame(1, 1) + frame(BODY, 1, b"12"), 501, "announced 1 bytes"),
     "channel above the limit": (method_frame(limits.AMQP_CHANNELS_MAX + 1, "channel.open"), 530, "channel_max"),
 }

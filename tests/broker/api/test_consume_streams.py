@@ -215,12 +215,12 @@ async def test_returned_messages_count_as_failed_and_rejected_ones_never_come_ag
         (
             pb.ConsumeRequest(queue="q", credit=10_001),
             grpc.StatusCode.INVALID_ARGUMENT,
-            "credit for 10001 messages without an answer exceeds the limit of 10000",
+            "credit for 10001 unacked messages exceeds the limit of 10000",
         ),
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[7, 8], counts=[2, 1])),
             grpc.StatusCode.INVALID_ARGUMENT,
-            "a message is answered twice",
+            "a message is acked or nacked twice",
         ),
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[limits.BATCH_MESSAGES_MAX - 1], counts=[2])),
@@ -235,7 +235,7 @@ async def test_returned_messages_count_as_failed_and_rejected_ones_never_come_ag
         (
             pb.ConsumeRequest(queue="q", returned=pb.MessageRanges(ids=[7]), return_delays_ms=[1, 1]),
             grpc.StatusCode.INVALID_ARGUMENT,
-            "1 ids and 2 delays do not fit",
+            "1 ids and 2 delays differ in number",
         ),
     ],
 )
@@ -307,7 +307,7 @@ async def test_a_member_that_stops_takes_no_new_stream(api: Api, client: Client)
         code, text = await consume.fails_with()
         assert (code, text) == (
             grpc.StatusCode.UNAVAILABLE,
-            "this member stops: open the streaming RPC on another one",
+            "this member is shutting down: open the streaming RPC on another one",
         )
 
 
@@ -440,7 +440,7 @@ async def test_a_message_whose_body_is_gone_takes_no_credit(api: Api, client: Cl
     [
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[0], counts=[10_001])),
-            "answers to 10001 messages exceed the limit of 10000",
+            "acks and nacks of 10001 messages exceed the limit of 10000",
         ),
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=range(10_001))),

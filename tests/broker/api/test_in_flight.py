@@ -115,7 +115,7 @@ async def test_large_calls_and_frames_wait_for_each_other_and_small_ones_pass(ap
 async def test_rejected_publishes_keep_no_memory(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, BODY, counts=[1, 1]))
-        with pytest.raises(grpc.aio.AioRpcError, match="do not fit"):
+        with pytest.raises(grpc.aio.AioRpcError, match="differ in length"):
             await publish.read()
     with pytest.raises(grpc.aio.AioRpcError, match="NOT_FOUND"):
         await client.publish("nowhere", BODY)

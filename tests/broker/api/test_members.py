@@ -269,7 +269,7 @@ async def test_a_member_is_added_under_the_name_that_it_is_given(api: Api, call:
 
 
 async def test_nobody_is_added_who_does_not_say_who_it_is(api: Api, call: Call) -> None:
-    with refused("FAILED_PRECONDITION", "no member answers at 'host-8:1111'") as info:
+    with refused("FAILED_PRECONDITION", "no member responds at 'host-8:1111'") as info:
         await call("AddMember", pb.AddMemberRequest(address="host-8:1111", expected_version=4))
     assert reason_of(info.value) == "UNREACHABLE"
     assert api.log.changes == []
@@ -279,7 +279,7 @@ async def test_the_member_at_an_address_is_identified_whatever_its_cluster(api: 
     api.log.listeners[NEW] = MemberIdentity(JOINER, "nine", cluster_uid=78)
     found = await call("IdentifyMember", pb.IdentifyMemberRequest(address=NEW))
     assert (found.id, found.name, found.cluster_uid) == (JOINER, "nine", 78)
-    with refused("FAILED_PRECONDITION", "no member answers at 'host-8:1111'") as info:
+    with refused("FAILED_PRECONDITION", "no member responds at 'host-8:1111'") as info:
         await call("IdentifyMember", pb.IdentifyMemberRequest(address="host-8:1111"))
     assert reason_of(info.value) == "UNREACHABLE"
 
@@ -401,5 +401,5 @@ async def test_a_limit_of_queues_is_set_by_either_of_its_names(call: Call) -> No
         updated = await call("UpdateSettings", pb.UpdateSettingsRequest(values={name: value}))
         assert {each.name: each.value for each in updated.settings}["queues.deliveries"] == value
     both = pb.UpdateSettingsRequest(values={"queues.max_attempts": "4", "queues.deliveries": "5"})
-    with pytest.raises(grpc.aio.AioRpcError, match="given by both of its names"):
+    with pytest.raises(grpc.aio.AioRpcError, match="given under both its old and its new name"):
         await call("UpdateSettings", both)

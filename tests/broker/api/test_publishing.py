@@ -90,7 +90,7 @@ async def test_a_batch_that_no_queue_could_take_is_rejected_before_it_is_replica
 ) -> None:
     monkeypatch.setattr(limits, "PUBLISHED_RUNS_MAX", 2)
     mixed = [(queue, b"x" * size) for size in (1, 2, 1)]
-    with refused("FAILED_PRECONDITION", "make 3 pieces in all queues, at most 2 are allowed"):
+    with refused("FAILED_PRECONDITION", "make 3 ranges in all queues, at most 2 are allowed"):
         await client.publish_batch(mixed)
     await api.add_user("ann")
     async with api.client("ann") as ann:

@@ -425,7 +425,7 @@ async def test_more_logins_than_can_be_hashed_are_rejected_at_once(
     monkeypatch.setattr(limits, "PASSWORD_HASH_QUEUE_MAX", 0)
     monkeypatch.setattr(limits, "PASSWORD_HASHES_AT_ONCE", 0)
     async with Client(api.address) as stranger:
-        with refused("RESOURCE_EXHAUSTED", "passwords that wait to be hashed"):
+        with refused("RESOURCE_EXHAUSTED", "pending password hashes"):
             await stranger.login(password="not hashed yet")
     await client.create_queue("q")
 

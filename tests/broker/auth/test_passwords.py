@@ -190,7 +190,7 @@ async def test_closing_drops_what_waits_and_takes_nothing_more(hasher: PasswordH
     hasher.close()
     with pytest.raises(NotProposed):
         await waiting
-    with pytest.raises(NotProposed, match="shuts down"):
+    with pytest.raises(NotProposed, match="shutting down"):
         await hasher.hash("late", deadline_s=DEADLINE_S)
     gate.opened.set()
     await asyncio.gather(*running)

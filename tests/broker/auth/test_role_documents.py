@@ -104,7 +104,7 @@ def test_a_name_with_unusual_characters_is_a_name(entity: str) -> None:
 def test_a_pattern_of_another_kind_is_rejected_and_not_taken_for_a_name(entity: str, verdict: str) -> None:
     told = refusal(document({"SubmitMessage": f"{verdict}:{entity}"}))
     assert told.startswith("invalid entity: ")
-    assert told.endswith("is not understood; write a name, or its beginning and '*'")
+    assert told.endswith("is not understood; write a name, or a prefix followed by '*'")
 
 
 def test_every_action_is_known() -> None:

@@ -39,7 +39,7 @@ async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> N
     assert await typed("queues purge orders") == (
         2,
         "sybline: Messages in the queue: 1, of which 0 are leased. "
-        "Delete messages of queue orders? Without a terminal to ask, say so with --yes",
+        "Delete messages of queue orders? There is no terminal to prompt on; confirm with --yes",
     )
     assert await typed("queues purge orders --yes") == (0, "1 message deleted")
     assert await typed("queues delete orders --yes") == (0, "queue orders is deleted")

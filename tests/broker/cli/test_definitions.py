@@ -104,7 +104,7 @@ async def test_changes_are_made_one_by_one_and_deletions_only_on_request(typed: 
     assert await typed(f"definitions diff {file}") == (1, changes)
     assert await typed(f"definitions apply {file} --delete --yes") == (
         0,
-        f"{changes}\ndelete queue returns\nreset queues.lease_s, so that the members' configuration counts",
+        f"{changes}\ndelete queue returns\nreset queues.lease_s, so that the members' configuration applies",
     )
 
 
@@ -178,7 +178,7 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("roles:\n r:\n  Ack:\n   deny: [a]\n   deny: [b]", "line 4: the key 'deny' is given twice, again in line 5"),
         ("queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}", "q-dlq is a dead-letter queue, which has"),
         ("users: {shop: {roles: [DENY], disabled: no}}", "`disabled: false` contradicts the role DENY"),
-        ("roles: {clerk: {Ack: {deny: ['a,allow:*']}}}", "contains a second entry; give each name by itself"),
+        ("roles: {clerk: {Ack: {deny: ['a,allow:*']}}}", "contains a second entry; give each name separately"),
         ("queue: {}", "'queue' is unknown; known are queues, exchanges, policies"),
         ("settings: {queues.lease_s: 0}", "settings: queues.lease_s: '0' is not allowed; allowed: seconds from 0.1 to"),
         ("settings: {log.level: info}", "settings: 'log.level' is unknown; known are queues.bytes, queues.deliveries"),
@@ -187,7 +187,7 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("queues:\n\ta: {}", "there is a tab where YAML takes only a blank"),
         ("queues:\n  a:\n    messages\u00a0: 5", "there is a no-break space where YAML takes only a blank"),
         ("users: {new: {roles: []}}", "user new is new and needs a password_file or a password_hash"),
-        ("users: {shop: {password_file: shop.txt, password_hash: x}}", "password_file and password_hash exclude each"),
+        ("users: {shop: {password_file: shop.txt, password_hash: x}}", "password_file and password_hash are mutually"),
     ],
 )
 async def test_what_is_wrong_in_a_file_is_named(typed: Typed, file: Path, content: str, text: str) -> None:

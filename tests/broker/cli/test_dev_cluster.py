@@ -51,7 +51,7 @@ def test_each_member_gets_valid_settings_that_fit_the_others(options: DevOptions
 
 
 def test_guest_is_never_reachable_from_other_machines_or_from_web_pages(options: DevOptions) -> None:
-    with pytest.raises(DevError, match="--guest and --all-interfaces exclude each other"):
+    with pytest.raises(DevError, match="--guest and --all-interfaces are mutually exclusive"):
         plan(replace(options, with_guest=True, on_all_interfaces=True))
     first = plan(replace(options, with_guest=True))[0]
     assert load_settings(None, first.environment).settings.rest.origins == first.http_url
@@ -215,7 +215,7 @@ def test_ports_that_overlap_or_do_not_exist_are_named(tmp_path: Path) -> None:
         plan(DevOptions(3, tmp_path, 15_000, 15_002, 65_535, tmp_path / "password"))
     assert str(error.value).splitlines() == [
         "port 65536 (--peer-port of member 2) does not exist",
-        "port 15002 is wanted twice: --http-port of member 1, --grpc-port of member 3",
+        "port 15002 is assigned twice: --http-port of member 1, --grpc-port of member 3",
         "port 65537 (--peer-port of member 3) does not exist",
     ]
 
@@ -248,5 +248,5 @@ def test_the_command_ends_with_status_1_and_a_line_for_each_reason(
     directory = f"--data-dir={tmp_path / 'dev'}"
     assert main(["dev", directory, "--grpc-port=15000", "--http-port=15000", "--peer-port=15010"]) == 1
     first, *others = capsys.readouterr().err.splitlines()
-    assert first == ("sybline dev: port 15000 is wanted twice: --grpc-port of member 1, --http-port of member 1")
+    assert first == ("sybline dev: port 15000 is assigned twice: --grpc-port of member 1, --http-port of member 1")
     assert [line.split(" is ")[0] for line in others] == ["sybline dev: port 15001", "sybline dev: port 15002"]

@@ -88,7 +88,7 @@ async def test_a_dry_run_reports_what_carries_over_and_what_does_not(
     ("source", "advice"),
     [
         ("http://ann:wrong-secret@{}", "status 401; it rejects the user or the password"),
-        ("http://ann:p%40ss%2Fword@{}/other", "status 404; this is no management API"),
+        ("http://ann:p%40ss%2Fword@{}/other", "status 404; this is not a management API"),
         ("http://ann:p%40ss%2Fword@{}/moved", "status 301"),
         ("https://ann:wrong-secret@{}", "SSL"),
         ("http://ann@{}", "set RABBITMQ_PASSWORD"),

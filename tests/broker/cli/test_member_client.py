@@ -123,7 +123,7 @@ def test_incomplete_tls_options_are_rejected(
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", "p")
     assert main(["members", "list", *options]) == 2
-    assert "--cert and --key belong together, and to --ca" in capsys.readouterr().err
+    assert "--cert and --key must be given together, and need --ca" in capsys.readouterr().err
 
 
 async def test_a_command_that_outlasts_its_session_logs_in_again(api: Api, capsys: pytest.CaptureFixture[str]) -> None:

@@ -184,7 +184,7 @@ async def test_may_stop_prints_its_verdict_and_sets_the_exit_status(
     assert capsys.readouterr().out.startswith("yes: 2 of 3 voters are healthy and caught up")
     assert await run("may-stop", "1") == 1
     no, hint, *_ = capsys.readouterr().out.splitlines()
-    assert no.startswith("no: member 1 leads: hand over first")
+    assert no.startswith("no: member 1 is the leader: transfer leadership first")
     assert hint.split() == ["sybline", "members", "transfer-leadership", "2"]
     api.log.heard_ages_s = {3: math.inf}
     assert await run("may-stop", "2", "--json") == 1
@@ -220,7 +220,7 @@ async def test_add_waits_a_while_for_a_member_that_was_just_started(
 async def test_add_gives_up_on_an_address_where_no_member_is(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(members, "_REACH_S", 0.5)
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
-    with pytest.raises(CallFailed, match="no member answers at 'host-8:1111'"):
+    with pytest.raises(CallFailed, match="no member responds at 'host-8:1111'"):
         await run_command(parse("add", "host-8:1111"), access)
     assert api.log.changes == []
 

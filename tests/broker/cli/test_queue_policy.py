@@ -259,7 +259,7 @@ async def test_an_invalid_file_changes_nothing(api: Api, broker: sybline.Broker,
         ({"q": {}}, "queue q: max_priority is 2 and cannot change"),
         ({"r": {"message_ttl_ms": 5}}, "message_ttl_ms: '5' is not allowed; allowed: 0, or milliseconds from 50"),
         ({"r": {"overflow": "drop"}}, "allowed: reject, skip or drop_oldest"),
-        ({"r": {"exclusive": True}}, "a queue with exclusive ends with its consumers"),
+        ({"r": {"exclusive": True}}, "a queue with exclusive is deleted with its consumers"),
         ({"r": {"dead_letters": True, "dead_letter_exchange": "x"}}, "has its own dead-letter queue"),
         ({"r": {"dead_letters": True}, "r-dlq": {"overflow": "skip"}}, "overflow must be reject or drop_oldest on a"),
     ]

@@ -80,7 +80,7 @@ def test_without_the_token_nothing_is_done(tmp_path: Path, capsys: pytest.Captur
     for token in ([], ["--i-accept-data-loss", "yes, gewiß"]):
         assert main(["recover", one, "--make-sole-voter", one, *token]) == 1
         [line] = capsys.readouterr().err.splitlines()
-        assert line.startswith("sybline: the token does not fit")
+        assert line.startswith("sybline: the token does not match")
     assert read_survivor(RealFiles(), tmp_path / "one") == before
 
 

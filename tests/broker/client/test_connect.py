@@ -97,9 +97,9 @@ def test_a_password_in_a_variable_of_its_own_is_taken_as_it_is_but_for_white_spa
 
 
 def test_an_invalid_address_is_rejected_by_name() -> None:
-    with pytest.raises(ValueError, match="'broker:x' is not an address of a member: not a port"):
+    with pytest.raises(ValueError, match="'broker:x' is not a valid member address: invalid port"):
         sybline.connect("broker:x")
-    with pytest.raises(ValueError, match="these are several; give each by itself"):
+    with pytest.raises(ValueError, match="expected one address, got a list"):
         sybline.connect("broker:2221,other:2221")
 
 
@@ -133,7 +133,7 @@ def test_a_certificate_is_not_left_out_in_silence_when_there_is_no_tls() -> None
 
 
 async def test_a_client_that_reaches_no_member_says_whether_it_uses_tls() -> None:
-    with pytest.raises(sybline.Unavailable, match=r"no member did it in time, without TLS: .*refused"):
+    with pytest.raises(sybline.Unavailable, match=r"no member completed the call in time, without TLS: .*refused"):
         async with sybline.connect(f"127.0.0.1:{free_port()}", password="x", patience_s=0):
             pass
 

@@ -125,7 +125,7 @@ shared.close()
 async def test_a_child_works_after_a_fork_without_hooks_and_leaves_its_parent_alone(
     api: Api, broker: sybline.Broker, tmp_path: Path
 ) -> None:
-    assert "belongs to the process that forked this one" in await run(api, FORKS_IN_C, tmp_path)
+    assert "belongs to the parent process" in await run(api, FORKS_IN_C, tmp_path)
     assert total(api) == 3
 
 

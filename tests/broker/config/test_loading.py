@@ -324,7 +324,7 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({**REDIS, "REDIS_MODE": "cluster", "REDIS_DATABASE": "1"}, "REDIS_DATABASE: 1 is not allowed"),
         ({**REDIS, "REDIS_MODE": "cluster", "REDIS_IP": "rediss://a,redis://b"}, "REDIS_IP: some use TLS"),
         ({**REDIS, "SYBLINE_REDIS__CERT_FILE": "a"}, "redis.key_file (SYBLINE_REDIS__KEY_FILE): missing"),
-        ({**REDIS, "SYBLINE_REDIS__CA_FILE": "a"}, "SYBLINE_REDIS__CA_FILE: has no use without TLS"),
+        ({**REDIS, "SYBLINE_REDIS__CA_FILE": "a"}, "SYBLINE_REDIS__CA_FILE: has no effect without TLS"),
     ],
 )
 def test_each_rule_stops_the_start_and_says_which(changed: dict[str, str], said: str) -> None:
@@ -406,7 +406,7 @@ def test_values_in_the_file_are_text_and_empty_ones_are_none(tmp_path: Path) -> 
         ("- a", "a group of sections is expected"),
         ("listen:\n  host: a\n  host: b", "'host' is given twice, again in line 3"),
         ("listen.host: a\nlisten: {host: b}", "listen.host ({path} line 2): given twice"),
-        ("? [a]\n: b", "must be a text"),
+        ("? [a]\n: b", "must be a string"),
         ("member: {peers: {2: [hunter2]}}", "member '2' needs one address"),
         ("member: {peers: [a]}", "a group of members is expected"),
         ("limits: {max: 1}", "unknown key; did you mean limits.body_bytes_max?"),  # not the section

@@ -175,7 +175,7 @@ async def test_an_administrator_without_a_role_in_a_virtual_host_can_neither_exp
         ("vhosts: {/: {queues: {}}}", "is the default one: move its queues to the top level"),
         ("vhosts: {a: {users: {nobody: {roles: [ADMIN]}}}}", "vhost a: give user nobody the role ADMIN: .*nothing was"),
         ("policies: {p: {pattern: a}}", "definition is missing"),
-        ("policies: {p: {pattern: '(', definition: {expires: 5000}}}", "file: policy p: the pattern is no usable"),
+        ("policies: {p: {pattern: '(', definition: {expires: 5000}}}", "file: policy p: the pattern is not a valid"),
         ("vhosts: {a: {policies: {p: {pattern: a, definition: {ttl: 1}}}}}", "file: vhost a: policy p: the key 'ttl'"),
         ("operator_policies: {p: {pattern: a, definition: {alternate-exchange: x}}}", "an operator policy has"),
         ("settings: {queues.deliveries: 1, queues.max_attempts: 2}", "queues.deliveries is the old name"),

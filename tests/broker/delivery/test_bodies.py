@@ -152,7 +152,7 @@ def test_a_message_that_was_acked_meanwhile_is_left_out() -> None:
 def test_an_entry_of_another_kind_is_a_bug_and_no_missing_message() -> None:
     entries = Entries()
     entries.payloads[1] = encode_request(1, 1, 0, Tick())
-    with pytest.raises(TypeError, match="entry 1 holds no messages but Tick"):
+    with pytest.raises(TypeError, match="entry 1 is a Tick, which holds no messages"):
         read(BodyReader(entries.payload, entries.read_ahead, StateMachine), [Delivery(PER_ENTRY, 1, 1, 0, 1)])
 
 

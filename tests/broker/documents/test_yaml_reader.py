@@ -48,7 +48,7 @@ def test_valid_yaml_is_read(text: str, value: object) -> None:
         ('a: "hunter2\\ud800"', "line 1, column 4: the escapes"),
         ('a: "hunter2\\UFFFFFFFF"', "line 1: not valid YAML"),
         ("\na: hunter2\x1b", "line 2: not valid YAML; there is a control character"),
-        ("[hunter2]: 1", "line 1, column 1: a key must be a text"),
+        ("[hunter2]: 1", "line 1, column 1: a key must be a string"),
         ("<<: hunter2", "line 1, column 1: '<<' merges"),
         ("[" * 5000, "line 1, column 65: nested too deeply: more than 64 levels"),
         (BOMB, "line 15, column 18: more than 100000 values"),

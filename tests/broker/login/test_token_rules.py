@@ -118,12 +118,14 @@ async def test_keys_rotate_at_a_bounded_rate_and_outlast_an_outage(site: Site) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["CERTIFICATE_VERIFY_FAILED", "is no https URL", "calls itself", "status 302"])
+@pytest.mark.parametrize(
+    "fault", ["CERTIFICATE_VERIFY_FAILED", "is not an https URL", "reports the issuer", "status 302"]
+)
 async def test_keys_come_only_from_the_issuer_over_verified_tls(site: Site, fault: str) -> None:
     provider = site.provider
     if fault == "status 302":
         provider.status = 302
-    elif fault == "calls itself":
+    elif fault == "reports the issuer":
         provider.discovery["issuer"] = site.kubernetes.url
     else:
         provider.discovery["jwks_uri"] = (

@@ -109,7 +109,7 @@ def test_a_promotion_needs_a_learner_that_is_heard_and_lacks_little() -> None:
 def test_a_change_leaves_a_quorum_of_fit_voters() -> None:
     after = static_configuration((1, 2, 3))
     check_quorum(after, {1, 3, 9})
-    with pytest.raises(ChangeRejected, match="1 of the 3 voters") as caught:
+    with pytest.raises(ChangeRejected, match="1 of the 3 resulting voters") as caught:
         check_quorum(after, {1, 9})
     assert caught.value.reason is ChangeReason.WOULD_BREAK_QUORUM
 

@@ -100,7 +100,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
         "",
         (100_001, 100_000),
         "FAILED_PRECONDITION",
-        "batch is too much for one call: its messages of changing size or routing key make 100001 pieces "
+        "batch is too large for one call: its messages of changing size or routing key make 100001 ranges "
         "in all queues, at most 100000 are allowed; send it in smaller batches",
     ),
     Reason.IDEMPOTENCY_CONFLICT: ("key", (), "ALREADY_EXISTS", "idempotency key 'key' was used for other content"),

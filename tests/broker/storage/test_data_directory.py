@@ -15,7 +15,7 @@ def begin(directory: Path) -> None:
 @pytest.mark.parametrize("name", ["raft.log", "sessions"])
 def test_a_directory_with_files_of_another_program_is_refused_and_stays_as_it_is(name: str, tmp_path: Path) -> None:
     (tmp_path / name).write_text("another program's")
-    with pytest.raises(CorruptData, match=r"not a member's file\. Give the member an empty direc"):
+    with pytest.raises(CorruptData, match=r"unexpected file in the data directory\. Give the member an empty direc"):
         begin(tmp_path)
     assert {path.name for path in tmp_path.iterdir()} == {name, "LOCK"}
 

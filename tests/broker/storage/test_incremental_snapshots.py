@@ -107,7 +107,7 @@ def test_a_damaged_body_of_the_follower_is_reported_in_the_new_generation() -> N
 
 def test_a_follower_rejects_a_base_that_it_does_not_have() -> None:
     pair = after_absence()
-    with pytest.raises(BadSnapshot, match="cannot build on entry 27"):
+    with pytest.raises(BadSnapshot, match="snapshot based on entry 27"):
         install(send_image(pair.leader, pair.follower, 1_000, EntryId(2, 27)))
 
 

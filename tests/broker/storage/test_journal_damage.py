@@ -203,7 +203,7 @@ def test_swapped_segments_are_refused() -> None:
     one, other = disk.peek(second), disk.peek(third)
     disk.poke(second, other)
     disk.poke(third, one)
-    with pytest.raises(CorruptData, match="the file is segment 3"):
+    with pytest.raises(CorruptData, match="another segment, number 3"):
         journal_on(disk)
 
 
@@ -226,7 +226,7 @@ def test_a_foreign_file_in_the_logs_directory_is_refused(name: str) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     disk.create(GENERATION / name).close()
-    with pytest.raises(CorruptData, match="foreign file"):
+    with pytest.raises(CorruptData, match="unexpected file"):
         journal_on(disk)
 
 
@@ -298,7 +298,7 @@ def test_a_log_file_that_was_truncated_is_refused_even_inside_its_empty_space() 
     journal.close()
     data = disk.peek(FIRST)
     for length in (HEADER_BYTES, 500, len(data) - 1):
-        with pytest.raises(CorruptData, match=r"cut off|durable"):
+        with pytest.raises(CorruptData, match=r"truncated|fsynced"):
             journal_on(restored(disk, FIRST, data[:length]), options=ONE_SEGMENT)
 
 
@@ -328,7 +328,7 @@ def test_a_newer_format_of_any_file_is_refused_by_name() -> None:
     checkpoint = GENERATION / "checkpoint-00000000000000000004"
     for path, at, fix in [(FIRST, 8, fix_segment), (GROUP / "VOTE", 8, fix_slot), (checkpoint, 12, fix_root)]:
         changed = newer_version(disk.peek(path), at, fix)
-        with pytest.raises(CorruptData, match="format version 99, this program knows 1"):
+        with pytest.raises(CorruptData, match="format version 99, this program supports 1"):
             journal_on(restored(disk, path, changed), options=ONE_SEGMENT)
 
 

@@ -116,6 +116,6 @@ async def test_a_member_ends_with_the_reason_if_its_loop_waits_for_a_disk_that_h
     monkeypatch.setattr(SimulatedFile, "sync", lambda _: has_ended.wait(HANG_S))
     sync()
     assert has_ended.is_set()
-    assert reasons[0].startswith("the disk has not answered for 1 s at threads.py")
+    assert reasons[0].startswith("the disk has not responded for 1 s at threads.py")
     assert reasons[0].endswith("Check the disk and its file system, then start this member again.")
     await storage.stop()

@@ -123,7 +123,7 @@ def test_a_ca_whose_key_is_kept_elsewhere_is_not_replaced_without_force(tmp_path
     issue(plan(tmp_path))
     (tmp_path / "ca-key.pem").unlink()
     before = {path: path.read_bytes() for path in tmp_path.rglob("*.pem")}
-    with pytest.raises(TlsFileError, match=r"ca-key\.pem: missing, .* put the key back, or .*--force"):
+    with pytest.raises(TlsFileError, match=r"ca-key\.pem: missing, .* restore the key, or .*--force"):
         issue(plan(tmp_path, hosts=("other.test",)))
     assert {path: path.read_bytes() for path in tmp_path.rglob("*.pem")} == before
     assert {"ca-key.pem", "ca-cert.pem"} <= issue(plan(tmp_path), force=True)

@@ -59,7 +59,7 @@ def test_good_material_is_taken(tmp_path: Path, ca: Authority, usage: Usage) -> 
     ("times", "said"),
     [
         ({"starts_s": -2 * DAY_S, "ends_s": -60.0}, "the certificate expired on 20"),
-        ({"starts_s": 3600.0}, "the certificate is valid from 20"),
+        ({"starts_s": 3600.0}, "the certificate is not valid before 20"),
     ],
 )
 def test_a_certificate_out_of_its_time_is_refused(
@@ -89,7 +89,7 @@ def test_an_encrypted_key_is_refused_and_no_password_is_asked_for(tmp_path: Path
         serialization.BestAvailableEncryption(b"password"),
     )
     files = write_material(tmp_path, Pair(ca.issue().certificate, key), ca)
-    assert reason(files) == f"{files.key}: the key is encrypted; a plain one is needed"
+    assert reason(files) == f"{files.key}: the key is encrypted; an unencrypted one is needed"
 
 
 def test_a_kind_of_key_that_grpc_cannot_use_is_refused(tmp_path: Path, ca: Authority) -> None:
@@ -132,7 +132,7 @@ def test_a_file_that_was_cut_off_behind_its_first_certificate_is_refused(
     files = write_material(tmp_path, ca.issue(), ca)
     path = tmp_path / name
     path.write_bytes(path.read_bytes() + Authority().pem[:200])
-    assert reason(files) == f"{path}: is cut off: a PEM block in it has no end"
+    assert reason(files) == f"{path}: is truncated: a PEM block in it has no end"
 
 
 def test_a_certificate_of_an_unknown_version_is_refused(tmp_path: Path, ca: Authority) -> None:

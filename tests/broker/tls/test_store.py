@@ -85,7 +85,7 @@ BAD: dict[str, Callable[[Path, Authority], object]] = {
     "of another CA": lambda d, ca: write_material(d, Authority().issue(), ca),
     "of a client": lambda d, ca: write_material(d, ca.issue(identity=""), ca),
     "half of a pair": lambda d, ca: (d / "cert.pem").write_bytes(ca.issue().certificate),
-    "cut off": lambda d, _: (d / "key.pem").write_bytes(b"-----BEGIN PRIVATE KEY-----\nMI"),
+    "truncated": lambda d, _: (d / "key.pem").write_bytes(b"-----BEGIN PRIVATE KEY-----\nMI"),
     "empty": lambda d, _: (d / "ca-cert.pem").write_bytes(b""),
     "gone": lambda d, _: (d / "cert.pem").unlink(),
 }
@@ -121,7 +121,7 @@ def test_a_certificate_from_the_future_is_taken_once_the_clock_is_right(tmp_path
     fresh = ca.issue()
     write_material(tmp_path, fresh, ca)
     (line,) = check(store)
-    assert "the certificate is valid from" in line["reason"]
+    assert "the certificate is not valid before" in line["reason"]
     assert check(store) == []
     clock.behind_ms = 0
     assert [line["event"] for line in check(store)] == ["tls_material_replaced"]

@@ -84,7 +84,7 @@ def test_a_good_secret_is_taken_as_it_is() -> None:
         (lambda: {**data(issue(), CA), "tls.crt": "bm9uc2Vuc2U="}, "tls.crt: does not hold PEM"),
         (lambda: {**data(issue(), CA), "tls.crt": "%"}, "tls.crt: is "),
         (lambda: data(issue(ends_s=-60.0), CA), "tls.crt: the certificate expired"),
-        (lambda: data(issue(starts_s=DAY_S), CA), "tls.crt: the certificate is valid from"),
+        (lambda: data(issue(starts_s=DAY_S), CA), "tls.crt: the certificate is not valid before"),
         (lambda: data(issue(), OTHER), "tls.crt: not accepted with the CA of ca.crt"),
         (
             lambda: data(issue(identity="sybline://shop.others/peer"), CA),
@@ -178,7 +178,7 @@ def test_what_the_operator_issues_members_can_use() -> None:
 
 def test_a_certificate_that_is_no_cas_is_refused_as_the_ca_of_a_cluster() -> None:
     """cert-manager makes such a certificate without `isCA`. Members would accept no certificate that it signed."""
-    with pytest.raises(TlsFileError, match=r"tls\.crt: the certificate is not a CA's"):
+    with pytest.raises(TlsFileError, match=r"tls\.crt: the certificate is not a CA certificate"):
         read_authority(data(issue(), CA))
 
 

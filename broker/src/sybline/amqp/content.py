@@ -135,7 +135,7 @@ class ContentReader:
 
     def _read_header(self, payload: bytes) -> None:
         if len(payload) < CONTENT_HEAD.size:
-            raise MalformedData(f"a content header cannot have only {len(payload)} bytes")
+            raise MalformedData(f"a content header of {len(payload)} bytes is too short")
         class_id, _, self._size = CONTENT_HEAD.unpack_from(payload)
         if class_id != BASIC_CLASS:
             raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a content header of class 60, not {class_id}")

@@ -199,7 +199,7 @@ class AmqpServer:
 
 
 def _ask_to_leave(connection: AmqpConnection) -> None:
-    connection.fail(AmqpError(ReplyCode.CONNECTION_FORCED, "this member stops; connect again"), NO_METHOD)
+    connection.fail(AmqpError(ReplyCode.CONNECTION_FORCED, "this member is shutting down; connect again"), NO_METHOD)
 
 
 def _close_if_cancelled(accepted: socket.socket, attaching: "asyncio.Task[None]") -> None:

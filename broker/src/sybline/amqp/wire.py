@@ -168,7 +168,7 @@ class AmqpWire(asyncio.Protocol):
                 needed = end + 1 - at
                 break
             if data[end] != FRAME_END:
-                self._lose_step("a frame does not end where its size says")
+                self._lose_step("the frame-end marker is missing after the declared frame size")
                 return
             on_frame(kind, channel, data[end - size : end])
             at = end + 1

@@ -167,4 +167,4 @@ def _encode_value(value: Any) -> bytes:
         return b"d" + struct.pack(">d", value)
     if value is None:
         return b"V"
-    raise TypeError(f"a member never sends a field of the type {type(value).__name__}")
+    raise TypeError(f"cannot encode a field of type {type(value).__name__}")

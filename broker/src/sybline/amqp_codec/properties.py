@@ -51,7 +51,7 @@ def split_properties(data: bytes) -> dict[str, bytes]:
         at = start + (int.from_bytes(data[at:start]) if size < 0 else size)
         values[name] = data[start:at]
     if at != len(data):
-        raise MalformedData(f"properties of {len(data)} bytes have fields of {at} bytes")
+        raise MalformedData(f"the properties have {len(data)} bytes, but their fields take {at} bytes")
     return values
 
 

@@ -163,7 +163,7 @@ class Fetcher:
                     (await self._unread.reserve(Holder(call.caller.consumer), 1, within_s=call.remaining_s())).release
                 )
             except Overloaded as error:
-                raise DeadlinePassed("the session does not take its earlier answers") from error
+                raise DeadlinePassed("the session is not reading its earlier responses") from error
         return await self._read(
             call, queue, deliveries, MemoryRequest(self._holder(call.caller), call.wait_s(), call.on_done)
         )

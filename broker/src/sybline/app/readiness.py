@@ -9,7 +9,7 @@ def why_not_ready(member: Member) -> str:
     """Return why a member that has read its log is not ready, or "" if it is ready."""
     status = member.status()
     if status.removed:
-        return f"{REMOVED}: stop it, its data is needed no more"
+        return f"{REMOVED}: stop it, its data is no longer needed"
     if status.recovery_waits_for:
         return f"recovering from a damaged log or checkpoint; waiting for {status.recovery_waits_for}"
     if not status.configuration_version and not status.is_voter:
@@ -19,7 +19,7 @@ def why_not_ready(member: Member) -> str:
     if status.leader is None:
         return "no leader is known"
     if not status.formed:
-        return "the cluster has not formed yet: all its first members must be there once"
+        return "the cluster has not formed yet: all its initial members must connect once"
     # A running member is always a few entries behind, because entries are applied after they arrive.
     to_apply = max(status.last_index, status.leader_commit) - status.applied_index
     if not status.has_caught_up or to_apply > limits.CAUGHT_UP_LAG_ENTRIES_MAX:

@@ -66,7 +66,7 @@ class HttpsClient:
         """Return the discovery document of an issuer."""
         found = await self.request(issuer.rstrip("/") + DISCOVERY_PATH)
         if found.get("issuer") != issuer:
-            raise ProviderError(f"the provider calls itself {show(found.get('issuer'))}, not {show(issuer)}")
+            raise ProviderError(f"the provider reports the issuer {show(found.get('issuer'))}, not {show(issuer)}")
         return found
 
     async def request(
@@ -74,7 +74,7 @@ class HttpsClient:
     ) -> dict[str, Any]:
         """Return the JSON object from a GET, or from a POST of `form`."""
         if not isinstance(url, str) or not url.startswith("https://"):
-            raise ProviderError(f"{show(url)} is no https URL")
+            raise ProviderError(f"{show(url)} is not an https URL")
         outcome: Future[bytes] = Future()
         outcome.set_running_or_notify_cancel()
 

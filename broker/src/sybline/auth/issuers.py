@@ -75,7 +75,7 @@ class TokenVerifier:
     async def _verify_new(self, token: str) -> VerifiedToken:
         header, claims = _parse(token)
         if header.get("alg") not in ALGORITHMS:
-            raise LoginRejectedError(f"the algorithm {show(header.get('alg'))} is none of {', '.join(ALGORITHMS)}")
+            raise LoginRejectedError(f"the algorithm {show(header.get('alg'))} is not one of {', '.join(ALGORITHMS)}")
         issuer = self._select(claims)
         if issuer.keys.issuers and claims.get("iss") not in issuer.keys.issuers:  # Kubernetes may have a new URL.
             await issuer.keys.refresh_on_demand()
@@ -127,7 +127,7 @@ def _parse(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
         parts = jwt.api_jws.decode_complete(token, options=_UNVERIFIED)
         return parts["header"], msgspec.json.decode(parts["payload"], type=dict[str, Any])
     except (jwt.PyJWTError, msgspec.DecodeError, ValueError, RecursionError):
-        raise LoginRejectedError("the token is no well-formed JWT") from None
+        raise LoginRejectedError("the token is not a well-formed JWT") from None
 
 
 def _check_signature(token: str, header: Mapping[str, Any], cache: KeyCache) -> None:

@@ -66,7 +66,7 @@ def read_password_hash(text: str) -> PasswordHash:
     cost_n, cost_r, cost_p = 1 << int(found["ln"]), int(found["r"]), int(found["p"])
     if not (1 < cost_n <= COST_N and 0 < cost_r <= COST_R and 0 < cost_p <= COST_P):
         most = f"ln={COST_N.bit_length() - 1},r={COST_R},p={COST_P}"
-        raise BadPasswordHash(f"password hash has costs that this version does not take; it takes at most {most}")
+        raise BadPasswordHash(f"password hash has unsupported scrypt parameters; the maximum is {most}")
     return PasswordHash(
         scheme=SCHEME,
         salt=_decode(found["salt"]),

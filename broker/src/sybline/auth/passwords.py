@@ -174,13 +174,13 @@ class PasswordHasher:
     def _submit(self, function: Callable[[], T]) -> "Future[T]":
         with self._lock:
             if self._in_flight >= limits.PASSWORD_HASHES_AT_ONCE + limits.PASSWORD_HASH_QUEUE_MAX:
-                raise HashingOverloaded("passwords that wait to be hashed")
+                raise HashingOverloaded("pending password hashes")
             self._in_flight += 1
         try:
             work = self._pool.submit(self._share.run, function)
         except RuntimeError as error:  # The pool is shut down.
             self._ended()
-            raise NotProposed("the member shuts down") from error
+            raise NotProposed("the member is shutting down") from error
         work.add_done_callback(self._ended)
         return work
 

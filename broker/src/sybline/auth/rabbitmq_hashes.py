@@ -30,7 +30,7 @@ def read_exported_hash(text: str, algorithm: str) -> PasswordHash:
         ValueError: no password matches it. The text does not quote it.
     """
     if algorithm and algorithm.removeprefix(_ALGORITHM_PREFIX) not in DIGEST_BYTES:
-        raise ValueError(f"its hashing_algorithm {algorithm} is none of SHA-256, SHA-512 and MD5")
+        raise ValueError(f"its hashing_algorithm {algorithm} is not one of SHA-256, SHA-512 and MD5")
     try:
         raw = b64decode(text.strip(), validate=True)
     except ValueError as error:

@@ -201,9 +201,9 @@ def _parse_entry(entry: str, action: Action) -> tuple[str, str]:
     if _CONTROL.search(entity):
         raise BadRoleDocument("invalid entity: {} must not contain control characters", entity)
     if _SECOND_ENTRY.search(entity):
-        raise BadRoleDocument("invalid entity: {} contains a second entry; give each name by itself", entity)
+        raise BadRoleDocument("invalid entity: {} contains a second entry; give each name separately", entity)
     if _FOREIGN_PATTERN.search(entity):
-        raise BadRoleDocument("invalid entity: {} is not understood; write a name, or its beginning and '*'", entity)
+        raise BadRoleDocument("invalid entity: {} is not understood; write a name, or a prefix followed by '*'", entity)
     return _check_verdict(verdict.strip(), action), entity
 
 

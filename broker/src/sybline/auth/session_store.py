@@ -122,7 +122,7 @@ class SessionStore:
             return None
         if session.token_hash != token_hash:  # A token must never open another token's session.
             log.error("session_of_another_token", advice="do not copy keys of Redis; otherwise report this")
-            raise StoreUnreachable("it answered with the session of another token")
+            raise StoreUnreachable("Redis returned the session of another token")
         return session
 
     async def put(self, session: StoredSession, *, keep_ms: int, only_existing: bool = False) -> bool:
@@ -225,7 +225,7 @@ class SessionStore:
     async def _execute(self, command: Callable[[], Awaitable[Result]]) -> Result:
         now_s = asyncio.get_running_loop().time
         if now_s() < self._away_until_s:
-            raise StoreUnreachable("it did not answer just now")
+            raise StoreUnreachable("a recent request to Redis failed")
         try:
             return await self._try(command)
         except StoreUnreachable as error:
@@ -268,7 +268,7 @@ class _Sentinels(Sentinel):
 def _describe(error: Exception) -> str:
     # Redis 5 does not know HELLO, and echoes its arguments in the error. One of them is the password.
     text = str(error).partition(", with args beginning with")[0]
-    return text or f"no answer within {ANSWER_S:g} s"
+    return text or f"no response within {ANSWER_S:g} s"
 
 
 async def _close(clients: Iterable[Any]) -> None:

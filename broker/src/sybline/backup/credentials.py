@@ -56,7 +56,7 @@ def _is_for_sdk(name: str) -> bool:
 def check_credential(name: str, value: str) -> None:
     """Raise BackupError unless a credential is one line of printable text."""
     if not value.isprintable() or not (value.isascii() or "SECRET" in name.upper()):
-        raise BackupError(f"{name} contains a line break, or another character that no credential has")
+        raise BackupError(f"{name} contains a line break, or another character that is invalid in a credential")
 
 
 @contextlib.contextmanager

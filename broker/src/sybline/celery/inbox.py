@@ -68,7 +68,7 @@ class Inbox:
             ClosedError: the consumers belong to the parent process.
         """
         if self.is_inherited:
-            raise ClosedError("this connection consumes for the process that forked this one: connect again here")
+            raise ClosedError("this connection belongs to the parent process: connect again after the fork")
         with self._changed:
             if not self._changed.wait_for(lambda: self._arrived, timeout_s):
                 raise TimeoutError

@@ -121,6 +121,8 @@ def _load_tls(options: Any) -> Certificates | None:
     if not options:
         return environment.read_certificates() if environment.has_ca() else None
     if not isinstance(options, dict) or "ca_certs" not in options:
-        raise ValueError('broker_use_ssl must name the CAs that members\' certificates are from: {"ca_certs": "FILE"}')
+        raise ValueError(
+            'broker_use_ssl must name the CAs that issued the members\' certificates: {"ca_certs": "FILE"}'
+        )
     pair = (Path(options["certfile"]), Path(options["keyfile"])) if options.get("certfile") else None
     return load_certificates(Path(options["ca_certs"]), pair)

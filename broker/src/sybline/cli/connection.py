@@ -452,7 +452,7 @@ def _load_tls(
     ca, cert, key = files.ca, files.cert, files.key
     is_in_variable = ca is None and may_use_variable and variables.has_ca()
     if (cert is None) != (key is None) or (cert is not None and ca is None and not is_in_variable):
-        raise UsageError("--cert and --key belong together, and to --ca")
+        raise UsageError("--cert and --key must be given together, and need --ca")
     server_name = _read_server_name(own.server_certificate) if own else ""
     if ca is None and not is_in_variable:
         if own is None:

@@ -171,7 +171,7 @@ def _work(arguments: argparse.Namespace, access: Access) -> int:
 
 def _is_confirmed(question: str) -> bool:
     if not sys.stdin or not sys.stdin.isatty():
-        raise UsageError(f"{question} Without a terminal to ask, say so with --yes")
+        raise UsageError(f"{question} There is no terminal to prompt on; confirm with --yes")
     try:
         return input(f"{escape_controls(question, is_multiline=True)} [y/N] ").strip().lower() in ("y", "yes")
     except EOFError:

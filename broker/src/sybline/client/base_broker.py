@@ -226,7 +226,7 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         if prefetch is not None:
             check_prefetch(prefetch, least=1)
         if prefetch_bytes < 0:
-            raise ValueError(f"prefetch_bytes must not be below 0, as {prefetch_bytes} is")
+            raise ValueError(f"prefetch_bytes must be 0 or more, not {prefetch_bytes}")
         check_priority(priority)
         cursor = StreamCursor(start, reader, filters, match_unfiltered=match_unfiltered)
         subscription = Subscription(

@@ -198,7 +198,7 @@ class Connection(LoopBound):
         except BrokerError as error:
             if may_be_done:
                 error.outcome_unknown = True
-                error.args = (f"{error}; whether it was done is unknown",)
+                error.args = (f"{error}; the outcome is unknown",)
             raise
 
     async def _probe(self) -> None:
@@ -333,11 +333,11 @@ class Connection(LoopBound):
     def _unavailable(self, error: grpc.aio.AioRpcError | None) -> UnavailableError:
         """Return the exception for a call that timed out. `error` is that of its last attempt, if it made one."""
         if error is None:
-            text = f"no member did it in time: {self.status.last_failure}"
+            text = f"no member completed the call in time: {self.status.last_failure}"
             return UnavailableError(text, "DEADLINE_EXCEEDED", retryable=True)
         reason = read_reason(error)
         tls = "" if reason or self.login.has_own_session else f", {'with' if self._access.tls else 'without'} TLS"
-        text = f"no member did it in time{tls}: {error.details()}"
+        text = f"no member completed the call in time{tls}: {error.details()}"
         return UnavailableError(text, reason or error.code().name, retryable=True)
 
     async def _enter(self, step: Callable[[], Awaitable[None]]) -> None:

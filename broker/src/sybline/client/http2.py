@@ -158,7 +158,7 @@ class Http2Call(Call):
         if not self._beginning.done():
             await asyncio.wait((self._beginning,))
         if self.code is not None:
-            raise asyncio.InvalidStateError("the call is over")
+            raise asyncio.InvalidStateError("the call has ended")
 
     async def _send(self, message: bytes | None) -> None:
         await self.wait_for_connection()
@@ -166,7 +166,7 @@ class Http2Call(Call):
             data = b"" if message is None else b"\0" + len(message).to_bytes(4, "big") + message
             await self._connection.send(self._id, data, is_last=message is None)
         if self.code is not None:
-            raise asyncio.InvalidStateError("the call is over")
+            raise asyncio.InvalidStateError("the call has ended")
 
     def cancel(self) -> None:
         """Cancel the call."""
@@ -231,7 +231,7 @@ class _Connection(asyncio.Protocol):
         try:
             while not self._has_settings:
                 if not self.takes_calls:
-                    raise ConnectionResetError("it closed the connection, or does not speak HTTP/2")
+                    raise ConnectionResetError("the server closed the connection, or does not speak HTTP/2")
                 self._room.clear()
                 await self._room.wait()
         except asyncio.CancelledError:
@@ -375,7 +375,7 @@ class _Connection(asyncio.Protocol):
         self.takes_calls = False
         self._room.set()
         for number in [number for number in self._calls if number > last]:
-            self._end(number, grpc.StatusCode.UNAVAILABLE, "the member took no further call")
+            self._end(number, grpc.StatusCode.UNAVAILABLE, "the member accepts no more calls on this connection")
         self._close_if_idle()
 
     def _close_if_idle(self) -> None:

@@ -182,7 +182,7 @@ class LoopThread:
     def check(self) -> None:
         """Raise ClosedError if the loop has stopped or belongs to the parent process."""
         if self.is_inherited:
-            raise ClosedError("this object belongs to the process that forked this one: create a new one here")
+            raise ClosedError("this object belongs to the parent process: create a new one after the fork")
         if self.has_stopped:
             raise ClosedError
 

@@ -160,7 +160,7 @@ def _describe(setting: CommonSetting) -> str:
     if setting.source is SettingSource.ADMINISTRATOR:
         return (
             f"{name}: {here} here, {there} in the cluster, set by an administrator; `sybline settings reset {name}` "
-            "lets the leader's configuration count"
+            "applies the leader's configuration"
         )
     return (
         f"{name}: {here} here, {there} in the cluster, as its leader has it; `sybline settings set "

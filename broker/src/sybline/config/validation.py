@@ -257,6 +257,6 @@ def _check_redis(settings: Settings, name_of: Names) -> Iterator[Problem]:
     for name, file in (("redis.ca_file", redis.ca_file), ("redis.cert_file", redis.cert_file)):
         if file is not None and not has_tls:
             yield Problem(
-                f"{name_of(name)}: has no use without TLS; set redis.tls, or an address that begins with rediss://",
+                f"{name_of(name)}: has no effect without TLS; set redis.tls, or an address that begins with rediss://",
                 frozenset({name, where, "redis.tls"}),
             )

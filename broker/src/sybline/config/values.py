@@ -106,7 +106,7 @@ def _parse_peers(value: object) -> object:
 
 def _check_path(path: Path | None) -> Path | None:
     if "\0" in str(path):
-        raise ValueError("no file system takes this")
+        raise ValueError("not a valid path")
     return path
 
 
@@ -145,11 +145,11 @@ def split_redis_address(text: str) -> tuple[str, int | None, bool | None, int | 
         host, port = split_address(text)
         return host.strip("[]"), port, None, None
     if scheme not in ("redis", "rediss"):
-        raise ValueError("not redis")
+        raise ValueError("not a Redis URL")
     address, _, database = rest.partition("/")
     host, port = split_address(address)
     if database and not (database.isascii() and database.isdecimal()):
-        raise ValueError("not a database")
+        raise ValueError("not a database number")
     return host.strip("[]"), port, scheme == "rediss", int(database) if database else None
 
 

@@ -115,7 +115,9 @@ class SingleSignOn:
         async with self._take_slot():
             found = await self._new_client().request(endpoint, authorization=authorization, form=form)
         if not is_jwt(token := str(found.get(f"{options.token}_token"))):
-            raise ProviderError(f"the {options.token} token is no JWT; configure the provider, or change --oidc-token")
+            raise ProviderError(
+                f"the {options.token} token is not a JWT; configure the provider, or change --oidc-token"
+            )
         return Tokens(token, str(found.get("refresh_token") or form.get("refresh_token", "")))
 
     async def _find_endpoint(self, name: str) -> str:
@@ -124,7 +126,7 @@ class SingleSignOn:
                 self._discovered = await self._new_client().discover(self._options.issuer)
             self._discovered_s = self._clock.monotonic_s()
         if not (endpoint := str(self._discovered.get(name))).startswith("https://"):
-            raise ProviderError(f"the provider's {name} is no https URL")
+            raise ProviderError(f"the provider's {name} is not an https URL")
         return endpoint
 
     def _take_slot(self) -> asyncio.Semaphore:

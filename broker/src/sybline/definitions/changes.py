@@ -242,5 +242,5 @@ def _reset_settings(current: Definitions, wanted: Definitions) -> Iterator[Chang
     for name in sorted(current.chosen - wanted.settings.keys()) if "settings" in wanted.sections else ():
         reset = admin_pb2.UpdateSettingsRequest(reset=[name])
         yield Change(
-            f"reset {documented_setting(name)}, so that the members' configuration counts", "UpdateSettings", reset
+            f"reset {documented_setting(name)}, so that the members' configuration applies", "UpdateSettings", reset
         )

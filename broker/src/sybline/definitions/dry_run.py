@@ -137,7 +137,8 @@ class _Copy:
             )
         except InvalidDefinitions as error:
             raise InvalidDefinitions(
-                f"no file can be tried out, because a copy refuses what the cluster has: {error}"
+                "cannot do a dry run, "
+                f"because the cluster's current definitions fail to load into the scratch copy: {error}"
             ) from error
         self._hasher.pepper_ids = current.pepper_ids
         self._log.version = current.state_version

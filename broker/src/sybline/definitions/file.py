@@ -391,7 +391,7 @@ def _read_queue(entry: _Entry) -> Definition:
     blank: Definition = {key: [] for key, _ in entry.as_entries() if key in SIDES}  # so that it gets a warning
     queue = blank | _merge_limits(entry, _read_fields(entry, _QUEUE))
     for name in filter(queue.get, ("exclusive",) if "type" in queue else ("exclusive", "auto_delete")):
-        raise entry.error(f"a queue with {name} ends with its consumers, so only they can declare it", at=name)
+        raise entry.error(f"a queue with {name} is deleted with its consumers, so only they can declare it", at=name)
     try:
         read_queue_request(queue).define(QueueOptions())
     except InvalidOption as error:
@@ -427,7 +427,7 @@ def _read_user(entry: _Entry, read_file: ReadFile) -> Definition:
     if not file:
         return user
     if user.get("password_hash"):
-        raise entry.error("password_file and password_hash exclude each other")
+        raise entry.error("password_file and password_hash are mutually exclusive")
     if "\0" in file:
         raise entry.error("password_file must not contain a NUL character")
     try:
@@ -457,7 +457,7 @@ def _read_settings(section: _Entry) -> dict[str, str]:
     settings = {}
     for name, entry in section.as_entries():
         if isinstance(entry.value, dict | list):
-            raise entry.error("must be one value")
+            raise entry.error("must be a single value")
         number = _parse_integer(entry.value)
         text = "" if entry.value is None else str(entry.value if number is None else number)
         try:

@@ -72,7 +72,7 @@ class PasswordDriftCheck:
             else:
                 if not is_same:
                     found.append(
-                        f"user {user} has another password than in the definitions, which counts only when the user "
+                        f"user {user} has another password than in the definitions, which applies only when the user "
                         f"is created; `sybline users set-password {user}` changes the password"
                     )
         self.differences = tuple(found)

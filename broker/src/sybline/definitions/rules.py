@@ -74,7 +74,7 @@ def _check_policy(section: str, name: str, policy: Definition) -> None:
         if not is_obsolete(policy["pattern"]):  # A member must still start with the file that it had.
             compile_pattern(policy["pattern"])
     except ValueError as error:
-        raise InvalidDefinitions(f"{named}: the pattern is no usable regular expression: {error}") from error
+        raise InvalidDefinitions(f"{named}: the pattern is not a valid regular expression: {error}") from error
 
 
 def _check_exchange(name: str, exchange: Definition) -> None:

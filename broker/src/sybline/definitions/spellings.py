@@ -63,6 +63,8 @@ def _read_record(key: str, text: str) -> dict[str, int]:
     record = {}
     for part in text.split():
         if (found := _RECORDED.fullmatch(part)) is None:
-            raise InvalidOption(key, f"{key} is not as an export writes it; remove it, and one name of each limit")
+            raise InvalidOption(
+                key, f"{key} is not in the exported format; remove it, and give each limit under only one name"
+            )
         record[found[1]] = int(found[2])
     return record

@@ -282,7 +282,7 @@ class BodyReader:
             async with asyncio.timeout(within_s):
                 return set(missing[: await self._read_ahead(missing)])
         except TimeoutError as error:
-            raise DeadlinePassed("the disk did not bring the bodies") from error
+            raise DeadlinePassed("the message bodies were not read from disk in time") from error
 
     def _find(self, queue: QueueKey, part: _Part) -> _CacheKey | None:
         """Return under which key the cache has the messages of a part, if it does."""
@@ -313,7 +313,7 @@ class BodyReader:
         command = decode_command(excerpt or payload)
         messages = messages_of(command)
         if messages is None:
-            raise TypeError(f"entry {index} holds no messages but {type(command).__name__}")
+            raise TypeError(f"entry {index} is a {type(command).__name__}, which holds no messages")
         entry = EntryBodies(messages, decode_header(payload).now_ms, numbers if excerpt else None)
         self._decoded_runs += _EXCERPT_RUNS if excerpt else len(messages.runs)
         self._add_to_cache((queue, index) if excerpt else index, entry)

@@ -201,7 +201,7 @@ class _Builder:
         if key is None and isinstance(event, yaml.ScalarEvent) and event.value:
             key = event.value  # `null` as a name
         if not isinstance(key, str):
-            raise _error_at(event, "a key must be a text")
+            raise _error_at(event, "a key must be a string")
         return str(key)
 
     def _build_scalar(self, event: Any) -> str | None:

@@ -146,6 +146,6 @@ def _build_filter(text: str, *, is_regex: bool) -> Callable[[str], bool]:
         try:
             return compile_pattern(f"(?i){text}", _FILTER_WEIGHT_MAX).matches
         except ValueError as error:
-            raise ManagementError(400, "name {} is no usable regular expression: {}", text, Word(error)) from error
+            raise ManagementError(400, "name {} is not a valid regular expression: {}", text, Word(error)) from error
     folded = text.lower()
     return lambda name: folded in name.lower()

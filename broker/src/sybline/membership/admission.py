@@ -80,7 +80,7 @@ def judge(context: AdmissionContext, peer: Introduction) -> Rejection | None:
         text = f"member {peer.member} was not added to this cluster of one member"
         return Rejection(RejectionKind.OTHER, text)
     if not context.is_authenticated:
-        text = f"member {peer.member} is not known here, and without a cluster secret it cannot prove itself"
+        text = f"member {peer.member} is not known here, and without a cluster secret it cannot authenticate"
         return Rejection(RejectionKind.OTHER, text)
     if peer.version <= context.committed_version:
         text = f"member {peer.member} is not in the cluster, as of configuration {context.committed_version}"

@@ -184,9 +184,9 @@ def with_learner(configuration: Configuration, member: int, name: str, address: 
         ChangeRejected: ALREADY_MEMBER, ADDRESS_TAKEN, LIMIT.
     """
     if configuration.get(member) is not None:
-        raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is in the cluster")
+        raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is already in the cluster")
     if len(configuration.members) >= limits.MEMBERS_MAX:
-        text = f"the cluster has {limits.MEMBERS_MAX} members, as many as it can have"
+        text = f"the cluster has {limits.MEMBERS_MAX} members, which is the maximum"
         raise ChangeRejected(ChangeReason.LIMIT, text)
     _check_address_is_free(configuration, member, address)
     learner = MemberInfo(member, name, address, voter=False)
@@ -201,7 +201,7 @@ def with_promoted(configuration: Configuration, member: int) -> Configuration:
     """
     found = _find(configuration, member)
     if found.voter:
-        raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is a voter")
+        raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is already a voter")
     return _replaced(configuration, structs.replace(found, voter=True))
 
 
@@ -285,7 +285,7 @@ def decode_configuration(data: bytes) -> Configuration:
     except msgspec.DecodeError as error:
         raise UnknownConfiguration(str(error)) from error
     if version != FORMAT_VERSION:
-        text = f"format version {version}, this program knows {FORMAT_VERSION}"
+        text = f"unsupported format version {version}, this program supports {FORMAT_VERSION}"
         raise UnknownConfiguration(text)
     return configuration
 

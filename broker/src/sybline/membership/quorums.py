@@ -35,7 +35,7 @@ def check_promotion(member: int, *, lag_entries: int, heard_age_s: float, heard_
         ChangeRejected: NOT_CAUGHT_UP.
     """
     if heard_age_s > heard_s:
-        text = f"the leader does not hear member {member}"
+        text = f"the leader cannot reach member {member}"
         raise ChangeRejected(ChangeReason.NOT_CAUGHT_UP, text)
     if lag_entries > limits.CAUGHT_UP_LAG_ENTRIES_MAX:
         text = f"member {member} lacks {lag_entries} entries, more than {limits.CAUGHT_UP_LAG_ENTRIES_MAX}"
@@ -51,5 +51,5 @@ def check_quorum(after: Configuration, fit: AbstractSet[int]) -> None:
     voters = after.voters
     healthy, quorum = len(voters & fit), needed(len(voters))
     if healthy < quorum:
-        text = f"{healthy} of the {len(voters)} voters there would be are healthy and caught up, the quorum is {quorum}"
+        text = f"{healthy} of the {len(voters)} resulting voters are healthy and caught up, the quorum is {quorum}"
         raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)

@@ -161,8 +161,8 @@ class LoneLog:
         self, change: MemberChange, *, expected_version: int, force: bool = False, deadline_s: float
     ) -> Configuration:
         """Reject the change."""
-        raise ChangeRejected(ChangeReason.LIMIT, "a broker for tests has one member")
+        raise ChangeRejected(ChangeReason.LIMIT, "a test broker has only one member")
 
     async def identify(self, address: str, *, deadline_s: float) -> MemberIdentity:
         """Raise `Unreachable`, because there is no other member."""
-        raise Unreachable("a broker for tests has one member")
+        raise Unreachable("a test broker has only one member")

@@ -233,7 +233,7 @@ class Member(ReplicatedLog):
             async with asyncio.timeout(deadline_s):
                 found = await self._working().transport.identify(address)
         except TimeoutError as error:
-            raise Unreachable("no answer in time") from error
+            raise Unreachable("no response in time") from error
         return MemberIdentity(found.member, found.name, found.cluster_uid, found.known_state_version)
 
     def now_ms(self) -> int:
@@ -397,7 +397,7 @@ def _first_members(settings: MemberSettings) -> Configuration:
     if not settings.bootstrap:
         return NO_MEMBERS
     if settings.member is None:
-        raise ValueError("a first member needs a number; the settings must have refused this")
+        raise ValueError("an initial member needs an id; settings validation should have rejected this")
     addresses = {**settings.peers, settings.member: settings.address}
     names = {member: address.rpartition(":")[0] for member, address in addresses.items()}
     if len(set(names.values())) < len(names):  # several members on one host

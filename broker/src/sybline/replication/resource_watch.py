@@ -188,7 +188,7 @@ class ResourceWatch:
             if self._measuring.done():
                 measured, self._measuring = self._measuring.result(), None
                 return measured
-        return Measured(None, 0, None, None, {Resource.DISK.value: "it does not answer"})
+        return Measured(None, 0, None, None, {Resource.DISK.value: "it does not respond"})
 
     def _is_disk_low(self, measured: Measured, *, was_low: bool) -> bool:
         if measured.disk_free_bytes is None:

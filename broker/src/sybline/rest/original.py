@@ -96,7 +96,7 @@ def _encode(message: type[Message], fields: Fields) -> bytes:
     for name, value in fields.items():
         try:
             if isinstance(value, bool) and message.DESCRIPTOR.fields_by_name[name].type != FieldDescriptor.TYPE_BOOL:
-                raise TypeError("protobuf would take it for a number")
+                raise TypeError("a boolean is not valid for this field")
             built.MergeFrom(message(**{name: value}))
         except (TypeError, ValueError, OverflowError) as error:
             raise invalid(name, "{} has a value of the wrong type or size", Word(name)) from error

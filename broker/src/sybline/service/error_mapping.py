@@ -345,7 +345,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     ),
     Reason.BATCH_TOO_MIXED: _text(
         "FAILED_PRECONDITION",
-        "batch is too much for one call: its messages of changing size or routing key make {1} pieces in all queues, "
+        "batch is too large for one call: its messages of changing size or routing key make {1} ranges in all queues, "
         "at most {2} are allowed; send it in smaller batches",
     ),
     Reason.IDEMPOTENCY_CONFLICT: _text("ALREADY_EXISTS", "idempotency key {0} was used for other content"),
@@ -445,7 +445,7 @@ def not_transferred(leader: int) -> CallError:
 def unreachable(address: str, why: str) -> CallError:
     """Return the error for AddMember when no member at the address proves its identity."""
     return call_error(
-        "FAILED_PRECONDITION", "no member answers at {}: {}", address, _one_line(why), reason="UNREACHABLE"
+        "FAILED_PRECONDITION", "no member responds at {}: {}", address, _one_line(why), reason="UNREACHABLE"
     )
 
 

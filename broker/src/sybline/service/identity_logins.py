@@ -183,7 +183,9 @@ class IdentityLogins:
             raise self.report(call, proof, reply)
         assert isinstance(reply, SessionOpened)
         if (caller := self._machine().session_caller(reply.consumer)) is None:
-            raise self.report(call, proof, Rejected(Reason.INVALID_LOGIN, "its session has ended at once"))
+            raise self.report(
+                call, proof, Rejected(Reason.INVALID_LOGIN, "the session ended immediately after the login")
+            )
         return caller
 
     # --- rejections ---
@@ -202,7 +204,7 @@ class IdentityLogins:
         if scheme.lower() == "bearer" and self.is_token(rest):
             why = 'the password is a JWT with "Bearer " in front; send the token alone'
         elif self._api_context.tokens is not None and self._machine().credential(username) is None:
-            why = "there is no such user, and the password is no JWT; an opaque token cannot be verified"
+            why = "there is no such user, and the password is not a JWT; an opaque token cannot be verified"
         else:
             return
         self._warnings.warn("login_rejected", address=call.source(), reason=why)

@@ -161,7 +161,7 @@ def check_identities(identities: Sequence[ClientIdentity | accounts_pb2.Identity
         if not each.subject or not (each.issuer + each.subject).isprintable():
             raise invalid(field, "issuer {} and subject {} must be printable and not empty", each.issuer, each.subject)
         if each.issuer == KUBERNETES and not _SERVICE_ACCOUNT.fullmatch(each.subject):
-            raise invalid(field, "{} is not like system:serviceaccount:NAMESPACE:NAME", each.subject)
+            raise invalid(field, "{} does not have the form system:serviceaccount:NAMESPACE:NAME", each.subject)
 
 
 def check_subscription(name: str) -> None:

@@ -180,7 +180,7 @@ class DataDirectory:
         fields = load_fields(self.files, path)
         generation, last_segment = fields.get("generation"), fields.get("last_segment")
         if not isinstance(generation, int) or not isinstance(last_segment, int):
-            raise CorruptData(path, 0, "it names no generation or no segment")
+            raise CorruptData(path, 0, "the file does not name a generation and a segment")
         return Current(generation, last_segment)
 
     def save_current(self, current: Current) -> None:
@@ -209,13 +209,13 @@ class DataDirectory:
         unfinished = self.group.with_name(self.group.name + ".new")
         if not self.files.exists(identity_path):
             if self.files.exists(self.group):
-                raise CorruptData(identity_path, 0, "the file is missing, but the log is there")
+                raise CorruptData(identity_path, 0, "the file is missing, but the log exists")
             self._reject_foreign_files(unfinished.name)
             self._initialise(unfinished, first, segment_bytes)
             save_identity(self.files, identity_path, self.identity)
         if not self.files.exists(self.group):
             if not self.files.exists(unfinished):
-                raise CorruptData(self.group, 0, "the log is missing, but the identity is there")
+                raise CorruptData(self.group, 0, "the log is missing, but the identity file exists")
             self.files.rename(unfinished, self.group)
         # After a kill, names may be visible that are not durable yet.
         self.files.sync_directory(self.root)
@@ -234,7 +234,7 @@ class DataDirectory:
             raise CorruptData(self.root / STAGING_NAME, 0, "a restore has not finished", advice)
         for name in self.files.names(self.root):
             if name not in expected and not name.startswith(".") and not name.endswith(".tmp"):
-                raise CorruptData(self.root / name, 0, "not a member's file", NOT_EMPTY_ADVICE)
+                raise CorruptData(self.root / name, 0, "unexpected file in the data directory", NOT_EMPTY_ADVICE)
 
     def _initialise(self, group: Path, first: Configuration, segment_bytes: int) -> None:
         """Create the files of a new member under a temporary name."""

@@ -51,7 +51,7 @@ def check_format_version(path: Path, offset: int, version: object, *, known: int
         CorruptData: it has another version.
     """
     if version != known:
-        reason = f"format version {version}, this program knows {known}"
+        reason = f"unsupported format version {version}, this program supports {known}"
         raise ForeignData(path, offset, reason, "Start it with the version of Sybline that wrote it, or a newer one.")
 
 

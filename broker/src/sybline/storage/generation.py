@@ -116,7 +116,7 @@ def sort_names(path: Path, names: Iterable[str]) -> GenerationNames:
         elif name == RESERVE_NAME or name.endswith(".tmp"):
             leftovers.append(name)
         elif name != RECOVERING_NAME:
-            raise ForeignData(path / name, 0, "a foreign file in the log's directory", "Move it away.")
+            raise ForeignData(path / name, 0, "unexpected file in the log directory", "Move it away.")
     return GenerationNames(sorted(segments), checkpoints, cold, sidecars, leftovers)
 
 
@@ -217,8 +217,8 @@ def _check_length(segment: Segment, after: SegmentHeader) -> None:
         raise CorruptData(
             segment.path,
             min(segment.length, after.length_before),
-            f"a bad record, or bytes after the end: {segment.length} sound bytes, the next segment "
-            f"knows of {after.length_before}",
+            f"a damaged record or trailing bytes: {segment.length} bytes are intact, "
+            f"but the next segment expects {after.length_before}",
         )
 
 
@@ -273,7 +273,7 @@ class _Replay:
 
     def _check_order(self, path: Path, header: SegmentHeader, sequence: int) -> None:
         if header.sequence != sequence:
-            raise CorruptData(path, 0, f"the file is segment {header.sequence}")
+            raise CorruptData(path, 0, f"the header belongs to another segment, number {header.sequence}")
         if not self._index.segments:
             self._terms = TermRuns(header.first - 1, header.term_before)
             self._term = header.term_before
@@ -305,14 +305,14 @@ class _Replay:
                 self._promise = max(self._promise, index)
                 self._committed = max(self._committed, term)
             else:
-                raise CorruptData(segment.path, offset, "a record that makes no sense")
+                raise CorruptData(segment.path, offset, "a record is malformed")
 
         seed = segment.header.seed
         end = scan_records(file, seed=seed, start=HEADER_BYTES, end=size, visit=visit)
         segment.length = end
         promise = find_later_promise(file, seed=seed, position=end, end=size)
         if promise is not None:
-            raise CorruptData(segment.path, end, f"a bad record, although {promise} bytes were durable")
+            raise CorruptData(segment.path, end, f"a record is damaged, although {promise} bytes were fsynced")
         self._tail_end = size
 
     def _add(self, segment: Segment, index: int, term: int, offset: int) -> None:
@@ -320,7 +320,8 @@ class _Replay:
             raise CorruptData(
                 segment.path,
                 offset,
-                f"entry {index} of term {term} where entry {segment.next_index} of term {self._term} or later belongs",
+                f"found entry {index} of term {term}, "
+                f"but expected entry {segment.next_index} of term {self._term} or later",
             )
         segment.offsets.append(offset)
         self._terms.append(term)
@@ -328,11 +329,13 @@ class _Replay:
 
     def _truncate(self, segment: Segment, index: int, term: int, offset: int) -> None:
         if not 1 <= index < segment.next_index:
-            raise CorruptData(segment.path, offset, f"cut at index {index}, which is not there")
+            raise CorruptData(segment.path, offset, f"a truncation record names index {index}, which is not in the log")
         if index <= self._index.first:
             self._terms = TermRuns(index - 1, term)
         elif self._terms.term(index - 1) != term:
-            raise CorruptData(segment.path, offset, f"cut after term {term}, which is not there")
+            raise CorruptData(
+                segment.path, offset, f"a truncation record names term {term}, which does not match the log"
+            )
         else:
             self._terms.truncate_from(index)
         self._index.truncate_from(index)
@@ -345,10 +348,10 @@ class _Replay:
         """Check the end of the newest segment and return the log."""
         tail = self._index.tail
         if self._complete and tail.length != self._tail_end:
-            raise CorruptData(tail.path, tail.length, "a bad record")
+            raise CorruptData(tail.path, tail.length, "a record is damaged")
         if not self._complete and self._tail_end < tail.header.allocated:
             raise CorruptData(
-                tail.path, self._tail_end, f"the file is cut off, it had been made {tail.header.allocated} bytes long"
+                tail.path, self._tail_end, f"the file is truncated, it was allocated with {tail.header.allocated} bytes"
             )
         configurations = tuple(self._configurations)
         return Recovered(self._index, self._terms, self._promise, self._committed, configurations=configurations)

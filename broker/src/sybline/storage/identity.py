@@ -91,5 +91,5 @@ def read_identity(files: Files, path: Path) -> Identity:
     fields = load_fields(files, path)
     cluster, member = fields.get("cluster"), fields.get("member")
     if not isinstance(cluster, str) or not isinstance(member, int):
-        raise CorruptData(path, 0, "it names no cluster or no member")
+        raise CorruptData(path, 0, "the file lacks the cluster or the member id")
     return Identity(cluster, member)

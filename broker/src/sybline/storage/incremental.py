@@ -108,7 +108,7 @@ def _entry_offsets(file: ReadableFile, path: Path, seed: int) -> "array[int]":
 
     end = scan_records(file, seed=seed, start=0, end=file.size(), visit=visit)
     if end != file.size():
-        raise CorruptData(path, end, "a bad record")
+        raise CorruptData(path, end, "a record is damaged")
     return offsets
 
 

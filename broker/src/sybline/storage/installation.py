@@ -111,7 +111,9 @@ class Installation:
             OSError: the disk failed. The old generation is still in use, so the snapshot may be abandoned.
         """
         if offset != self.received or offset + len(data) > self.total_bytes or not self._is_open:
-            raise LogRangeError(f"{len(data)} bytes at {offset}, received are {self.received}")
+            raise LogRangeError(
+                f"unexpected chunk of {len(data)} bytes at offset {offset}, after {self.received} received bytes"
+            )
         self._check_space()
         self.received += len(data)
         rest = data
@@ -135,7 +137,7 @@ class Installation:
         header, rest = decode_header(self._head[:size]), self._head[size:]
         self._head = b""
         if (header.index, header.term) != (self.index, self.term):
-            raise BadSnapshot(f"the snapshot is of index {header.index}, term {header.term}")
+            raise BadSnapshot(f"the snapshot has the unexpected index {header.index}, term {header.term}")
         if size + header.content_bytes != self.total_bytes:
             raise BadSnapshot("the sizes in the snapshot do not add up")
         self._plan(header)
@@ -145,7 +147,7 @@ class Installation:
     def _plan(self, header: SnapshotHeader) -> None:
         foreign = [name for name, _ in header.files if not is_kept_name(name) and name != PARTIAL_NAME]
         if foreign:
-            raise BadSnapshot(f"the snapshot has a foreign file, {foreign[0]!r}")
+            raise BadSnapshot(f"the snapshot has an unexpected file, {foreign[0]!r}")
         self._parts = [(self.path / name, size) for name, size in reversed(header.files)]
         self._next_file()
 
@@ -163,7 +165,7 @@ class Installation:
         while self._left == 0 and self._file is not None:
             self._next_file()
         if self._file is None:
-            raise BadSnapshot("bytes behind the end of the snapshot")
+            raise BadSnapshot("unexpected bytes after the end of the snapshot")
         part = data[: self._left]
         self._file.write_at(self._at, [part])
         self._at += len(part)
@@ -208,7 +210,7 @@ class Installation:
             OSError: the disk failed.
         """
         if self._header is None or self.received != self.total_bytes or self._left or self._parts:
-            raise BadSnapshot(f"{self.received} of {self.total_bytes} bytes were received")
+            raise BadSnapshot(f"the snapshot is incomplete: {self.received} of {self.total_bytes} bytes were received")
         self._check_space()
         if self._file is not None:
             self._file.close()
@@ -217,7 +219,9 @@ class Installation:
             if self._reused:
                 complete_generation(self._files, self.path, self._owner, self._header, self._reused)
             elif self.base != NO_ENTRY:
-                raise BadSnapshot(f"this member cannot build on entry {self.base.log_index}")
+                raise BadSnapshot(
+                    f"this member cannot apply an incremental snapshot based on entry {self.base.log_index}"
+                )
             self._verified = verify_received(
                 self._files,
                 self.path,

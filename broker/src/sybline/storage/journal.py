@@ -207,7 +207,7 @@ class Journal(SegmentedLog):
         self._check_usable()
         now = self._vote.vote
         if term < now.term or (term == now.term and now.voted_for not in (None, voted_for)):
-            raise LogRangeError(f"term {term}, vote {voted_for} after {now}")
+            raise LogRangeError(f"cannot store term {term} and vote {voted_for} after {now}")
         self._save_vote(TermAndVote(term, voted_for, now.cluster_uid))
 
     @property
@@ -225,7 +225,7 @@ class Journal(SegmentedLog):
         self._check_usable()
         now = self._vote.vote
         if now.cluster_uid not in (0, uid):
-            raise LogRangeError(f"cluster {uid:x} after cluster {now.cluster_uid:x}")
+            raise LogRangeError(f"cannot change the cluster UID from {now.cluster_uid:x} to {uid:x}")
         self._save_vote(TermAndVote(now.term, now.voted_for, uid))
 
     def begin_another_cluster(self, uid: int) -> None:
@@ -433,8 +433,8 @@ class Journal(SegmentedLog):
         earliest = self.checkpoint_index if self.damage.count else self.checkpoint_index + 1
         if not earliest <= index <= self.durable or self._checkpoint_job is not None:
             raise LogRangeError(
-                f"checkpoint at {index}, the last one is at {self.checkpoint_index}, durable is "
-                f"{self.durable}, another one under way: {self._checkpoint_job is not None}"
+                f"cannot start a checkpoint at {index}: the last one is at {self.checkpoint_index}, the durable "
+                f"index is {self.durable}, another one in progress: {self._checkpoint_job is not None}"
             )
         if index == self.checkpoint_index:
             self._close_snapshots()  # They read the root file that is replaced.
@@ -592,7 +592,9 @@ class Journal(SegmentedLog):
         """
         self._check_usable()
         if index < self.checkpoint_index:
-            raise LogRangeError(f"a snapshot at {index}, the checkpoint is at {self.checkpoint_index}")
+            raise LogRangeError(
+                f"cannot install a snapshot at {index}: the checkpoint is already at {self.checkpoint_index}"
+            )
         self.abandon_install()
         self._newest_generation += 1
         self._installation = Installation(
@@ -647,7 +649,7 @@ class Journal(SegmentedLog):
         if self.has_entry(installation.index, installation.term) and not installation.is_forced:
             return False
         if installation.term > self.current_term:
-            raise LogRangeError(f"a snapshot of term {installation.term} in {self.current_term}")
+            raise LogRangeError(f"cannot install a snapshot of term {installation.term} in term {self.current_term}")
         with self.limit_sync(), self._write_lock, self._checkpoint_lock:
             switched = False
             try:

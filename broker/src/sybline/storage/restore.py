@@ -51,7 +51,7 @@ class StagedRestore:
             BadSnapshot: no snapshot has a file of this name.
         """
         if not is_kept_name(name):
-            raise BadSnapshot(f"the snapshot has a foreign file, {name!r}")
+            raise BadSnapshot(f"the snapshot has an unexpected file, {name!r}")
         self._files.make_directory(self._generation.parent)
         self._files.make_directory(self._generation)
         return self._generation / name

@@ -81,7 +81,7 @@ def header_bytes(fixed: bytes, owner: FileOwner) -> int:
     if (cluster, group) != (owner.cluster, owner.group):
         raise BadSnapshot("the snapshot belongs to another cluster or group")
     if not 1 <= files <= FILES_MAX:
-        raise BadSnapshot(f"a snapshot of {files} files")
+        raise BadSnapshot(f"the snapshot has an invalid number of files: {files}")
     return int(_FIXED.size + files * _ROW.size + (_BASE.size if version == INCREMENTAL_VERSION else 0) + _CRC.size)
 
 
@@ -163,7 +163,7 @@ class Snapshot:
                 with reading(part.path):
                     parts.append(self._opened(part.path).read_at(at := part.start + begin - start, end - begin))
                 if len(parts[-1]) != end - begin:
-                    raise CorruptData(part.path, at + len(parts[-1]), "the file is cut off")
+                    raise CorruptData(part.path, at + len(parts[-1]), "the file is truncated")
         return b"".join(parts)
 
     @property
@@ -180,7 +180,7 @@ class Snapshot:
         with contextlib.closing(self._files.open(self._directory / name)) as file:
             data = file.read_at(offset, size)
         if len(data) != size:
-            raise OSError(errno.EIO, "the file is cut off", name)
+            raise OSError(errno.EIO, "the file is truncated", name)
         return data
 
     def _opened(self, path: Path) -> File:
@@ -243,7 +243,10 @@ def recover_snapshot(
             raise error
     found = recovered.checkpoint
     if (found.index, found.term, recovered.terms.last) != (index, term, index):
-        raise BadSnapshot(f"checkpoint at {found.index} of term {found.term}, log until {recovered.terms.last}")
+        raise BadSnapshot(
+            f"the snapshot does not match its header: checkpoint at {found.index} of term {found.term}, "
+            f"log up to {recovered.terms.last}"
+        )
     return recovered
 
 

@@ -153,7 +153,7 @@ class LoopWatchdog:
             if is_done.wait(1.0):
                 return
         with self._edge:
-            raise FailStop(f"the disk has not answered for {LOOP_WAITS_S} s") from TimeoutError()
+            raise FailStop(f"the disk has not responded for {LOOP_WAITS_S} s") from TimeoutError()
 
 
 STOP_S: Final = 10.0  # for the last reads and writes when this member stops

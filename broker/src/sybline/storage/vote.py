@@ -113,16 +113,16 @@ def verify_vote(files: ReadableFiles, path: Path, identity: Identity) -> None:
     with contextlib.closing(files.open(path)) as file:
         for slot in (0, 1):
             if _load_slot(file, path, identity, slot) is None:
-                raise CorruptData(path, slot * SLOT_BYTES, "a slot of term and vote is damaged")
+                raise CorruptData(path, slot * SLOT_BYTES, "one copy of the term and vote is damaged")
 
 
 def _newest(slots: list[tuple[int, TermAndVote] | None], path: Path) -> tuple[int, TermAndVote]:
     sound = [slot for slot in slots if slot is not None]
     if not sound:
-        raise CorruptData(path, 0, "both slots of term and vote are damaged")
+        raise CorruptData(path, 0, "both copies of the term and vote are damaged")
     number, vote = max(sound, key=lambda slot: slot[0])
     if any(slot[0] == number and slot[1] != vote for slot in sound):
-        raise CorruptData(path, 0, "the slots of term and vote contradict each other")
+        raise CorruptData(path, 0, "the two copies of the term and vote contradict each other")
     return number, vote
 
 

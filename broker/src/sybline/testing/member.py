@@ -136,7 +136,7 @@ class MemoryCall(Call):
 
     async def _send(self, message: bytes | None) -> None:
         if self.code is not None:
-            raise asyncio.InvalidStateError("the call is over")
+            raise asyncio.InvalidStateError("the call has ended")
         self.requests.put_nowait(message)
         await asyncio.sleep(0)
 
@@ -157,7 +157,7 @@ class MemoryCall(Call):
         except _Aborted:
             pass
         finally:
-            self.end(grpc.StatusCode.UNAVAILABLE, "the broker of the test has ended")
+            self.end(grpc.StatusCode.UNAVAILABLE, "the test broker has stopped")
             self.requests.put_nowait(None)  # as in gRPC, a read that is under way ends with the call
             for callback in context.done_callbacks:
                 callback(context)
@@ -209,4 +209,4 @@ class _NoSettings(FixedSettings):
     """The settings of a test: no call changes them."""
 
     def checked(self, name: str, text: str) -> str:
-        raise InvalidSetting(f"{name}: a broker of a test has no settings")
+        raise InvalidSetting(f"{name}: a test broker has no settings")

@@ -55,7 +55,7 @@ def parse_certificates(pem: bytes, path: Path) -> tuple[x509.Certificate, ...]:
     except _PARSE_ERRORS as error:
         raise TlsFileError(f"{path}: does not hold PEM certificates") from error
     if pem.count(_BEGIN) != pem.count(_END):  # the parser skips a block without an end
-        raise TlsFileError(f"{path}: is cut off: a PEM block in it has no end")
+        raise TlsFileError(f"{path}: is truncated: a PEM block in it has no end")
     return found
 
 
@@ -89,7 +89,7 @@ def check_validity(info: CertificateInfo, now_s: float, path: Path) -> None:
         TlsFileError: the certificate is not valid at `now_s`.
     """
     if now_s < info.not_before_s:
-        raise TlsFileError(f"{path}: the certificate is valid from {_show(info.not_before_s)} on")
+        raise TlsFileError(f"{path}: the certificate is not valid before {_show(info.not_before_s)}")
     if now_s > info.not_after_s:
         raise TlsFileError(f"{path}: the certificate expired on {_show(info.not_after_s)}")
 
@@ -119,7 +119,7 @@ def check_is_ca(certificate: x509.Certificate, path: Path) -> None:
     constraints = _extension(certificate, x509.BasicConstraints, path)
     usage = _extension(certificate, x509.KeyUsage, path)
     if constraints is None or not constraints.ca or (usage is not None and not usage.key_cert_sign):
-        raise TlsFileError(f"{path}: the certificate is not a CA's, so it may not sign others")
+        raise TlsFileError(f"{path}: the certificate is not a CA certificate, so it may not sign others")
 
 
 def _extension(certificate: x509.Certificate, kind: type[_Extension], path: Path) -> _Extension | None:
@@ -140,7 +140,7 @@ def parse_key(pem: bytes, path: Path) -> ec.EllipticCurvePrivateKey | rsa.RSAPri
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except TypeError as error:
-        raise TlsFileError(f"{path}: the key is encrypted; a plain one is needed") from error
+        raise TlsFileError(f"{path}: the key is encrypted; an unencrypted one is needed") from error
     except _PARSE_ERRORS as error:
         raise TlsFileError(f"{path}: does not hold a PEM private key") from error
     if isinstance(key, ec.EllipticCurvePrivateKey) and isinstance(key.curve, _CURVES):

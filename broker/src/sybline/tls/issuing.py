@@ -89,7 +89,7 @@ class Issuer:
         key, certificate = directory / CA_KEY_NAME, directory / CA_NAME
         if not self._force and certificate.exists() and not key.exists():
             raise TlsFileError(
-                f"{key}: missing, and {certificate} is there: put the key back, "
+                f"{key}: missing, but {certificate} exists: restore the key, "
                 "or replace everything with `sybline tls init --force`"
             )
 
@@ -108,7 +108,7 @@ class Issuer:
         if not self._force and path.exists():
             found = parse_key(path.read_bytes(), path)
             if not isinstance(found, ec.EllipticCurvePrivateKey):
-                raise TlsFileError(f"{path}: not a key that was made here")
+                raise TlsFileError(f"{path}: not a key that `sybline tls init` generated")
             self.kept.append(path)
             return found
         key = make_key()

@@ -185,7 +185,7 @@ def _run_handshake(listening: ssl.SSLContext, dialling: ssl.SSLContext) -> None:
         waiting = [side for side in waiting if not _advance(side)]
         if not waiting:
             return
-    raise ssl.SSLError("the handshake does not end")
+    raise ssl.SSLError("the handshake does not complete")
 
 
 def _advance(side: ssl.SSLObject) -> bool:

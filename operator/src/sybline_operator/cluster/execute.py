@@ -242,7 +242,7 @@ def _put_workload(api: KubernetesApi, body: Json, seen: Observed, *, strictly: b
     if now is None and known is None and api.create(body, strictly=strictly):
         return
     if now is None or now["metadata"]["generation"] != known:
-        raise ApiError(f"write StatefulSet {about['name']}", HTTPStatus.CONFLICT, "it was changed meanwhile")
+        raise ApiError(f"write StatefulSet {about['name']}", HTTPStatus.CONFLICT, "it was modified concurrently")
     kept = {key: {**now["metadata"].get(key, {}), **about[key]} for key in ("labels", "annotations")}
     api.replace({**body, "metadata": {**now["metadata"], **about, **kept}}, strictly=strictly)
 

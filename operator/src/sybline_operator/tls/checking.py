@@ -35,13 +35,13 @@ def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now
     if len(material.authorities) > SOURCE_AUTHORITIES_MAX:
         raise TlsFileError(
             f"{CA_KEY}: it has {len(material.authorities)} CAs, but may have {SOURCE_AUTHORITIES_MAX} at most; keep "
-            "only those that the certificate comes from"
+            "only those in the certificate's chain"
         )
     usage = Usage("peers", TLSVersion.TLSv1_3, CERT_REQUIRED, (identity,))
     pem = Pem(material.certificate, material.key, material.bundle, material.bundle)
     build_material(_NAMES, pem, usage, now_s=now_s)
     if not material.anchors:
-        raise TlsFileError(f"{CERTIFICATE_KEY}: comes from none of the CAs in {CA_KEY}")
+        raise TlsFileError(f"{CERTIFICATE_KEY}: was not issued by any of the CAs in {CA_KEY}")
     leaf, *_ = parse_certificates(material.certificate, Path(CERTIFICATE_KEY))
     check_signs(leaf, Path(CERTIFICATE_KEY))  # gRPC serves the same certificate to clients
     lacking = [host for host in hosts if not has_name(leaf, host)]

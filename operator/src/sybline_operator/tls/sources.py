@@ -208,7 +208,7 @@ def put(api: KubernetesApi, body: Json, found: Json | None) -> None:
         version = found["metadata"]["resourceVersion"]
         api.apply({**body, "metadata": {**body["metadata"], "resourceVersion": version}})
     elif not api.create(body):
-        raise ApiError(f"create {body['metadata']['name']}", HTTPStatus.CONFLICT, "it was created meanwhile")
+        raise ApiError(f"create {body['metadata']['name']}", HTTPStatus.CONFLICT, "it was created concurrently")
 
 
 def _issued(found: Json | None) -> Material | None:

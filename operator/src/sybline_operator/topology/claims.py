@@ -249,7 +249,7 @@ def read_claim(claim: str) -> Claimed:
     """
     noun, name = split_claim(claim)
     if noun not in _BY_NOUN:
-        raise ValueError(f"{claim!r} is no claim of a resource")
+        raise ValueError(f"{claim!r} is not a valid resource claim")
     return _BY_NOUN[noun](name)
 
 

@@ -138,7 +138,7 @@ def test_a_welcome_before_the_proof_is_out_of_place() -> None:
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
     dialer.received(*answer)
-    with pytest.raises(HandshakeRejected, match="out of place"):
+    with pytest.raises(HandshakeRejected, match="unexpected frame"):
         dialer.received(HandshakeKind.WELCOME, b"")
 
 
@@ -235,7 +235,7 @@ def test_a_stranger_gets_no_answer_at_all(body: bytes) -> None:
 
 @pytest.mark.parametrize("kind", [0, 2, 4, 200])
 def test_only_the_frame_that_is_due_is_taken(kind: int) -> None:
-    with pytest.raises(HandshakeRejected, match="out of place"):
+    with pytest.raises(HandshakeRejected, match="unexpected frame"):
         side(1).received(kind, b"")
 
 
@@ -243,7 +243,7 @@ def test_a_second_hello_is_out_of_place() -> None:
     acceptor = side(1)
     (hello,) = side(3, dials=1).first_frames()
     acceptor.received(*hello)
-    with pytest.raises(HandshakeRejected, match="out of place"):
+    with pytest.raises(HandshakeRejected, match="unexpected frame"):
         acceptor.received(*hello)
 
 

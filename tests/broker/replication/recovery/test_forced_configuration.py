@@ -153,7 +153,7 @@ def test_a_directory_with_which_a_member_would_not_start_is_rejected(
     with pytest.raises(CorruptData, match="older than the log"):
         read(disk.files, directory(1))
     disk.files.poke(path, bytes(len(older)))
-    with pytest.raises(CorruptData, match="both slots of term and vote are damaged"):
+    with pytest.raises(CorruptData, match="both copies of the term and vote are damaged"):
         read(disk.files, directory(1))
     disk.files.remove(path)
     with pytest.raises(CorruptData, match="missing"):
@@ -217,7 +217,7 @@ def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
     five = static_configuration(range(1, 6))
     less = disk.member(1, entries=5, configuration=five)
     more = disk.member(2, entries=6, configuration=five)
-    with pytest.raises(RecoveryRefused, match="member 2 has a longer log: go on with /data/2"):
+    with pytest.raises(RecoveryRefused, match="member 2 has a longer log: recover from /data/2"):
         check_choice(compare([less, more]), less, consent_token(less))
     check_choice(compare([less, more]), more, consent_token(more))
 
@@ -238,7 +238,7 @@ def test_the_token_of_a_dry_run_holds_until_the_directory_changes(disk: Disk) ->
     journal.close()
     changed = disk.read_survivor(1)
     for wrong in (token, "", token[:-1]):
-        with pytest.raises(RecoveryRefused, match="the token does not fit"):
+        with pytest.raises(RecoveryRefused, match="the token does not match"):
             check_choice(compare([changed]), changed, wrong)
     with pytest.raises(RecoveryRefused, match="has changed meanwhile"):
         disk.recover(found)

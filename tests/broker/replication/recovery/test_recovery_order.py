@@ -122,7 +122,7 @@ def test_a_damaged_disk_stops_the_start_instead_of_being_passed_over() -> None:
     files = stored()
     path = DATA / "group-0" / "VOTE"
     files.poke(path, bytes(len(files.peek(path))))
-    with pytest.raises(CorruptData, match="both slots of term and vote are damaged"):
+    with pytest.raises(CorruptData, match="both copies of the term and vote are damaged"):
         carry_out(ORDER, files, DATA, options=OPTIONS)
 
 

@@ -213,7 +213,7 @@ def test_files_of_another_cluster_or_a_newer_format_are_refused() -> None:
     data = bytearray(member.disk.peek(ROOT / name))
     data[8] = 9
     member.disk.poke(ROOT / name, bytes(data))
-    with pytest.raises(CorruptData, match="format version 9, this program knows 1"):
+    with pytest.raises(CorruptData, match="format version 9, this program supports 1"):
         newest_checkpoint(member.disk, ROOT, OWNER, member.disk.names(ROOT))
 
 
@@ -223,7 +223,7 @@ def test_a_page_file_put_in_the_place_of_another_is_refused() -> None:
     member.save()
     one, two = (ROOT / name for name, _ in member.store.newest.names()[1:3])
     member.disk.poke(one, member.disk.peek(two))
-    with pytest.raises(CorruptData, match="is page file"):
+    with pytest.raises(CorruptData, match="another page file"):
         newest_checkpoint(member.disk, ROOT, OWNER, member.disk.names(ROOT))
 
 

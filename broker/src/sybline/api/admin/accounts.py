@@ -135,7 +135,7 @@ class AccountAdministration:
         if request.password_hashes:
             for user in shown:
                 credential = self._machine().credential(user.name)
-                assert credential is not None, "no command was applied since the users were listed"
+                assert credential is not None, "the state has not changed since the users were listed"
                 user.password_hash = write_password_hash(credential.password)
             audit_password_hashes(call, page)
         may_create = vhost.may(call.caller.user, Perform(Action.CREATE_USER))
@@ -180,7 +180,9 @@ class AccountAdministration:
                     raise rejection_error(Rejected(Reason.ROLE_NOT_FOUND, role))
         if request.without_password:
             if request.password or request.password_hash:
-                raise invalid("without_password", "without_password excludes a password and a password hash")
+                raise invalid(
+                    "without_password", "without_password cannot be combined with a password or a password hash"
+                )
             await self._accounts.create_user_from_hash(call, request.username, write_password_hash(NO_PASSWORD))
         elif not request.password_hash:
             user = mq_pb2.UserCreds(username=request.username, password=request.password)
@@ -237,7 +239,7 @@ class AccountAdministration:
         raw, document = parse_rights(request.name, request.rights)
         check_role_document("".join(request.expressions))
         if len(request.expressions) not in (0, 3):
-            raise invalid("expressions", "expressions must be those for configure, write and read, or none")
+            raise invalid("expressions", "expressions must be empty, or have three entries: configure, write and read")
         await self._changes.put_role(call, document.name, raw, document.permissions, tuple(request.expressions))
         return b""
 

@@ -89,7 +89,7 @@ class BackupsService(grpc.GenericRpcHandler):
 
     def _check_running(self) -> None:
         if self._long_calls.has_ended:
-            raise _lost("this member stops")
+            raise _lost("this member is shutting down")
 
     async def _respond(self, call: Call, snapshot: PinnedSnapshot) -> None:
         response = pb.ReadSnapshotResponse(snapshot=self._describe(snapshot)).SerializeToString()

@@ -43,7 +43,7 @@ class LostMessageMethods:
         """Discard the messages that the caller has listed."""
         lost, messages = await self._admit(call), 0
         if request.fingerprint != _fingerprint(lost):
-            text = "the lost messages are not those of this fingerprint; list them again"
+            text = "the lost messages do not match this fingerprint; list them again"
             raise call_error("FAILED_PRECONDITION", text, reason="LOSS_CHANGED")
         async for _, command in self._find(call, lost):
             while isinstance(reply := await self._gate.execute(call, command), Moved) and reply.count:

@@ -124,7 +124,7 @@ class MessageAdministration:
         check_queue_name(request.name, field="name")
         positions = _check_ids(request.ids)
         if request.all == bool(positions):
-            raise invalid("ids", "name the messages to delete in ids, or set all: one of both")
+            raise invalid("ids", "name the messages to delete in ids, or set all, but not both")
         await self._gate.admit(call, Action.PURGE_QUEUE, (request.name,))
         reply = await self._gate.execute(call, Purge(call.caller, request.name, request.leased, positions))
         assert isinstance(reply, Moved)

@@ -74,7 +74,7 @@ def read_limits(limits: pb.QueueLimits) -> QueueOptions:
     for each in LIMITS:
         key, value = each.key, present.get(each.key)
         if value == 0 and each.is_optional_in_proto:
-            raise invalid(f"limits.{key}", f"{key} must be more than zero; left out, there is no limit")
+            raise invalid(f"limits.{key}", f"{key} must be more than zero; omit it for no limit")
         if value and value > each.maximum and each.unit != "bytes":  # released members accept any number of bytes
             raise invalid(f"limits.{key}", f"{key} {{}} exceeds the limit of {{}}", value, each.maximum)
     return QueueOptions.from_limits(limits)

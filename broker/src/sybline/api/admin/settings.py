@@ -33,7 +33,7 @@ class SettingsAdministration:
         """Set and reset settings atomically."""
         texts = {self._read_name(name, field="values"): text for name, text in request.values.items()}
         if len(texts) < len(request.values):
-            raise invalid("values", "a setting is given by both of its names")
+            raise invalid("values", "a setting is given under both its old and its new name")
         reset = tuple(dict.fromkeys(self._read_name(name, field="reset") for name in request.reset))
         if twice := {*texts} & {*reset}:
             raise invalid("reset", "setting {} is both set and reset", min(twice))

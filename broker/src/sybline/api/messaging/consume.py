@@ -230,11 +230,11 @@ class ConsumeStream:
             others = read_failures(request, consumer)
             messages += sum(each.count for command in others for each in command.ranges)
         if messages > CREDIT_MAX:
-            raise invalid("ranges", "answers to {} messages exceed the limit of {}", messages, CREDIT_MAX)
+            raise invalid("ranges", "acks and nacks of {} messages exceed the limit of {}", messages, CREDIT_MAX)
         credit, credit_bytes = request.credit, request.credit_bytes
         prefetch = consumer.credit + credit + max(0, consumer.unacked - messages)
         if credit and prefetch > CREDIT_MAX:
-            text = "credit for {} messages without an answer exceeds the limit of {}"
+            text = "credit for {} unacked messages exceeds the limit of {}"
             raise invalid("credit", text, prefetch, CREDIT_MAX)
         if credit_bytes and consumer.credit_bytes is None:
             raise invalid("credit_bytes", "credit for bytes must begin with the first request")

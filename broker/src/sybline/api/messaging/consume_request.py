@@ -54,10 +54,12 @@ def read_ranges(ranges: pb.MessageRanges, uses_leases: bool, ids_max: int = CRED
             return (PositionRange(ids[0], 1),)
         counts = [1] * len(ids)
     if len(counts) != len(ids) or not min(counts):
-        raise invalid("ranges", "{} ids and {} counts do not fit", len(ids), len(ranges.counts))
+        raise invalid(
+            "ranges", "got {} ids and {} counts, but each id needs one count above zero", len(ids), len(ranges.counts)
+        )
     ranges_ = sorted(map(PositionRange, ids, counts), key=_position)
     if any(one.position + one.count > next_.position for one, next_ in pairwise(ranges_)):
-        raise invalid("ranges", "a message is answered twice")
+        raise invalid("ranges", "a message is acked or nacked twice")
     for one in ranges_ if uses_leases else ():
         if one.position % limits.BATCH_MESSAGES_MAX + one.count > limits.BATCH_MESSAGES_MAX:
             text = "no queue has {} messages with ids from {} on"
@@ -71,7 +73,7 @@ def _delays_ms(request: pb.ConsumeRequest, returned: Sequence[PositionRange]) ->
     if not any(delays_ms):
         return ()
     if len(delays_ms) != len(ids):
-        raise invalid("return_delays_ms", "{} ids and {} delays do not fit", len(ids), len(delays_ms))
+        raise invalid("return_delays_ms", "{} ids and {} delays differ in number", len(ids), len(delays_ms))
     if max(delays_ms) > limits.RETURN_DELAY_MS_MAX:
         text = "delay of {} ms exceeds the limit of {}"
         raise invalid("return_delays_ms", text, max(delays_ms), limits.RETURN_DELAY_MS_MAX)

@@ -176,7 +176,9 @@ def _read_rows(request: pb.PublishRequest, keys: int, bodies_bytes: int) -> list
     numbers = request.key_numbers[:] or [0] * rows
     counts = request.counts[:] or [1] * rows
     if not rows or len(numbers) != rows or len(counts) != rows:
-        raise invalid("sizes", "columns of {}, {} and {} rows do not fit", rows, len(numbers), len(counts))
+        raise invalid(
+            "sizes", "columns of {}, {} and {} rows differ in length or are empty", rows, len(numbers), len(counts)
+        )
     if max(numbers) >= keys:
         raise invalid("key_numbers", "there is no routing key of number {}", max(numbers))
     if not min(counts):
@@ -197,9 +199,9 @@ def _read_headers(request: pb.PublishRequest, rows: int) -> _Headers:
         raise invalid("headers", text, len(found), limits.HEADER_SETS_MAX)
     numbers: Sequence[int] = request.header_numbers or [0] * rows
     if len(numbers) != rows:
-        raise invalid("header_numbers", "columns of {} and {} rows do not fit", rows, len(numbers))
+        raise invalid("header_numbers", "columns of {} and {} rows differ in length", rows, len(numbers))
     if max(numbers) >= len(found):
-        raise invalid("header_numbers", "there are no headers of number {}", max(numbers))
+        raise invalid("header_numbers", "there are no headers at index {}", max(numbers))
     sets = [each.SerializeToString() for each in found]
     errors: dict[int, CallError] = {}
     for place, (headers, encoded) in enumerate(zip(found, sets, strict=True)):

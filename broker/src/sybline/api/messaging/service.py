@@ -50,7 +50,7 @@ class StreamsService(grpc.GenericRpcHandler):
     def _until_ended(self, build: type[PublishStream | ConsumeStream]) -> Callable[[Call], Awaitable[None]]:
         async def served(call: Call) -> None:
             if self._long_calls.has_ended:
-                text = "this member stops: open the streaming RPC on another one"
+                text = "this member is shutting down: open the streaming RPC on another one"
                 raise call_error("UNAVAILABLE", text, reason="NOT_APPLIED", retry_after_s=0.0)
             stream = build(self._services, call)
             with self._long_calls.opened(call.caller, stream.end):

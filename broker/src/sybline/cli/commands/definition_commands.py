@@ -153,7 +153,7 @@ def _warn_about_passwords(wanted: Definitions, changes: Iterable[Change]) -> Non
     created = {each.request.username for each in changes if isinstance(each.request, CreateUserRequest)}
     kept = [name for name, user in wanted.users.items() if user.get("password") and name not in created]
     if kept:
-        text = "a password_file counts only for a new user; to change the password, type `sybline users set-password`"
+        text = "a password_file applies only to a new user; to change the password, type `sybline users set-password`"
         print(f"sybline: not compared: the passwords of {', '.join(kept)}: {text}", file=sys.stderr)
 
 

@@ -83,7 +83,7 @@ def _read_new_password(arguments: Namespace) -> None:
     path = arguments.new_password_file
     if getattr(arguments, "without_password", False):
         if path is not None:
-            raise UsageError("--without-password excludes --new-password-file")
+            raise UsageError("--without-password cannot be combined with --new-password-file")
         arguments.new_password = ""
         return
     arguments.new_password = _ask_twice(arguments.name) if path is None else load_secret(path)

@@ -160,7 +160,7 @@ def _check_guest_is_local(options: DevOptions) -> None:
     if not options.on_all_interfaces:
         return
     if options.with_guest:
-        raise DevError(f"--guest and --all-interfaces exclude each other: anybody could log in as {GUEST}")
+        raise DevError(f"--guest and --all-interfaces are mutually exclusive: anybody could log in as {GUEST}")
     if marker_path(options.directory).exists():
         raise DevError(
             f"{options.directory} has the user {GUEST} of --guest, who is only for loopback: "
@@ -245,13 +245,14 @@ def _provide_password(options: DevOptions, *, chosen: str, is_new: bool) -> None
     kept, asked = _password_path(options), options.password_file
     if not (is_new or kept.exists()):
         raise DevError(
-            f"{kept} is missing, and the data beside it knows no other password: put it back, or use another --data-dir"
+            f"{kept} is missing, and the data beside it needs that password: restore the file, "
+            "or use another --data-dir"
         )
     given = load_or_create_password_file(asked) if is_new and asked.exists() else chosen
     password = load_or_create_password_file(kept, new=given)
     if load_or_create_password_file(asked, new=password) != password:
         raise DevError(
-            f"{asked} has another password than the data in {options.directory}: remove it to have it written anew"
+            f"{asked} has another password than the data in {options.directory}: remove it to have it recreated"
         )
 
 
@@ -327,7 +328,7 @@ def _check_port(host: str, port: int, owner: str, owners: dict[int, str]) -> Ite
     if not 1 <= port <= 65_535:
         yield f"port {port} ({owner}) does not exist"
     elif owners.setdefault(port, owner) != owner:
-        yield f"port {port} is wanted twice: {owners[port]}, {owner}"
+        yield f"port {port} is assigned twice: {owners[port]}, {owner}"
     elif reason := _why_not_free(host, port):
         yield f"port {port} ({owner}) {reason}"
 

@@ -48,7 +48,7 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
         try:
             leader, bodies = await demo.begin(username)
         except BrokerError as error:
-            raise DemoRejected(f"the cluster refused it: {error}") from error
+            raise DemoRejected(f"the cluster rejected a request: {error}") from error
         await demo.lose_leader(leader, bodies)
     except BrokerError as error:
         raise DemoFailed(f"the demo failed: {error}") from error
@@ -93,7 +93,7 @@ class _Demo:
         found = await self._consume(others[-1])
         missing = len(set(bodies) - set(found))
         if missing:
-            raise DemoFailed(f"{_count(missing)} of {len(bodies)} not found again")
+            raise DemoFailed(f"{_count(missing)} of {len(bodies)} not delivered")
         self._say(f"demo: member {others[-1]} delivered all {len(bodies)}, acked; nothing is lost")
         if has_majority:
             await self._restart(leader)

@@ -214,7 +214,7 @@ class Fleet:
                 return
             if not (member.is_running or self.restarts):
                 await self._watches[member.plan.id]  # which reports how it ended
-                raise MemberEnded(f"member {member.plan.id} ended before it was ready")
+                raise MemberEnded(f"member {member.plan.id} exited before it was ready")
             await asyncio.sleep(READY_POLL_S)
 
     async def _watch(self, member: RunningMember) -> None:

@@ -24,7 +24,7 @@ _DELIVERY_LIMIT_DEFAULT: Final = 20  # of a quorum queue, from RabbitMQ 4 on
 _ADVICE: Final = {
     401: "it rejects the user or the password, or the user lacks the tag administrator",
     403: "the user needs the tag administrator",
-    404: "this is no management API; its usual port is 15672, or 15671 with TLS",
+    404: "this is not a management API; its usual port is 15672, or 15671 with TLS",
 }
 
 

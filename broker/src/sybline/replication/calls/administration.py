@@ -147,7 +147,7 @@ class LeaderCalls:
         """Fail all requests, because this member is stopping."""
         for _, response in list(self._waiting.values()):
             if not response.done():
-                response.set_exception(CallLost("this member stops"))
+                response.set_exception(CallLost("this member is shutting down"))
 
     def _respond(self, peer: int, request: int, response: AnyResponse) -> None:
         self._open_requests[peer] -= 1
@@ -158,7 +158,7 @@ def _decode(decoder: "msgspec.msgpack.Decoder[T]", body: bytes) -> T:
     try:
         return decoder.decode(body)
     except msgspec.DecodeError as error:
-        raise BadFrame(f"about the membership: {error}") from error
+        raise BadFrame(f"malformed membership message: {error}") from error
 
 
 RETRY_S = 0.05  # retry delay after a response from a member that is not the leader
@@ -235,7 +235,7 @@ class Administration:
                 return response.configuration
             case ChangeNotMade():
                 raise ChangeRejected(response.reason, response.text)
-        raise OutcomeUnknown("the leader stopped leading before the change was committed")
+        raise OutcomeUnknown("the leader stepped down before the change was committed")
 
     async def view(self, *, deadline_s: float) -> Membership:
         """Return the leader's view; see `ReplicatedLog.ask_leader_membership`."""
@@ -284,7 +284,7 @@ class Administration:
             if response is not None and not isinstance(response, NotLeading):
                 return response
             if response is None and isinstance(call, ChangeCall):
-                raise OutcomeUnknown("no answer to a change came from the leader")
+                raise OutcomeUnknown("the leader did not respond to the membership change")
             await asyncio.sleep(min(RETRY_S, max(0.0, ends_s - self._now_s())))
 
     async def _leader(self, ends_s: float) -> int:
@@ -297,11 +297,11 @@ class Administration:
         while not self._route.is_stopping:
             leader, left_s = self._route.leader, gives_up_s - self._now_s()
             if left_s <= 0:
-                raise NoLeader("no leader took the question in time")
+                raise NoLeader("no leader accepted the request in time")
             if leader is not None:
                 return leader
             await self._route.wait_for_leader_change(left_s)
-        raise NotProposed("this member stops")
+        raise NotProposed("this member is shutting down")
 
     async def _ask_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyResponse | None:
         """Return the presumed leader's response, or None if none arrived; it may still have received the request."""

@@ -143,7 +143,7 @@ class PeerCalls:
             except (UnknownFormat, BadFrame) as error:
                 rejected = error
         if rejected is not None:
-            raise BadFrame(f"it cannot be read: {rejected}") from rejected
+            raise BadFrame(f"the request cannot be decoded: {rejected}") from rejected
         if needs_turn:
             self._wake()
 

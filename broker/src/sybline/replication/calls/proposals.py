@@ -122,7 +122,7 @@ class Proposals:
             Overloaded: the bound on pending bytes is reached (Z-6).
         """
         if self._stopped or deadline_s <= 0:
-            raise NotProposed("this member stops" if self._stopped else "the deadline has passed")
+            raise NotProposed("this member is shutting down" if self._stopped else "the deadline has passed")
         if self._excluded_because:
             raise NoLeader(self._excluded_because)
         now_s = self._clock.monotonic_s()
@@ -197,7 +197,7 @@ class Proposals:
     def stop(self) -> None:
         """Fail all waiting commands and accept no more."""
         self._stopped = True
-        self._fail_all(NotProposed("this member stops"))
+        self._fail_all(NotProposed("this member is shutting down"))
 
     def exclude(self, reason: str) -> None:
         """Fail all waiting and new commands for this reason. An empty one admits commands again."""
@@ -213,7 +213,9 @@ class Proposals:
 
     def _admit(self, waiter: _Waiter) -> None:
         if len(waiter.payload) > limits.ENTRY_BYTES_MAX:
-            raise ValueError(f"a command of {len(waiter.payload)} bytes; the edge must refuse it")
+            raise ValueError(
+                f"a command of {len(waiter.payload)} bytes is too large; the adapter should have rejected it"
+            )
         if self._pending_bytes + waiter.size_bytes > self._pending_bytes_max:
             raise Overloaded("pending proposals of this member")
         self._pending_bytes += waiter.size_bytes
@@ -246,7 +248,7 @@ class Proposals:
             self._fail(sequence, DeadlinePassed("the deadline passed after proposing"))
             return
         if not waiter.may_be_appended and now_s >= waiter.give_up_s:
-            self._fail(sequence, NoLeader("no leader took the command in time"))
+            self._fail(sequence, NoLeader("no leader accepted the command in time"))
             return
         if waiter.retry_s is not None and now_s >= waiter.retry_s and self._route_open:
             self._submit(sequence, waiter)

@@ -81,9 +81,9 @@ class Reads:
             Overloaded: too many reads are waiting.
         """
         if len(note) > NOTE_BYTES_MAX:
-            raise ValueError(f"a note of {len(note)} bytes; the edge must refuse it")
+            raise ValueError(f"a read note of {len(note)} bytes is too large; the adapter should have rejected it")
         if self._stopped:
-            raise NotProposed("this member stops")
+            raise NotProposed("this member is shutting down")
         if deadline_s <= 0:
             raise NoLeader("the deadline has passed")
         if self._waiting >= limits.FORWARDED_PER_PEER_MAX:
@@ -163,7 +163,7 @@ class Reads:
     def stop(self) -> None:
         """Fail all barriers and accept no more."""
         self._stopped = True
-        self.fail_all("this member stops")
+        self.fail_all("this member is shutting down")
 
     def fail_all(self, why: str) -> None:
         """Fail all barriers."""

@@ -90,7 +90,7 @@ def _decide(
 ) -> tuple[StopReason, str]:
     """Return the first reason against the stop. Reasons to doubt the view come before what the view shows."""
     if not is_confirmed or view.leader is None:
-        return StopReason.VIEW_UNCONFIRMED, "no leader confirmed by a quorum answered"
+        return StopReason.VIEW_UNCONFIRMED, "no leader with a confirmed quorum responded"
     if view.view_age_s > heard_s:
         text = f"the view is {view.view_age_s:.1f} s old, more than {heard_s:g} s"
         return StopReason.VIEW_STALE, text
@@ -114,6 +114,6 @@ def _decide(
         )
         return StopReason.TOO_FEW_HEALTHY, "; ".join((f"only {counts}", *causes))
     if view.leader == member:
-        text = f"member {member} leads: hand over first, to member {evidence.hand_over_to}"
+        text = f"member {member} is the leader: transfer leadership first, to member {evidence.hand_over_to}"
         return StopReason.LEADS, text
     return StopReason.ALLOWED, counts

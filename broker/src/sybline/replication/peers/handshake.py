@@ -130,7 +130,7 @@ class Handshake:
         if kind == HandshakeKind.WELCOME and self._has_admitted and not body:
             self.is_done = True
             return []
-        raise HandshakeRejected(f"frame {kind} is out of place in the opening", _rejected("out of place"))
+        raise HandshakeRejected(f"unexpected frame {kind} during the handshake", _rejected("unexpected frame"))
 
     def _peer_rejection(self, body: bytes) -> HandshakeRejected:
         kind, text = body[:1], _printable(body[1:])

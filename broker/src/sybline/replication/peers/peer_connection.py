@@ -185,7 +185,7 @@ class PeerConnection(asyncio.BufferedProtocol):
                 break
             (length,) = _LENGTH.unpack_from(self._buffer, self._start)
             if not 1 <= length <= self._frame_bytes_max:
-                raise BadFrame(f"a frame of {length} bytes")
+                raise BadFrame(f"invalid frame length: {length} bytes")
             if unread < _LENGTH.size + length:
                 self._make_room(_LENGTH.size + length)
                 return

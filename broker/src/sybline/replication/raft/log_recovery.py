@@ -184,5 +184,8 @@ class LogRecovery:
         if silent := sorted(self._witnesses - self.exchange.reports.keys()):
             return f"a leader, or these members, which may have the entries that it has lost: {silent}"
         if self._best_reported() is None:
-            return "a person: no member has a good copy of some committed entries; stop all and run `sybline recover`"
+            return (
+                "manual recovery: no member has a good copy of some committed entries; "
+                "stop all and run `sybline recover`"
+            )
         return "a leader"

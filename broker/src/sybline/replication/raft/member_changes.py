@@ -55,11 +55,13 @@ class MemberChanges:
         """
         leadership, before = self._leadership, self._core.configuration
         if not leadership.quorum_confirmed:
-            raise NoLeader("this member does not lead, or hears no quorum")
+            raise NoLeader("this member is not the leader, or cannot reach a quorum")
         if not leadership.has_heard_all:
-            raise NoLeader("this member has just begun to lead and has not heard from all followers yet")
+            raise NoLeader("this member has just become the leader and has not heard from all followers yet")
         if not self._may_begin:
-            raise ChangeRejected(ChangeReason.PENDING, "another change, or a transfer, is under way")
+            raise ChangeRejected(
+                ChangeReason.PENDING, "another membership change or a leadership transfer is in progress"
+            )
         if expected_version != before.version:
             text = f"the configuration has version {before.version}, not {expected_version}"
             raise ChangeRejected(ChangeReason.VERSION, text)
@@ -81,7 +83,7 @@ class MemberChanges:
                 lag_entries, heard_age_s = self._condition(change.id)
                 quorums.check_promotion(change.id, lag_entries=lag_entries, heard_age_s=heard_age_s, heard_s=heard_s)
             case Remove() if change.id == core.member and not force:
-                text = f"member {change.id} leads: leadership must move first"
+                text = f"member {change.id} is the leader: transfer leadership first"
                 raise ChangeRejected(ChangeReason.LEADS, text)
             case Remove() if self._may_have_last_copy(change.id, after) and not force:
                 text = f"member {change.id} may have the last good copy: all other voters are repairing damaged files"

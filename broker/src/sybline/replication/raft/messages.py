@@ -425,7 +425,7 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
             return ReadIndexRequest(_READ.unpack_from(body)[0], _note(body, _READ.size))
         if kind in _LEADER_KINDS:
             if len(body) > limits.LEADER_CALL_BYTES_MAX:
-                raise BadFrame(f"a request to the leader, or its response, of {len(body)} bytes")
+                raise BadFrame(f"a request to the leader, or its response, has an invalid size of {len(body)} bytes")
             return _LEADER_KINDS[kind](_READ.unpack_from(body)[0], bytes(body[_READ.size :]))
         if kind == _READ_REPLY_KIND:
             request, index = _READ_REPLY.unpack_from(body)
@@ -433,8 +433,8 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
         if kind in _PACKED:
             return msgpack.decode(body, type=_PACKED[kind])
     except (struct.error, DecodeError, UnicodeDecodeError) as error:
-        raise BadFrame(f"a frame of kind {kind} and {len(body)} bytes: {error}") from error
-    raise BadFrame(f"a frame of unknown kind {kind}")
+        raise BadFrame(f"malformed frame of kind {kind} and {len(body)} bytes: {error}") from error
+    raise BadFrame(f"unknown frame kind {kind}")
 
 
 def _verify(body: bytes | memoryview) -> tuple[int, memoryview]:
@@ -474,7 +474,7 @@ def _decode_append(body: bytes | memoryview, *, is_checked: bool) -> Append:
         length, kind, entry_term = unpack(body, at)
         at += head
         if at + length > size or kind not in _ENTRY_KINDS or not before <= entry_term <= term:
-            raise BadFrame(f"entry {index} of kind {kind} and term {entry_term}, {length} bytes")
+            raise BadFrame(f"invalid entry {index} of kind {kind} and term {entry_term}, {length} bytes")
         before = entry_term
         payload = bytes(body[at : at + length])
         checksum = crc32(payload)
@@ -483,10 +483,10 @@ def _decode_append(body: bytes | memoryview, *, is_checked: bool) -> Append:
         at += length
     if is_checked:
         if _CRC.unpack_from(body, at)[0] != crc:
-            raise BadFrame(f"an append of {count} entries behind entry {prev} fails its checksum")
+            raise BadFrame(f"an append of {count} entries after entry {prev} fails its checksum")
         at += _CRC.size
     if at != size:
-        raise BadFrame(f"{size - at} bytes behind the last entry")
+        raise BadFrame(f"{size - at} unexpected bytes after the last entry")
     return Append(term, prev, prev_term, commit, round_, tuple(entries), is_silent)
 
 
@@ -502,11 +502,11 @@ def _decode_chunk(body: bytes | memoryview) -> SnapshotChunk:
     term, index, index_term, snapshot_id, total, offset, round_ = _CHUNK.unpack_from(body, _CRC.size)
     data = bytes(body[_CRC.size + _CHUNK.size :])
     if index == 0 or index_term > term or offset + len(data) > total:
-        raise BadFrame(f"chunk at {offset} of {total} bytes, {len(data)} long, index {index}")
+        raise BadFrame(f"invalid snapshot chunk: offset {offset} of {total} bytes, length {len(data)}, index {index}")
     return SnapshotChunk(term, index, index_term, snapshot_id, total, offset, round_, data)
 
 
 def _note(body: bytes | memoryview, at: int) -> bytes:
     if len(body) - at > NOTE_BYTES_MAX:
-        raise BadFrame(f"a note of {len(body) - at} bytes")
+        raise BadFrame(f"a read note of {len(body) - at} bytes is too large")
     return bytes(body[at:])

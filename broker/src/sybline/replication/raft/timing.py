@@ -20,7 +20,7 @@ class Timing:
     def __post_init__(self) -> None:
         if not 0 < 3 * self.heartbeat_s <= self.election_s:
             raise ValueError(
-                f"heartbeat {self.heartbeat_s} s must be at most a third of the election time-out, {self.election_s} s"
+                f"heartbeat {self.heartbeat_s} s must be at most a third of the election timeout, {self.election_s} s"
             )
 
     @property

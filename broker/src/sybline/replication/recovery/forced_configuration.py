@@ -103,14 +103,14 @@ def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:
         )
     if outlook.is_damaged and chosen != outlook.best:
         raise RecoveryRefused(
-            f"member {outlook.best.member} has the newest checkpoint: go on with {outlook.best.directory}"
+            f"member {outlook.best.member} has the newest checkpoint: recover from {outlook.best.directory}"
         )
     if chosen.position < outlook.best.position:
-        raise RecoveryRefused(f"member {outlook.best.member} has a longer log: go on with {outlook.best.directory}")
+        raise RecoveryRefused(f"member {outlook.best.member} has a longer log: recover from {outlook.best.directory}")
     _entry_of(chosen)
     if token != consent_token(chosen):  # the token is no secret, it only shows that the dry run was read
         raise RecoveryRefused(
-            "the token does not fit: the dry run prints it, and it is valid until the directory changes"
+            "the token does not match: the dry run prints it, and it is valid until the directory changes"
         )
 
 

@@ -139,7 +139,7 @@ def _find_configuration(place: DataDirectory, found: Contents) -> Configuration:
         return decode_configuration(data)
     except UnknownConfiguration as error:
         path = place.generation(found.current.generation)
-        raise CorruptData(path, 0, f"the configuration of the members: {error}") from error
+        raise CorruptData(path, 0, f"cannot read the membership configuration: {error}") from error
 
 
 class StoredFileInfo(Struct, frozen=True):
@@ -312,7 +312,7 @@ def _verify_log(place: DataDirectory, tail: Segment) -> None:
         raise CorruptData(tail.path, tail.length, "the last write is damaged")
     if Salvage(place).floor != NO_ENTRY:
         advice = "Start the member and its peers."
-        raise CorruptData(place.group, 0, "the log has not recovered from the damage that a start found", advice)
+        raise CorruptData(place.group, 0, "the log has not recovered from the damage found at startup", advice)
 
 
 def _each_file(files: Files, place: DataDirectory) -> Iterator[_Check]:

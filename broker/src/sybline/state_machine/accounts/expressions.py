@@ -123,4 +123,4 @@ def _check(access: str, expression: str, weight_max: int) -> None:
     try:
         compile_pattern(expression, weight_max)
     except ValueError as error:
-        raise ValueError(f"{access} is no usable regular expression: {error}") from error
+        raise ValueError(f"{access} is not a valid regular expression: {error}") from error

@@ -82,11 +82,11 @@ def check_permissions(permissions: tuple[Permission, ...], version: int) -> None
     """Raise ValueError unless the API has checked the permissions: known actions, each once, with fitting entities."""
     actions = [Action(permission.action) for permission in permissions]
     if len(set(actions)) < len(actions):
-        raise ValueError("an action stands in two permissions")
+        raise ValueError("an action appears in two permissions")
     for action, permission in zip(actions, permissions, strict=True):
         entities = (*permission.allow, *permission.deny)
         if not entities or not all(entities):
-            raise ValueError(f"permission {action} without entity")
+            raise ValueError(f"permission {action} needs an entity")
         takes_names = action in NAMED_ACTIONS and version >= versions.TOPOLOGY_PERMISSIONS
         if action in ADMIN_ACTIONS and not takes_names and entities != (ANY,):
             raise ValueError(f"permission {action} takes no entity")

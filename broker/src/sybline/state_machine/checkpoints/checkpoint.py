@@ -160,7 +160,7 @@ def check_readable(data: bytes) -> None:
     if version > versions.KNOWN:
         raise UnknownCheckpoint(versions.too_old(version))
     if fields[0] not in (FORMAT_OF_FIRST, FORMAT):
-        raise UnknownCheckpoint(f"format {fields[0]}, known are {FORMAT_OF_FIRST} and {FORMAT}")
+        raise UnknownCheckpoint(f"unsupported checkpoint format {fields[0]}; supported: {FORMAT_OF_FIRST} and {FORMAT}")
 
 
 def _load_checkpoint(root: Root, reader: PageReader) -> State:

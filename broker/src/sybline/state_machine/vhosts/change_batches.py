@@ -27,7 +27,7 @@ def decide_change_batch(
     if len(batch.commands) > limits.CHANGES_PER_BATCH_MAX or any(
         each.caller != batch.caller for each in batch.commands
     ):
-        raise ValueError("too many changes, or those of another caller")
+        raise ValueError("the batch has too many changes, or a change from another caller")
     weight = 0
     for command in batch.commands:
         if isinstance(decided := decide(state, meta, command), Rejected):

@@ -46,7 +46,7 @@ def compile_policy(policy: Policy, version: int = versions.KNOWN) -> CompiledPol
     try:
         pattern = _COMPILERS[syntax](policy.pattern)
     except ValueError as error:
-        raise ValueError(f"the pattern is no usable regular expression: {error}") from error
+        raise ValueError(f"the pattern is not a valid regular expression: {error}") from error
     return CompiledPolicy(policy, pattern, definition, policy_keys.list_kinds(policy.apply_to, definition), syntax)
 
 

@@ -201,7 +201,9 @@ def load_root(files: ReadableFiles, path: Path, owner: FileOwner) -> tuple[Check
     state_at = files_at + file_rows * _FILE.size
     total = state_at + state_bytes
     if len(data) != total:
-        raise CorruptData(path, min(total, len(data)), f"{len(data)} bytes, the header says {total}")
+        raise CorruptData(
+            path, min(total, len(data)), f"the checkpoint has {len(data)} bytes, but its header says {total}"
+        )
     rows = list(_NEEDED.iter_unpack(data[needed_at:files_at]))
     info = CheckpointInfo(
         index,

@@ -75,7 +75,7 @@ def usable_checkpoint(
     root = path / checkpoint_name(max(found))
     info, _ = load_root(files, root, owner)
     if info.index != max(found):
-        raise CorruptData(root, 0, f"the checkpoint is of index {info.index}")
+        raise CorruptData(root, 0, f"the checkpoint has the unexpected index {info.index}")
     damage = []
     for named in info.files:
         try:

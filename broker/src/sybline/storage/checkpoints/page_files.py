@@ -137,20 +137,24 @@ class PageFile:
             raise CorruptData(path, 0, "not a page file")
         _, version, cluster, group, number = _HEADER.unpack(header)
         if version != FORMAT_VERSION:  # A newer release would have changed the version of the root file too.
-            raise CorruptData(path, len(MAGIC), f"format version {version}, this program knows {FORMAT_VERSION}")
+            raise CorruptData(
+                path, len(MAGIC), f"unsupported format version {version}, this program supports {FORMAT_VERSION}"
+            )
         if (cluster, group) != (owner.cluster, owner.group):
             raise CorruptData(path, len(MAGIC), "the pages belong to another cluster or group")
         if number != self.info.number:
-            raise CorruptData(path, 0, f"the file is page file {number}")
+            raise CorruptData(path, 0, f"the header belongs to another page file, number {number}")
         if file.size() != expected:
             raise CorruptData(
-                path, min(expected, file.size()), f"{file.size()} bytes, the checkpoint knows of {expected}"
+                path,
+                min(expected, file.size()),
+                f"the file has {file.size()} bytes, but the checkpoint expects {expected}",
             )
         end = file.read_at(expected - _END.size, _END.size)
         rows, checksum = _END.unpack(end)
         index_at = expected - _END.size - rows * _ROW.size
         if checksum != self.info.checksum or index_at < _HEADER.size:
-            raise CorruptData(path, expected - _END.size, "not the file the checkpoint knows")
+            raise CorruptData(path, expected - _END.size, "the file does not match the checkpoint")
         index = file.read_at(index_at, rows * _ROW.size)
         if crc32(end[: _COUNT.size], crc32(index, crc32(header))) != checksum:
             raise CorruptData(path, index_at, "the index of the pages fails its checksum")

@@ -208,7 +208,7 @@ def load_cold_header(file: ReadableFile, path: Path, owner: FileOwner, name: Col
     if (cluster, group) != (owner.cluster, owner.group):
         raise ForeignData(path, len(MAGIC), "the file belongs to another cluster or group")
     if (first, last) != (name.first, name.last):
-        raise CorruptData(path, len(MAGIC), f"the file is for segments {first} to {last}")
+        raise CorruptData(path, len(MAGIC), f"the header belongs to another file, for segments {first} to {last}")
     return int(seed)
 
 
@@ -218,7 +218,7 @@ def load_seed(file: ReadableFile, path: Path, owner: FileOwner, name: ColdName) 
         return load_cold_header(file, path, owner, name)
     header = load_header(file, path, cluster=owner.cluster, group=owner.group)
     if header.sequence != name.first:
-        raise CorruptData(path, 0, f"the file is segment {header.sequence}")
+        raise CorruptData(path, 0, f"the header belongs to another segment, number {header.sequence}")
     return header.seed
 
 
@@ -233,13 +233,13 @@ def scan_rewritten(file: ReadableFile, path: Path, name: ColdName, seed: int) ->
 
     def visit(kind: int, _entry_kind: int, index: int, _term: int, offset: int) -> None:
         if kind not in (ENTRY, PACKED) or (indexes and index <= indexes[-1]):
-            raise CorruptData(path, offset, "a record that makes no sense")
+            raise CorruptData(path, offset, "a record is malformed")
         offsets.append(offset)
         indexes.append(index)
 
     end = scan_records(file, seed=seed, start=COLD_HEADER_BYTES, end=size, visit=visit)
     if end != size:
-        raise CorruptData(path, end, "a bad record")
+        raise CorruptData(path, end, "a record is damaged")
     base = indexes[0] if indexes else 0
     relative = array(NUMBERS, (index - base for index in indexes))
     return ColdFile(path, name, seed, size, base, offsets, relative, has_sidecar=False, allocated=size, weight=size)

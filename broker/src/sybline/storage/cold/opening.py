@@ -97,7 +97,7 @@ def open_cold(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName
         if found is None:
             return scan_rewritten(file, place, name, seed) if name.number else rebuild(name.first)
     if size < found.length:
-        raise CorruptData(place, size, f"the file is cut off, it had {found.length} bytes")
+        raise CorruptData(place, size, f"the file is truncated, it had {found.length} bytes")
     return found
 
 

@@ -59,7 +59,7 @@ class TermRuns:
             LogRangeError: the entry is outside the log.
         """
         if not self._starts[0] <= index <= self.last:
-            raise LogRangeError(f"no term for index {index}, known are {self._starts[0]} to {self.last}")
+            raise LogRangeError(f"no term for index {index}, the known range is {self._starts[0]} to {self.last}")
         return self._terms[bisect_right(self._starts, index) - 1]
 
     def ends(self, last: int) -> list[EntryId]:

@@ -103,7 +103,7 @@ def load_header(file: ReadableFile, path: Path, *, cluster: bytes, group: int) -
     if data[: len(MAGIC)] != MAGIC:
         raise CorruptData(path, 0, "not a log segment")
     if len(data) < HEADER_BYTES:
-        raise CorruptData(path, len(data), "the header of the segment is cut off")
+        raise CorruptData(path, len(data), "the header of the segment is truncated")
     (crc,) = _CRC.unpack_from(data, _HEADER.size)
     if crc32(data[: _HEADER.size]) != crc:
         raise CorruptData(path, 0, "the header of the segment fails its checksum")

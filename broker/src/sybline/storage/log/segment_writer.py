@@ -84,7 +84,7 @@ class SegmentWriter:
         """Turn the reserve into a segment that begins with these records, durably. It is the tail from now on."""
         file, path = self._reserve, self._reserve_path
         if file is None or path is None:
-            raise AssertionError("no reserve to start a segment in")
+            raise AssertionError("no reserved disk space is left for a new segment")
         self._reserve = None
         file.write_at(0, [segment.header.encode(), *parts])
         file.sync()

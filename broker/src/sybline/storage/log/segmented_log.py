@@ -279,7 +279,7 @@ class SegmentedLog(ABC):
             last += 1
             if entry.index != last or not term <= entry.term <= self.current_term:
                 raise LogRangeError(
-                    f"entry {entry.index} of term {entry.term} behind entry {last - 1} of term "
+                    f"cannot append entry {entry.index} of term {entry.term} after entry {last - 1} of term "
                     f"{term}, in term {self.current_term}"
                 )
             term = entry.term
@@ -303,7 +303,9 @@ class SegmentedLog(ABC):
         if index > self.last:
             return
         if index <= self._truncation_floor():
-            raise LogRangeError(f"cut at {index}, but {self._truncation_floor()} must stay")
+            raise LogRangeError(
+                f"cannot truncate at index {index}: the entries up to {self._truncation_floor()} must be kept"
+            )
         self._terms.truncate_from(index)
         self._recent.truncate_from(index)
         self._index.truncate_from(index)

@@ -189,7 +189,7 @@ class Remains:
         except CorruptData:
             return None
         if header.sequence != sequence:
-            raise ForeignData(path, 0, f"the file is segment {header.sequence}")
+            raise ForeignData(path, 0, f"the header belongs to another segment, number {header.sequence}")
         return header
 
     def _read_segment(self, file: ReadableFile, sequence: int) -> None:

@@ -89,7 +89,7 @@ class Connection:
             if not self.wire.is_blocked:
                 self._heard_s = self._loop.time()
             elif self.session.count_queued_frames() > _QUEUED_FRAMES_MAX:
-                raise SessionError("the client does not read")
+                raise SessionError("the client is not reading its responses")
             if self._violation:
                 self.session.go_away(ErrorCode.ENHANCE_YOUR_CALM, self._violation)
                 self.wire.write(self.session.send(_WRITE_BYTES))

@@ -109,7 +109,7 @@ def _listen_on_all(host: str, port: int) -> list[socket.socket]:
                 if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
                     raise
         if not sockets:
-            raise OSError(errno.EADDRNOTAVAIL, f"{host} is no address of this machine")
+            raise OSError(errno.EADDRNOTAVAIL, f"{host} is not an address of this machine")
         undo.pop_all()
     return sockets
 

@@ -123,7 +123,7 @@ def _read_own_sizes(command: EnqueueFrame) -> "list[array[int] | None]":
         messages += run.count
         total += run.count * run.size_bytes if own is None else sum(own)
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX or at != len(sizes):
-        raise ValueError("runs and bodies differ")
+        raise ValueError("the runs do not match the message bodies")
     if len(command.exchanges) not in (0, len(command.routing_keys)) or len(command.delivery_options) not in (
         0,
         len(found),
@@ -147,11 +147,11 @@ def check_runs(command: Enqueue) -> None:
         if run.count <= 0 or not 0 <= run.size_bytes <= limits.BODY_BYTES_MAX:
             raise ValueError("malformed run")
         if not 0 <= run.key_number < len(command.routing_keys):
-            raise ValueError("run without key")
+            raise ValueError("a run has no routing key")
         messages += run.count
         total += run.count * run.size_bytes
     if total != len(command.bodies) or messages > limits.BATCH_MESSAGES_MAX:
-        raise ValueError("runs and bodies differ")
+        raise ValueError("the runs do not match the message bodies")
 
 
 def count_messages(command: Enqueue) -> int:

@@ -262,5 +262,5 @@ def _check_ranges(ranges: tuple[PositionRange, ...]) -> None:
     for item in ranges:
         number = item.position % limits.BATCH_MESSAGES_MAX
         if item.position < end or not 0 < item.count <= limits.BATCH_MESSAGES_MAX - number:
-            raise ValueError(f"range of {item.count} at {item.position}")
+            raise ValueError(f"invalid range of {item.count} messages at position {item.position}")
         end = item.position + item.count
