@@ -88,7 +88,7 @@ class UnknownToLeader(Overloaded):
 
 
 class PublishBlocked(NotApplied):
-    """The cluster accepts no publishes: it is new and awaits voters, or a member is short of a resource (Z-5)."""
+    """The cluster accepts no publishes: it is new and awaits voters, or a member has a resource alarm (Z-5)."""
 
     def __init__(self, *, voters: int = 0, resource: str = "", member: int = 0) -> None:
         super().__init__(f"{resource} is almost full on member {member}" if resource else f"{voters} voters are needed")

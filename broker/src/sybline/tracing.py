@@ -71,7 +71,7 @@ def _wrap(owner: object, name: str, wrapper: _Call) -> None:
 
 
 class _Spans:
-    """Makes the two kinds of spans."""
+    """Creates publish and process spans."""
 
     def __init__(self, tracer: trace.Tracer) -> None:
         self._tracer = tracer
@@ -206,7 +206,10 @@ class _PublishWrappers:
         options: PublishOptions,
         **more: Any,
     ) -> Any:
-        """Leave the headers alone: a retry would have another context, and be rejected as a different message."""
+        """Trace without injecting headers.
+
+        A retry would have another context, and be rejected as a different message.
+        """
         with self._span(key, options.exchange, headers):
             return await call(connection, key, body, headers, options, **more)
 

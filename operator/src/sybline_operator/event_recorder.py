@@ -1,4 +1,4 @@
-"""Reports steps and refusals as Kubernetes events, metrics and log lines.
+"""Reports steps and blocking problems (refusals) as Kubernetes events, metrics and log lines.
 
 A refusal is reported once, when it becomes the reason of a condition; the stored conditions show which were reported
 before. Writing an event is best effort. Identical events share a name, so that repeats increment its count.

@@ -149,7 +149,10 @@ def ready_condition(facts: list[Condition]) -> Condition:
 
 
 def stalled_condition(ready: Condition, *, is_invalid: bool) -> Condition:
-    """Return the condition by which kstatus fails a resource. A missing Secret is no cause: it may still come."""
+    """Return the condition Stalled, which kstatus treats as a failure.
+
+    A missing Secret does not set it, as it may still appear.
+    """
     if not ready.is_true and (is_invalid or ready.reason in _NEED_A_DECISION):
         return Condition("Stalled", True, ready.reason, ready.message)
     return Condition("Stalled", False, "NotStalled")

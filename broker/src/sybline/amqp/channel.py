@@ -42,7 +42,7 @@ _Handler = Callable[[Any], Awaitable[methods.AmqpMethod | None]]
 
 
 class ChannelOwner(Protocol):
-    """The connection of a channel."""
+    """The interface through which a channel calls its connection."""
 
     client: Client
     intake: AmqpIntake
@@ -58,7 +58,7 @@ class ChannelOwner(Protocol):
 
 
 def split_ids(method_ids: bytes) -> tuple[int, int]:
-    """Return the class id and the method id that a close names."""
+    """Return the class id and method id to report in a close frame."""
     return int.from_bytes(method_ids[:2]), int.from_bytes(method_ids[2:])
 
 
@@ -81,7 +81,7 @@ class AmqpChannel:
         self._failure: methods.ChannelClose | None = None
 
     def describe(self) -> ChannelInfo:
-        """Return what listings show."""
+        """Return the channel's details for connection listings."""
         own = self.consumers
         mode: ChannelMode = "confirm" if self._has_confirms else "" if self._transaction is None else "transaction"
         limit, unconfirmed = own.shared_prefetch.limit, self._published - self._confirmed
@@ -216,7 +216,7 @@ class AmqpChannel:
             self._confirmed = tag
 
     def deny(self, tag: int) -> None:
-        """Nack a published message that a full queue has not taken. A transaction fails instead."""
+        """Nack a published message that a full queue has rejected. In a transaction, fail the commit instead."""
         if self._transaction is not None:
             self.fail(precondition_failed("partial tx completion: a queue is full"), IDS[methods.TxCommit])
         elif tag and self.is_open:
@@ -327,7 +327,7 @@ class AmqpChannel:
             self.task.cancel()
 
     def release(self, *, is_broken: bool) -> "list[asyncio.Future[Any]]":
-        """Free all that the channel holds, and return what to wait for. This is idempotent."""
+        """Release the channel's resources, and return the pending work to await. This is idempotent."""
         self.is_open = False
         self._content.reset()
         vars(self).pop("_handlers", None)  # They refer to this channel.
@@ -336,7 +336,7 @@ class AmqpChannel:
         return self.consumers.close(is_broken=is_broken)
 
     def _leave(self) -> None:
-        """Free the channel's number. What is left of the backlog is for its next use."""
+        """Free the channel number. Remaining backlog frames belong to the next channel with that number."""
         connection = self._connection
         del connection.channels[self.number]
         self._client.context.channels.add(self._client.login.vhost, -1)

@@ -1,4 +1,4 @@
-"""One connection: its handshake, its channels, its heartbeats and its end."""
+"""An AMQP connection: handshake, channels, heartbeats and shutdown."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -109,7 +109,7 @@ class AmqpConnection:
             self.fail(failure, payload[:ID_BYTES] if kind == METHOD_FRAME else NO_METHOD)
 
     def on_read_end(self) -> None:
-        """Pass on all publishes and acks of one read together."""
+        """Flush the publishes and acks of one socket read as a batch."""
         while self._touched:
             self._touched.pop().consumers.flush()
         self.publisher.flush()
@@ -217,7 +217,7 @@ class AmqpConnection:
         self._timer = asyncio.get_running_loop().call_later(self._tick_s, self._tick)
 
     def _tick(self) -> None:
-        """Silence is counted in ticks, so a pause of this member's own loop is not held against the client."""
+        """Check heartbeats. Idle time is counted in ticks, so a stalled event loop does not time out the client."""
         self._schedule_tick()
         wire, timeout_s = self.wire, self._tuning.heartbeat
         self._silent_s = 0.0 if wire.has_read or wire.is_held_back else self._silent_s + self._tick_s
@@ -271,7 +271,7 @@ class AmqpConnection:
             self._end(self._close_after_loss())
 
     def _end(self, ending: Coroutine[Any, Any, None]) -> None:
-        """Run one of the three ways to close. A failure replaces the other two."""
+        """Start a closing procedure. Closing with an error overrides a close that is already in progress."""
         self._is_open = False
         for channel in self.channels.values():
             channel.consumers.stop()

@@ -53,11 +53,11 @@ class AmqpConsumer:
         return bool(self._unsent) or self.consumer.has_lease
 
     def set_prefetch(self, messages: int) -> None:
-        """Limit its unacked messages from the next `refill` on. With 0, or without acks, the limit is the highest."""
+        """Set the prefetch count for the next `refill`. With 0, or in no-ack mode, the maximum applies."""
         self.prefetch = messages if messages and not self.no_ack else limits.AMQP_PREFETCH_MAX
 
     def refill(self) -> None:
-        """Grant the credit that the prefetch leaves."""
+        """Grant credit up to the prefetch count."""
         consumer = self.consumer
         if added := self.prefetch - consumer.unacked - consumer.credit:
             consumer.add_credit(added)
@@ -96,7 +96,7 @@ class AmqpConsumer:
         return kept
 
     def note(self, verdict: Verdict, position: int, messages: int = 1) -> None:
-        """Record what becomes of messages. `settle` passes it on."""
+        """Buffer an ack, nack or reject until `settle` is called."""
         ranges = self._verdicts.get(verdict)
         if ranges is None:
             self._verdicts[verdict] = [[position, position + messages]]
@@ -115,7 +115,7 @@ class AmqpConsumer:
         self.settle()
 
     def settle(self) -> None:
-        """Pass the recorded verdicts on to the log."""
+        """Propose the buffered acks, nacks and rejects."""
         noted, self._verdicts = self._verdicts, {}
         if not noted or self.is_closed:
             return

@@ -1,4 +1,4 @@
-"""What all connections of a listener share, and what the parts of one connection share."""
+"""State shared by all connections of a listener, and state shared within one connection."""
 
 import asyncio
 import math
@@ -77,7 +77,7 @@ class _PeerContext:
 
 
 class Client(Actor):
-    """The client of one connection: who it is, how to write to it, and how to run commands in its name."""
+    """An AMQP client: its identity, its socket, and the means to run commands on its behalf."""
 
     def __init__(
         self,
@@ -130,7 +130,7 @@ class Client(Actor):
 
 
 async def wait_for_cluster(outcome: "asyncio.Future[Any]") -> None:
-    """Wait for something that a commit brings about.
+    """Wait for a result that depends on a commit.
 
     Raises:
         DeadlinePassed: it did not happen within the deadline of a call.

@@ -1,6 +1,6 @@
 """Cleans up after a member process that has died, so that its clients can recover at other members (S-13).
 
-Silence proves nothing: a member that is cut off serves its connections for AMQP_LEADERLESS_S_MAX, so its locks must
+A timeout is not enough: a partitioned member still serves its connections for AMQP_LEADERLESS_S_MAX, so its locks must
 outlast that. They end early only if the process is known to have exited.
 """
 
@@ -63,7 +63,7 @@ async def _release_locks(api_context: ApiContext, process: bytes) -> None:
 
 
 async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes) -> None:
-    """End the connection or consumer that has a queue to itself, as its lapse would."""
+    """Close the connection or consumer that holds a queue exclusively, as if it had expired."""
     holder, deadline_s = api_context.machine().lock_holder(queue), limits.CALL_DEADLINE_S_DEFAULT
     if not holder.endswith(process):
         return
@@ -78,7 +78,7 @@ async def _release_lock(api_context: ApiContext, queue: QueueKey, process: bytes
 
 
 async def release_earlier_locks(context: AmqpContext) -> None:
-    """Release the locks of this member's earlier processes. The other members take it for alive again."""
+    """Release the locks of this member's earlier processes. The other members do not, because they see it as alive."""
     api_context = context.api_context
     with suppress(SyblineError):  # They lapse instead.
         await api_context.log.barrier(deadline_s=limits.SUBSCRIPTION_MS / 1000)
@@ -95,7 +95,7 @@ def _other_processes(context: AmqpContext) -> dict[bytes, int]:
 async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> methods.ExchangeDeclareOk:
     """Declare an exchange, and keep it from being auto-deleted with the queues of a dead member (R-9).
 
-    Had these ended with their member, this declaration would have created the exchange anew.
+    If those queues had been deleted when their member died, this declaration would have recreated the exchange.
     """
     while True:  # It repeats only if the exchange or the session has just ended.
         reply = await exchanges.declare_exchange(client, method)

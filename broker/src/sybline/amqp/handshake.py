@@ -38,7 +38,7 @@ TUNE: Final = methods.ConnectionTune(limits.AMQP_CHANNELS_MAX, limits.AMQP_FRAME
 
 
 def build_start(context: AmqpContext, *, has_certificate: bool) -> methods.ConnectionStart:
-    """Return the first method, which says what this member supports."""
+    """Return connection.start, which lists this member's capabilities."""
     properties = {
         "product": "Sybline",
         "version": context.version,
@@ -105,7 +105,7 @@ def _read_password(method: methods.ConnectionStartOk) -> tuple[str, str]:
 
 
 def describe_client(client: Client) -> ClientDetails:
-    """Return what listings show of a client that has just logged in."""
+    """Return the details of a newly authenticated client for connection listings."""
     properties = {
         name: value.encode(errors="replace")[:_PROPERTY_BYTES_MAX].decode(errors="ignore")
         for name in _LISTED_PROPERTIES
@@ -128,7 +128,10 @@ def read_tuning(method: methods.ConnectionTuneOk) -> methods.ConnectionTune:
 def _build_connect(
     client: Client, credential: Credential | Proof, info: ConnectionInfo, vhost: int, consumer: bytes
 ) -> OpenSession | OpenIdentitySession:
-    """The id acts as the token, which no client receives. It cannot collide with a token hash, which is longer."""
+    """Build the command that opens the session.
+
+    The id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
+    """
     if isinstance(credential, Proof):
         return client.context.gate.identities.build_connect(credential, info, vhost, consumer)
     return OpenSession(credential.username, credential.epoch, consumer, consumer, limits.TTL_MS_MAX, b"", info, vhost)

@@ -54,7 +54,7 @@ class AmqpIntake:
             raise AmqpError(ReplyCode.RESOURCE_ERROR, text)
 
     def update(self, *, has_committed: bool = False) -> None:
-        """Take or release the share, and pause or resume reading."""
+        """Take or release the memory reservation, and pause or resume reading."""
         is_small = self.waiting_bytes + self.incomplete_bytes <= LARGE_BYTES
         if is_small and self._share is None and not self._is_paused:
             return
@@ -72,7 +72,7 @@ class AmqpIntake:
 
     @property
     def _is_turn_over(self) -> bool:
-        """Return whether to give the share to the next connection.
+        """Return whether to release the memory reservation to the next connection.
 
         A message that is half read keeps it, or every waiting connection would hold one. A client that interleaves its
         messages always has one, so this is limited in time.
@@ -85,7 +85,7 @@ class AmqpIntake:
 
     @property
     def _holder(self) -> Holder:
-        """Return the user, who gets at most half of the memory with any number of connections."""
+        """Return the user to charge for memory. One user gets at most half of it, across all connections."""
         return self._client.context.api_context.holder(self._client.login, by_user=True)
 
     def _take(self, share: Reservation | None) -> None:
@@ -123,13 +123,13 @@ class AmqpIntake:
             self._client.send(0, notice)
 
     def check_progress(self) -> None:
-        """Close the connection if it has held its share for too long without a commit."""
+        """Close the connection if it has held its memory reservation for too long without a commit."""
         if self._share is not None and self._now_s() - self._progress_s > limits.AMQP_UPLOAD_S_MAX:
             text = f"a large message or transaction was not completed within {limits.AMQP_UPLOAD_S_MAX:g} s"
             self._client.fail(AmqpError(ReplyCode.RESOURCE_ERROR, text))
 
     def release(self) -> None:
-        """Give up the share."""
+        """Release the memory reservation."""
         if self._share is not None:
             self._share.release()
             self._share = None

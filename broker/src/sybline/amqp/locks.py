@@ -1,7 +1,7 @@
-"""Holds a method that meets an exclusive queue or consumer of a member that may be dead (S-13).
+"""Delays a method that conflicts with an exclusive queue or consumer on a member that may be dead (S-13).
 
 A client whose member has died reconnects at once, and meets the locks of its own former connection. Most clients give
-up at the first error, so the method waits until the lock has lapsed, or until its member proves to be alive or to have
+up at the first error, so the method waits until the lock has expired, or until its member proves to be alive or to have
 exited. The caller then checks the lock as usual.
 """
 
@@ -44,7 +44,7 @@ async def outwait_owner(client: Client, queue: QueueKey) -> None:
 
 
 async def outwait_consumers(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
-    """Wait while consumers that may be dead keep a new one away: an exclusive one, or any if the new one is."""
+    """Wait while possibly dead consumers block a new one, because either they or the new one are exclusive."""
 
     async def find() -> Collection[_Holder]:
         machine = client.machine()

@@ -58,7 +58,7 @@ class _Batch:
             self._take_many(client, waiting)
 
     def _take_only(self, client: Client, message: Published) -> None:
-        """Take the message of a client that waits for each confirm. It needs no estimate of its cost."""
+        """Build a batch of a single message, as a fast path that skips the cost estimate."""
         key, exchange = message.target.destination
         self.messages, self.key_numbers, self.bytes = [message], [0], message.held_bytes
         rows, body = (EnqueueRun(0, 1, len(message.body)),), memoryview(message.body)
@@ -132,7 +132,10 @@ class _Batch:
         *,
         has_options: bool,
     ) -> None:
-        """`starts` has the first message of each row. The messages of a row differ only in their bodies' content."""
+        """Build the command.
+
+        `starts` has the first message of each row; a row's messages differ only in body content.
+        """
         messages, bounds = self.messages, pairwise([*starts, len(self.messages)])
         rows = [EnqueueRun(self.key_numbers[at], end - at, len(messages[at].body)) for at, end in bounds]
         bodies = memoryview(b"".join([each.body for each in messages]))

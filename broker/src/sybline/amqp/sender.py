@@ -1,4 +1,4 @@
-"""Writes the leased messages of a connection's consumers, in turns, and only as fast as the client reads."""
+"""Writes the leased messages of a connection's consumers, round-robin, and only as fast as the client reads."""
 
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable

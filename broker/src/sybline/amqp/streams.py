@@ -1,4 +1,4 @@
-"""What differs for the consumers of a stream: the checks of basic.consume, and the offset header of deliveries."""
+"""Stream-specific parts of consuming: validation of basic.consume, and the offset header of deliveries."""
 
 import struct
 from typing import Final

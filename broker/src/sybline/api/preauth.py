@@ -151,7 +151,7 @@ class UnauthenticatedCalls:
         """Admit a call and return its request.
 
         Raises:
-            CallError: as `admit` and `AwaitedRequests.read_next`, or the request is missing.
+            CallError: as `admit` and `PendingRequests.read_next`, or the request is missing.
         """
         self.admit(context)
         return _require_request(await self._pending.read_next(context, deadline_s=deadline_s))
@@ -160,7 +160,7 @@ class UnauthenticatedCalls:
         """Admit a call and yield its requests. An idle client times out and has to call again.
 
         Raises:
-            CallError: as `admit` and `AwaitedRequests.read_next`.
+            CallError: as `admit` and `PendingRequests.read_next`.
         """
         self.admit(context)
         timeout_s = limits.UNAUTHENTICATED_REQUEST_S_MAX

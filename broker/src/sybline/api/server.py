@@ -142,7 +142,7 @@ class ApiServer:
             await self.engine.wait_stopped()
 
     def build_listener(self) -> Listener:
-        """Return what the engine serves."""
+        """Return the engine's configuration: address, services and limits."""
         api_context, services, dispatcher, age_s = (
             self.api_context,
             self.services,

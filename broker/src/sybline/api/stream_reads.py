@@ -28,7 +28,7 @@ _CURSOR: Final = re.compile("([1-9][0-9]{0,17})-([0-9]{1,18})-([0-9a-f]{32})?")
 
 
 def read_start(text: str, field: str) -> Start:
-    """Validate a place in a stream."""
+    """Validate a position in a stream."""
     try:
         return parse_start(text)
     except ValueError as error:
@@ -85,7 +85,7 @@ class StreamFetch:
         call.on_done(self._held.close)
 
     async def serve(self, encode: Callable[[Rows, Callable[[int], str]], bytes]) -> bytes:
-        """Return the next messages, and the cursor behind them."""
+        """Return the next messages, and the cursor after them."""
         call, now_s = self._call, asyncio.get_running_loop().time
         wait_s = read_wait_ms(call.headers.get(WAIT_KEY, "0")) / 1000
         await self._services.gate.catch_up(call)
@@ -128,7 +128,7 @@ class StreamFetch:
         return stream
 
     async def _read(self, cursor: _Cursor) -> tuple[Rows, int]:
-        """Return the messages for one response, and the offset behind them."""
+        """Return the messages for one response, and the offset after them."""
         call, stream = self._call, self._find(cursor)
         deliveries = stream.read(cursor.offset, self._request.max_messages or 1, LEASE_BYTES)
         end = max(cursor.offset, stream.first_offset) + sum([each.count for each in deliveries])

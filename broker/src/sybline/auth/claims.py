@@ -28,7 +28,7 @@ class KeysUnavailableError(LoginRejectedError):
 
 
 class RoleMapping(NamedTuple):
-    """A value of the roles claim, and the role that it stands for."""
+    """Maps a value of the roles claim to a role."""
 
     value: str
     role: str
@@ -47,7 +47,7 @@ class ClaimedPermissions(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ClaimRules:
-    """The settings that say what the claims of the OpenID Connect provider mean."""
+    """The settings that map an OpenID Connect provider's claims to permissions."""
 
     scope_prefix: str
     scopes_claim: str
@@ -118,7 +118,7 @@ def _show_some(values: Sequence[str]) -> str:
 
 
 def account_named(name: str) -> str:
-    """Return the account of a token's name. No stored user can have it, because of the colon."""
+    """Return the account name for a token. It contains a colon, so it cannot collide with a stored user."""
     return TOKEN_ACCOUNT_PREFIX + quote(name, safe="@+|=")
 
 
@@ -153,7 +153,7 @@ def _translate(pattern: str, claims: Mapping[str, Any]) -> str:
 
 
 def _check_cost(scopes: Sequence[Scope]) -> None:
-    """Apply joins these scopes for any virtual host, and every result must be within the limits of expressions."""
+    """Check that the scopes stay within the limits of expressions when they are joined for any virtual host."""
     longest = fill_in_vhost(scopes, vhost := "v" * limits.VHOST_NAME_BYTES_MAX)
     if sum(len(each.vhost + each.name + each.key) for each in longest) > _SCOPE_CHARACTERS_MAX:
         raise LoginRejectedError(f"the scopes exceed {_SCOPE_CHARACTERS_MAX} characters with their variables replaced")

@@ -37,7 +37,7 @@ class NameSet:
         return all(name in other for name in self.names) and all(map(other.covers, self.prefixes))
 
     def covers(self, prefix: str) -> bool:
-        """Return whether it has all names that begin with the prefix."""
+        """Return whether the set contains all names that begin with the prefix."""
         return any(prefix[:length] in self.prefixes for length in range(len(prefix) + 1))
 
     def with_names(self, names: Iterable[str]) -> "NameSet":
@@ -57,7 +57,7 @@ def compile_expression(expression: str) -> re.Pattern[bytes] | None:
 
 
 def translate(expression: str) -> tuple[NameSet, bool]:
-    """Return names that a permission matches, and whether they are all of them. They are never more."""
+    """Return a subset of the names that an expression matches, and whether that subset is complete."""
     if not expression:  # RabbitMQ reads it as `^$`.
         return NameSet(frozenset({""})), True
     branches = _expand(_TOKEN.findall(expression)[::-1], 0) if compile_expression(expression) else None

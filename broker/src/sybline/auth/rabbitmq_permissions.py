@@ -57,7 +57,7 @@ def build_shared_role(expressions: Expressions) -> SharedRole:
     default exchange. A role has no other way to name exchanges that are declared later.
 
     Raises:
-        ValueError: an expression is not a list of names and prefixes, or no role can say what it means.
+        ValueError: an expression is not a list of names and prefixes, or no role can express it.
     """
     for what, expression in structs.asdict(expressions).items():
         if len(expression) > _SHARED_CHARACTERS_MAX:
@@ -125,7 +125,7 @@ class RoleConverter:
         internal: Sequence[str],
         is_shared: bool = False,
     ) -> None:
-        """`queues` and `exchanges`, with their kinds, are those that the cluster has of the export.
+        """`queues` and `exchanges`, with their kinds, are those of the export that exist in the cluster.
 
         For `is_shared`, see `build_shared_role`.
         """
@@ -163,7 +163,7 @@ class RoleConverter:
         return NameSet(found.names - {""}, found.prefixes)
 
     def _restrict(self, what: str, expressions: Mapping[str, str]) -> dict[str, NameSet]:
-        """Return the routing keys that topic permissions leave, for each exchange on which they exclude any."""
+        """Return the allowed routing keys for each exchange that topic permissions restrict."""
         restricted = {}
         for exchange, expression in expressions.items():
             keys, is_exact = translate(expression)
@@ -194,7 +194,10 @@ class RoleConverter:
         self._allow(KEY_ACTIONS, allowed, denied)
 
     def _allow_binding(self, write: NameSet, read: NameSet, restricted: Mapping[str, NameSet]) -> None:
-        """One permission has destinations, sources and the routing keys of queues, so a name must be safe as each."""
+        """Allow binding.
+
+        One permission covers destinations, sources and routing keys, so a name must be safe in all three uses.
+        """
         both = write & read
         destinations = self._spare(both, restricted)
         if destinations != both:

@@ -107,7 +107,7 @@ def write_role_document(name: str, permissions: Iterable[Permission]) -> str:
 
 
 def _join_entries(entries: list[str]) -> str | list[str]:
-    """Prefer the string, because a role that is created again is compared with the text that a release has stored."""
+    """Join entries into one string if possible, because a recreated role is compared with the text that was stored."""
     return entries if any("," in each for each in entries) else ",".join(entries)
 
 

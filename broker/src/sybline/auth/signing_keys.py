@@ -1,4 +1,4 @@
-"""The public keys of an issuer: where they come from, and their cache."""
+"""Fetches and caches the public keys of an issuer."""
 
 import asyncio
 import math
@@ -88,7 +88,7 @@ async def fetch_kubernetes_keys(
 
 
 class KeyCache:
-    """The newest keys that a source has returned. They stay in use for as long as it fails."""
+    """Caches an issuer's latest keys. They stay in use while refreshing fails."""
 
     def __init__(self, name: str, source: KeySource, clock: Clock, *, refresh_s: float = REFRESH_S) -> None:
         self.name = name  # The issuer as a `ClientIdentity` has it.

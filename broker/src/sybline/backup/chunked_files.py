@@ -20,10 +20,10 @@ Fetch = Callable[[BackedUpFile, int], bytes]  # Takes a file and the number of a
 
 
 class ChunkedFiles(ReadableFiles):
-    """Files whose chunks are fetched when they are read. It holds up to `ahead` + 3. One thread reads at a time."""
+    """Files whose chunks are fetched on demand. At most `ahead` + 3 chunks are cached. One thread reads at a time."""
 
     def __init__(self, fetch: Fetch, *, ahead: int = 0, kept_bytes: int = 0) -> None:
-        """It also keeps up to `kept_bytes` of the checkpoint and the sidecars, which are read in any order."""
+        """Also cache up to `kept_bytes` of the checkpoint and the sidecars, which are read in any order."""
         self._kept: OrderedDict[str, bytes] = OrderedDict()
         self._room = kept_bytes
         self._fetch = fetch
@@ -34,7 +34,7 @@ class ChunkedFiles(ReadableFiles):
         self._heads: dict[str, bytes] = {}  # The headers of all files are read before their records.
 
     def show(self, files: Iterable[BackedUpFile]) -> None:
-        """Make these the files of the directory."""
+        """Set the files that the directory contains."""
         self._files = {each.name: each for each in files}
 
     def open(self, path: Path) -> ReadableFile:
@@ -49,7 +49,7 @@ class ChunkedFiles(ReadableFiles):
         return sorted(self._files)
 
     def close(self) -> None:
-        """Fetch nothing more."""
+        """Stop fetching chunks."""
         self._pool.shutdown(wait=False, cancel_futures=True)
 
     def _read(self, file: BackedUpFile, number: int, start: int, end: int) -> bytes:
@@ -96,4 +96,4 @@ class _ChunkedFile(ReadableFile):
         return b"".join(parts)
 
     def close(self) -> None:
-        """Do nothing, because it holds nothing."""
+        """Do nothing: the file holds no resources."""

@@ -53,11 +53,11 @@ class Uploads:
         self._running: list[asyncio.Future[None]] = []
 
     def has(self, name: str, size: int) -> bool:
-        """Return whether a chunk is stored, or on its way."""
+        """Return whether a chunk is stored, or being uploaded."""
         return self._sizes.get(name) == size
 
     async def add(self, name: str, data: bytes) -> None:
-        """Begin to store a chunk, and wait while too many are on their way."""
+        """Start uploading a chunk, and wait while too many uploads are in flight."""
         self._sizes[name] = len(data)
         self.uploaded_bytes += len(data)
         self._running.append(asyncio.ensure_future(asyncio.to_thread(self._write, name, data)))
@@ -70,7 +70,7 @@ class Uploads:
             await self._running.pop(0)
 
     async def abandon(self) -> None:
-        """Wait until no chunk is on its way. Errors are dropped, because the first one is being raised already."""
+        """Wait until no upload is in flight. Errors are dropped, because the first one is being raised already."""
         await asyncio.gather(*self._running, return_exceptions=True)
 
     def check_stored(self, files: tuple[BackedUpFile, ...]) -> None:
@@ -95,7 +95,7 @@ class Uploads:
 
 
 class SnapshotCopy:
-    """The copying of one snapshot."""
+    """Copies one snapshot to the store."""
 
     def __init__(
         self, reader: SnapshotReader, uploads: Uploads, pacer: Pacer, progress: Progress, need: Callable[[str], None]

@@ -1,4 +1,4 @@
-"""Cleans the AWS SDK's variables and files, as people save them, and keeps their secrets out of error texts."""
+"""Normalizes hand-edited variables and files of the AWS SDK, and redacts their secrets from error messages."""
 
 import contextlib
 import os

@@ -22,13 +22,13 @@ _TAG_BYTES: Final = 16
 
 
 class Cipher(Protocol):
-    """The way in which a backup stores its chunks."""
+    """Names and encodes the chunks of a backup."""
 
     key_id: str  # It identifies the key without revealing it, and is empty without encryption.
     overhead_bytes: int  # of each stored chunk
 
     def name(self, digest: str) -> str:
-        """Return what stands for a digest in the store."""
+        """Return the name under which the chunk with this digest is stored."""
 
     def seal(self, name: str, data: bytes) -> bytes:
         """Return the object that stores a chunk."""
@@ -92,7 +92,7 @@ def load_key(path: Path) -> EncryptionKey:
     """Return the key in a file: random bytes, or a text, whose encoding and white space do not matter.
 
     Raises:
-        BackupError: the file is unreadable, or is no key.
+        BackupError: the file is unreadable, or is not a key.
     """
     try:
         with path.open("rb") as file:

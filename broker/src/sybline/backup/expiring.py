@@ -1,4 +1,4 @@
-"""Says what TTLs, queue expiry and retention delete once a restored member starts."""
+"""Reports the messages that TTLs, queue expiry and retention will delete once a restored member starts."""
 
 import contextlib
 from collections.abc import Iterator, Sequence

@@ -32,7 +32,10 @@ def cluster_ids(listed: Sequence[Listed]) -> list[str]:
 
 
 def of_cluster(listed: Sequence[Listed], cluster_id: str) -> list[Listed]:
-    """Return the backups that may be a cluster's: those of its UIDs, and of UIDs without a readable manifest."""
+    """Return the backups that may belong to a cluster.
+
+    Those with one of its UIDs, or with a UID that has no readable manifest.
+    """
     foreign = {each.cluster_uid for each in listed if each.manifest and each.manifest.cluster_id != cluster_id}
     return [each for each in listed if cluster_id in ("", ANY_CLUSTER) or each.cluster_uid not in foreign]
 

@@ -1,4 +1,4 @@
-"""Keeps pruning away from a running backup, which needs chunks that no manifest names yet, and from a new pin.
+"""Locks that keep pruning from deleting a newly pinned backup, or the still unreferenced chunks of a running one.
 
 Backups and pruning each write a lock and then look for the other kind: at least one of them sees the other. A backup
 waits, and pruning is left to the next backup. A lock that is not renewed expires by the store's clock, so a killed
@@ -80,7 +80,7 @@ class StoreLock:
             yield _POLL_S
 
     def release(self) -> None:
-        """End the lock. If the store fails, it expires."""
+        """Release the lock. If the store fails, the lock expires instead."""
         keys, self._keys = self._keys, []
         try:
             for key in keys:

@@ -27,7 +27,7 @@ class BackedUpFile(Struct, frozen=True, omit_defaults=True):
 
 
 class BackupOrigin(Struct, frozen=True):
-    """The cluster that a restored or recovered one has its data from, and the last entry that it took over."""
+    """The source of a restored or recovered cluster, and the last entry inherited from it."""
 
     cluster_uid: str
     index: int
@@ -81,7 +81,7 @@ class Manifest(Struct, frozen=True, omit_defaults=True):
 
 
 class Listed(Struct, frozen=True):
-    """A backup in a listing. Its key tells its time and log index, even if its manifest is unreadable."""
+    """A backup in a listing. Its key contains its time and log index, even if its manifest is unreadable."""
 
     id: str
     cluster_uid: str
@@ -100,7 +100,7 @@ class Listed(Struct, frozen=True):
 
 
 def name_pepper_checks(checks: Iterable[bytes], cipher: Cipher) -> tuple[str, ...]:
-    """Return pepper checks as a manifest has them. An empty one stands for no pepper."""
+    """Format pepper checks for a manifest. An empty one means no pepper."""
     return tuple(cipher.name(each.hex()) if each else "" for each in checks)
 
 

@@ -1,4 +1,4 @@
-"""What was learned or decided about backups and chunks after they were written.
+"""Status marks that are added to backups and chunks after they were written, such as pinned or damaged.
 
 A mark is an empty object, `marks/<cluster uid>/<backup id or chunk>.<number>.<kind>`. A higher number overrides the
 opposite kind, so marks also work in a bucket that forbids overwriting and deleting.
@@ -33,7 +33,10 @@ class BackupMarks:
             self._numbers[found[1], found[3]] = max(int(found[2]), self._number(found[1], found[3]))
 
     def has(self, subject: str, kind: Kind) -> bool:
-        """Return whether a backup or chunk has a mark. Of two concurrent ones, the cautious one wins."""
+        """Return whether a backup or chunk has a mark.
+
+        If opposite marks were written concurrently, the safer one wins.
+        """
         own, other = self._number(subject, kind), self._number(subject, _OPPOSITE[kind])
         return own > other or (own == other > 0 and kind in ("pinned", "damaged"))
 

@@ -122,7 +122,7 @@ class Repository:
         return f"chunks/{cluster_uid}/{name}"
 
     def write_chunk(self, cluster_uid: str, name: str, data: bytes) -> None:
-        """Store a chunk. If the store rejects it, an intact copy that it has already is as good."""
+        """Store a chunk. If the store rejects the write, an existing intact copy counts as success."""
         key = self.chunk_key(cluster_uid, name)
         try:
             self.store.put(key, self.cipher.seal(name, data))

@@ -66,7 +66,10 @@ class Pruning:
         return self.delete(self.expired(policy), policy, spare=spare)
 
     def expired(self, policy: RetentionPolicy, *, may_verify: bool = True) -> list[Listed]:
-        """Return the backups that may go. If no remaining one is verified, this verifies them, the newest first."""
+        """Return the backups that may be deleted.
+
+        If no remaining one is verified, this verifies them, the newest first.
+        """
         listed = by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
         expired = self._past_policy(listed, policy)
         if not expired:
@@ -218,7 +221,7 @@ def pin(repository: Repository, backup: Listed, notify: Callable[[str], None]) -
 
 
 def _is_listed_whole(manifest: Manifest, stored: Mapping[str, ObjectInfo]) -> bool:
-    """Return whether no chunk was lost, cut off or archived since a backup was verified."""
+    """Return whether no chunk was lost, truncated or archived since a backup was verified."""
     overhead = EncryptionKey.overhead_bytes if manifest.key_id else 0
     return all(
         name in stored and stored[name].size == size + overhead and not stored[name].is_archived

@@ -28,11 +28,11 @@ class BackupError(Exception):
 
 
 class StoreUnavailable(BackupError):
-    """A request has failed for a reason that may pass. That says nothing about its object."""
+    """A request failed with a transient error. The state of its object is unknown."""
 
 
 class UnreadableObject(BackupError):
-    """The store says that this object is missing or archived. Unlike other errors, that is a fact about the object."""
+    """The store reports that this object is missing or archived, as opposed to failing the request."""
 
 
 class MissingObject(UnreadableObject):
@@ -40,11 +40,11 @@ class MissingObject(UnreadableObject):
 
 
 class WriteFailed(BackupError):
-    """The store responds, but does not take this object. It may be full."""
+    """The store responds, but rejects the write. It may be full."""
 
 
 class AmbiguousWriteError(StoreUnavailable, WriteFailed):
-    """The store reads, but responds to a write with an internal error. If that lasts, it may be full."""
+    """The store serves reads, but a write fails with an internal error. If that persists, the store may be full."""
 
 
 class ObjectInfo(NamedTuple):

@@ -81,7 +81,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
 
     @contextmanager
     def _using(self, queue: str) -> Iterator[BlockingBroker]:
-        """Provide the client for the calls that follow a declaration.
+        """Provide the client for calls on a queue that was declared earlier.
 
         Raises:
             ConnectionError: the cluster has deleted the temporary queue meanwhile. Celery then declares it again.
@@ -190,7 +190,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         return subscription
 
     def _read(self, lease: Lease | Fetched) -> Any:
-        """Return the message of kombu for a lease, and register its delivery tag."""
+        """Return the kombu message for a lease, and register its delivery tag."""
         tag = str(next(_tags))
         self.unacked[tag] = lease
         if isinstance(lease, Fetched):

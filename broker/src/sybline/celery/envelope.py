@@ -14,7 +14,7 @@ MALFORMED: Final = (
 
 
 def read_message(channel: Any, body: bytes, *, tag: str, redelivered: bool) -> Any:
-    """Return a message of kombu. A body that is no valid envelope becomes a message with these bytes."""
+    """Return a kombu message. A body that is not a valid envelope is wrapped unchanged."""
 
     def build(envelope: dict[str, Any]) -> Any:
         properties = envelope["properties"]

@@ -31,7 +31,7 @@ class Lease:
 
     @property
     def is_lost(self) -> bool:
-        """Return whether the queue delivers the message again, whatever the program does."""
+        """Return whether the lease is lost, so that the message is redelivered even if the program acks it."""
         return self.message.is_lost or self.subscription.is_closed
 
     def settle(self, how: Callable[..., None]) -> None:

@@ -1,4 +1,4 @@
-"""Reports what the transport cannot do as asked. kombu repeats declarations, in some cases for every task."""
+"""Logs each unsupported request only once, because kombu repeats declarations, in some cases for every task."""
 
 import itertools
 import logging

@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 
 class Publisher:
-    """Routes messages of kombu, and reports those that a queue has not taken."""
+    """Routes kombu messages, and reports those that a queue has rejected."""
 
     def __init__(self, declarations: Declarations, *, expiry_grace_s: float) -> None:
         self._declarations = declarations

@@ -44,13 +44,13 @@ _accepted: set[tuple[Sequence[str], Path | None]] = set()  # The members and the
 
 @forks.on_fork
 def _replace_lock() -> None:
-    """Another thread of the parent may have held the lock."""
+    """Replace the lock after a fork, because another thread of the parent may have held it."""
     global _lock
     _lock = threading.Lock()
 
 
 class SharedBroker:
-    """The use of a client by one connection of kombu."""
+    """A kombu connection's handle on the shared client."""
 
     def __init__(self, access: Access, *, timeout_s: float, connect_timeout_s: float | None) -> None:
         """Log in, unless another connection has done so.

@@ -32,7 +32,7 @@ if find_spec("celery") is not None:
 
 
 class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checked
-    """One connection of kombu."""
+    """One kombu connection."""
 
     Channel = SyblineChannel
     can_parse_url = False  # kombu asks the class whether to leave the URL, with its password, in `hostname`

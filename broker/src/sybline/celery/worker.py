@@ -1,4 +1,6 @@
-"""Adapts a Celery worker whose broker is Sybline, where a transport cannot reach. Other workers stay as they are.
+"""Adapts a Celery worker whose broker is Sybline, where the transport interface has no hook.
+
+Other workers stay as they are.
 
 - Celery starts Mingle and Gossip only for the transports that it knows. Without Mingle, a new worker does not learn
   which tasks are revoked.
@@ -108,7 +110,7 @@ def _handle_task(handle: Callable[[Any], object], message: Any) -> None:
 
 
 def _check_task(headers: Mapping[str, Any], payload: Any) -> None:
-    """Raise ValueError for the fields that Celery reads only when the task runs, where no guard is."""
+    """Raise ValueError for invalid fields that Celery would read only when the task runs, outside the guards."""
     fields = {**payload, **headers} if isinstance(payload, Mapping) else headers  # protocol 1 has them in the body
     if "task" not in fields:
         return  # Celery rejects it

@@ -135,7 +135,7 @@ def make_action(
     outputs: Sequence[str] = OUTPUTS,
     has_steps: bool = False,
 ) -> None:
-    """Make a parser that of an administrative command, whose functions `load` returns. See `add_action`."""
+    """Configure a parser as an administrative command, whose functions `load` returns. See `add_action`."""
     add_output_arguments(parser, may_watch=may_watch, outputs=outputs)
     add_client_arguments(parser, timeout_s=_TIMEOUT_S, has_steps=has_steps)
     parser.set_defaults(run=_run, load=load, confirm="", prepare=None)

@@ -27,7 +27,7 @@ class Certificates:
     digest: bytes = field(default=b"", compare=False, repr=False)
 
     def read_again(self) -> "Certificates":
-        """Return what the files have now.
+        """Reload the certificates from their files.
 
         Raises:
             TlsFileError: a file cannot be used, for instance because the key is replaced and its certificate not yet.
@@ -115,7 +115,7 @@ def read_token_file(path: Path) -> str:
 
 
 def choose_login(access: Access, token_file: Path | str | None) -> Access:
-    """Return the access with a token file if there is one, or else with its certificate if it has no password.
+    """Choose the login method: a token file if there is one, otherwise the certificate if there is no password.
 
     Raises:
         ValueError: the file cannot be used.

@@ -138,7 +138,10 @@ _runtimes: set[_Runtime] = set()
 
 @atexit.register
 def _flush_all() -> None:
-    """Keep a script that ends without `close` from losing work. Brokers stay open for the program's own exit hooks."""
+    """Flush all brokers at exit, for scripts that do not call `close`.
+
+    They stay open for the program's own exit hooks.
+    """
     for runtime in list(_runtimes):
         runtime.flush()
 
@@ -211,7 +214,7 @@ class BlockingBroker(compat.BrokerAliases):
 
     @property
     def is_inherited(self) -> bool:
-        """Return whether a process that forked this one created the broker."""
+        """Return whether the broker was inherited from a parent process."""
         return self._process != forks.check()
 
     def open(self, *, timeout: float | None = None) -> "BlockingBroker":
@@ -318,7 +321,7 @@ class BlockingBroker(compat.BrokerAliases):
     def close(self) -> None:
         """Flush buffered messages, stop all consumers, log out, and close the connection.
 
-        In a child process, this leaves the parent's connection alone.
+        Flush buffered messages and close the connection. In a forked child, the parent's connection stays open.
         """
         self._is_closed = True
         runtime = self._runtimes.get(forks.check())

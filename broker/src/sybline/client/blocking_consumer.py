@@ -49,7 +49,10 @@ class BlockingMessage(Delivered):
         return self._message.is_lost
 
     def _wait_for_resume(self) -> None:
-        """Return once `is_lost` is certain again after a broken RPC, which for a queue takes at most `SUSPENDED_S`."""
+        """After a broken RPC, wait until the resume has decided `is_lost`.
+
+        For a queue, that takes at most `SUSPENDED_S`.
+        """
         while self._message._is_in_doubt:
             time.sleep(RESUME_POLL_S)
 

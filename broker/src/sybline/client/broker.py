@@ -87,7 +87,7 @@ def connect(
 
 
 def _read_addresses(addresses: tuple[str, ...], *, has_login: bool) -> url.Url:
-    """Return the members that `connect` was given, with the other parts of their URL or of the variable."""
+    """Return the addresses passed to `connect`, and the other parts of the given or the environment's URL."""
     for address in addresses:
         if not isinstance(address, str):
             raise TypeError(f"an address must be a string, not {type(address).__name__}")

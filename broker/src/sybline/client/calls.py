@@ -42,7 +42,7 @@ class Call(ABC):
         """Send a message.
 
         Raises:
-            InvalidStateError: the call is over; `read` says why.
+            InvalidStateError: the call has ended; `read` says why.
         """
         await self._send(self._serialize(message))
 
@@ -55,7 +55,7 @@ class Call(ABC):
         """Return once the call has reached a member.
 
         Raises:
-            InvalidStateError: the call is over; `read` says why.
+            InvalidStateError: the call has ended; `read` says why.
         """
 
     @abstractmethod

@@ -43,7 +43,7 @@ class MessageAliases:
     facts = _alias("_info")
 
     def leave_block(self: Any, kind: type[BaseException] | None) -> None:
-        """Alias of what the end of `async with message` does."""
+        """Ack or nack as at the end of `async with message`. This is an old name."""
         self._leave_block(kind)
 
     def give_back(self: Any, *, after_s: float = 0.0) -> None:

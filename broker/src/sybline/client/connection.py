@@ -252,7 +252,7 @@ class Connection(LoopBound):
         return await ask(request, metadata=(*(login.metadata or ()), *more), timeout=self._left_s(ends_s))
 
     async def _confirm(self, vhost: str, ends_s: float, at: str = "", more: Metadata = ()) -> None:
-        """Raise AioRpcError unless a member acts in this virtual host."""
+        """Raise AioRpcError unless a member confirms that calls run in this virtual host."""
         request, metadata = accounts_pb2.WhoAmIRequest(), (*more, *vhost_metadata(vhost))
         try:
             reported = (await self._ask("Accounts.WhoAmI", request, metadata, ends_s, at)).vhost

@@ -167,12 +167,12 @@ class ConsumeStream:
         return resume
 
     def unpause(self) -> None:
-        """Send acks again, because a resume has its outcome."""
+        """Resume sending acks, once the attempt to resume the stream has finished."""
         self.is_paused = False
         self.has_pending.set()
 
     def hand_over(self, successor: "ConsumeStream", kept: set[int]) -> None:
-        """Pass the messages that a resume has kept to its stream, with their acks that are not stored."""
+        """Transfer the messages that survived a resume to the new stream, along with their unconfirmed acks."""
         if self.failures is not None:  # The resume itself has stored the acks that were sent.
             self.failures.keep(kept)
             successor.failures, self.stored_requests = self.failures, self.requests
@@ -198,14 +198,14 @@ class ConsumeStream:
         self._has_stored.set()
 
     def locate(self, id_: int, request: int) -> "tuple[ConsumeStream, int]":
-        """Return the stream that has a message now, and the request with its ack there. Any thread may call this."""
+        """Return the stream that now owns a message, and the request that carries its ack. Any thread may call this."""
         stream = self
         while stream.successor is not None and stream._moved.get(id_) == request:
             stream, request = stream.successor, request and _FIRST_ACKS
         return stream, request
 
     def claim(self, id_: int, body_bytes: int) -> "ConsumeStream":
-        """Return the stream that takes the ack of one of this stream's messages."""
+        """Return the stream on which one of this stream's messages must be acked."""
         stream, _ = self.locate(id_, 0)
         if stream is not self:
             stream.acked_bytes -= body_bytes  # The message has used none of its credit.

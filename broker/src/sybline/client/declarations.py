@@ -32,7 +32,8 @@ async def declare_queue(
 ) -> None:
     """Create a queue unless it exists with the specified options.
 
-    Released programs rely on one attempt for a queue with dead letters, so that applies if nothing else sets a limit.
+    Programs written for earlier releases rely on one attempt for a queue with dead letters, so that applies if nothing
+    else sets a limit.
 
     Raises:
         BrokerError: the queue exists with other options, or the call failed.
@@ -73,7 +74,7 @@ def plan_declaration(
 ) -> tuple[str, queues_pb2.DeclareQueueRequest | queues_pb2.CreateQueueRequest]:
     """Return the method and the request that declare a queue. For `defaults`, see `QueueOptions.to_request`.
 
-    The method is the released one unless an option needs the new one.
+    The older RPC is used unless an option needs the newer one.
     """
     fields: dict[str, Any] = {"name": name, "routing_keys": keys, "dead_letters": dead_letters}
     if options.features():

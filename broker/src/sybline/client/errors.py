@@ -108,7 +108,7 @@ def __getattr__(name: str) -> Any:
 
 
 def classify(error: grpc.aio.AioRpcError) -> Failure:
-    """Return a gRPC error as the retry policy sees it, with the details that the member attached."""
+    """Classify a gRPC error for the retry policy, using the details that the member attached."""
     code, text = error.code().name, error.details() or ""
     info, retry = error_details_pb2.ErrorInfo(), error_details_pb2.RetryInfo()
     for key, value in error.trailing_metadata() or ():
@@ -120,7 +120,7 @@ def classify(error: grpc.aio.AioRpcError) -> Failure:
 
 
 def make_rpc_error(code: grpc.StatusCode, reason: str, text: str) -> grpc.aio.AioRpcError:
-    """Return an error like a member's, for a call that the client rejects in its place."""
+    """Build a gRPC error in a member's format, for a call that the client rejects locally."""
     status = status_pb2.Status(message=text)
     status.details.add().Pack(error_details_pb2.ErrorInfo(reason=reason))
     trailers = grpc.aio.Metadata((_DETAILS_KEY, status.SerializeToString()))

@@ -81,7 +81,7 @@ def _reject_arguments(arguments: BindingArguments | None) -> None:
 
 
 class ExchangeMethods(ABC):
-    """A part of `BaseBroker`."""
+    """The mixin with the exchange and binding methods of `BaseBroker`."""
 
     _connection: Connection
 

@@ -197,7 +197,7 @@ class Frame:
                 yield from range(start, end)
 
     def fail(self, error: BrokerError) -> bool:
-        """Fail all messages. Return whether that concerns one for which no caller waits."""
+        """Fail all messages. Return whether any of them has no waiting caller."""
         for _, future, _ in self.waiting:
             if not future.done():
                 future.set_exception(error)
@@ -205,7 +205,7 @@ class Frame:
         return self.has_unawaited and not was_done
 
     def expire(self, now_s: float, error: BrokerError, *, is_sent: bool) -> bool:
-        """Fail the messages whose deadline has passed. Return whether one for which no caller waits is among them.
+        """Fail the messages whose deadline has passed. Return whether any of them has no waiting caller.
 
         Messages that are not sent yet are removed, so that they are certainly not stored.
         """

@@ -50,7 +50,10 @@ def retry_delay_s(failures: int) -> float:
 
 
 class Backoff:
-    """Chooses the delay of a nack by `run`. That would override the backoff of a queue, so such a queue gets none."""
+    """Chooses the nack delay for `run`.
+
+    A queue with its own backoff gets no delay, which would override that backoff.
+    """
 
     def __init__(self, connection: Connection, queue: str) -> None:
         self._connection = connection
@@ -127,7 +130,7 @@ async def handle_async(
 
 
 def _check_result(name: str, result: Any, *, is_async: bool) -> None:
-    """Raise TypeError for a result that stands for work which has not been done."""
+    """Raise TypeError if a function returned an object whose code has not run, such as a coroutine."""
     if result is None or (is_async and isinstance(result, Confirmation | asyncio.Future)):
         return  # The result of an ack, or a task that runs on its own.
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):

@@ -24,7 +24,7 @@ def encode_headers(headers: Headers) -> EncodedHeaders:
     """Validate and encode headers.
 
     Raises:
-        TypeError: a name is no string, or a value is neither a string nor bytes.
+        TypeError: a name is not a string, or a value is neither a string nor bytes.
         PublishError: there are too many or too long ones.
     """
     encoded = pb.Headers()

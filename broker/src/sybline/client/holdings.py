@@ -1,4 +1,4 @@
-"""What a consumer holds on one RPC, which is what it asks for when it resumes on the next (T-12)."""
+"""The unacked state of a consumer's RPC, which it sends when it resumes on a new RPC (T-12)."""
 
 from collections.abc import Mapping
 from itertools import chain, pairwise
@@ -26,7 +26,7 @@ class Failures:
         self._failed: dict[int, tuple[int, float]] = {}  # By offset: the number of nacks, and when it is due.
 
     def note(self, acks: Acks) -> None:
-        """Record what a request says."""
+        """Update the failure counts from the acks and nacks of a request."""
         failed, (done, returned, rejected) = self._failed, acks.lists
         for offset in chain(done, rejected) if failed else ():
             failed.pop(offset, None)
@@ -35,11 +35,11 @@ class Failures:
             failed[offset] = failures + 1, monotonic() + acks.delays_ms.get(offset, 0) / 1000
 
     def keep(self, offsets: set[int]) -> None:
-        """Forget all other messages, which retention has deleted."""
+        """Keep only these messages. Retention has deleted the others."""
         self._failed = {offset: each for offset, each in self._failed.items() if offset in offsets}
 
     def write(self) -> list[pb.FailedEvent]:
-        """Return them as a resume lists them."""
+        """Encode the failures for a resume request."""
         now_s = monotonic()
         return [
             pb.FailedEvent(offset=offset, failures=failures, delay_ms=max(0, round((due_s - now_s) * 1000)))
@@ -48,7 +48,7 @@ class Failures:
 
 
 def read_ranges(ranges: pb.MessageRanges) -> set[int]:
-    """Return the ids in ranges that have their counts."""
+    """Expand ranges, each a first id and a count, into message ids."""
     return {id_ for first, count in zip(ranges.ids, ranges.counts, strict=True) for id_ in range(first, first + count)}
 
 

@@ -398,7 +398,10 @@ class _Connection(asyncio.Protocol):
             self._wait_to_ping()
 
     def _check_pong(self) -> None:
-        """Any data counts: on a slow link, the response to a ping waits behind a large message."""
+        """Check the keepalive.
+
+        Any received data counts, because on a slow link the ping's ack waits behind a large message.
+        """
         if self._heard:
             self._wait_to_ping()
         else:

@@ -77,7 +77,7 @@ class Login:
         return self._read_jwt
 
     def _has_expired(self) -> bool:
-        """A member does not say why it rejects a token, so this reads the token's own claim."""
+        """Return whether the token has expired, by its own claim. Members do not say why they reject a token."""
         skew_s = _CLOCK_SKEW_S if self._read_jwt == self._accepted else 0
         try:
             claims = json.loads(base64.urlsafe_b64decode(self._read_jwt.split(".")[1] + "=="))
@@ -101,7 +101,7 @@ class Login:
         self._accepted = credential
 
     async def _follow_file(self, members: Members) -> None:
-        """Renew the session with each new JWT or certificate, so that its messages outlast the old one."""
+        """Renew the session with each new JWT or certificate, so that its leases survive the old one's expiry."""
         while True:
             await asyncio.sleep(TOKEN_POLL_S)
             if not self.has_own_session or self._read_file(members) == self._accepted:
@@ -118,7 +118,7 @@ class Login:
                     await asyncio.sleep(_RENEWAL_S)
 
     async def stop(self) -> None:
-        """Stop following the file."""
+        """Stop watching the credential file."""
         if self._following is not None:
             self._following.cancel()
             await asyncio.gather(self._following, return_exceptions=True)

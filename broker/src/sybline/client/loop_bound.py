@@ -8,7 +8,7 @@ from sybline.client import forks
 
 
 class LoopBound(ABC):
-    """A part of `Connection`."""
+    """The mixin that binds a `Connection` to one event loop and one process."""
 
     _loop: asyncio.AbstractEventLoop | None = None
     _thread = 0  # The loop's thread.

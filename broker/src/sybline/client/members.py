@@ -85,7 +85,7 @@ class Members:
         return self.opened[address]
 
     def follow_certificates(self) -> bytes:
-        """Use new connections if the TLS files have changed, and return the client certificate that those show."""
+        """Use new connections if the TLS files have changed, and return the client certificate that they present."""
         if (tls := self._access.tls) is None:
             return b""
         if (tls.ca_file or tls.pair) and monotonic() >= self._read_due_s:

@@ -68,7 +68,7 @@ class Message(Delivered):
 
     @property
     def _is_in_doubt(self) -> bool:
-        """Whether its RPC has broken, and a resume has yet to tell whether it is lost."""
+        """Whether the message's RPC has broken, and the pending resume will decide if it is lost."""
         return self._locate()[0].is_suspended
 
     @property
@@ -84,7 +84,7 @@ class Message(Delivered):
     def ack(self, *, timeout: float | None = None) -> Confirmation:
         """Acknowledge the message, which removes it from its queue.
 
-        The ack is sent in the background. Await the result to wait until it is stored.
+        Acknowledge the message. The ack is sent in the background; await the result to wait until it is stored.
 
         Args:
             timeout: Seconds to wait if the result is awaited. Default: the broker's timeout.

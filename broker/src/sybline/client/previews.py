@@ -1,4 +1,4 @@
-"""Puts the response to a dry run of changes into sentences."""
+"""Formats the result of a dry run as text."""
 
 from sybline.v1 import vhosts_pb2
 

@@ -50,7 +50,7 @@ class PublishOptions(NamedTuple):
 
     @property
     def is_extended(self) -> bool:
-        """Whether members of release 0.2.0 cannot honour them. `mandatory` concerns only the client."""
+        """Whether the options need members newer than release 0.2.0. `mandatory` concerns only the client."""
         return any(self[:-1])
 
 

@@ -107,7 +107,7 @@ class PublishStream:
         return frame
 
     def _goes_alone(self, frame: Frame) -> bool:
-        """Return whether a member may end the stream for this frame, which must then affect no other frame."""
+        """Return whether a frame must be sent alone, because a member may reject it by closing the stream."""
         return _is_oversized(frame) or (frame.is_extended and not self._takes_extended)
 
     def _number(self, frame: Frame) -> None:

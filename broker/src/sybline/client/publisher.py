@@ -211,7 +211,10 @@ class Publisher(PublishStream):
         return future
 
     def put(self, key: str, body: Body, headers: Headers = NO_HEADERS, options: PublishOptions | None = None) -> Frame:
-        """Put a message into the open frame, and return that. Only the event loop of the connection may call this."""
+        """Put a message into the open frame, and return the frame.
+
+        Only the event loop of the connection may call this.
+        """
         frame = self._open
         if key != frame.key or headers or options or type(body) is not bytes:
             return self._put_checked(key, body, headers, options or DEFAULT_OPTIONS)

@@ -15,7 +15,7 @@ _DIGITS_MAX: Final = len(str(limits.TTL_MS_MAX))
 
 
 def add_headers(headers: Headers, own: Headers, *reserved: str) -> Headers:
-    """Return the program's headers with those of the client, which the program must leave alone."""
+    """Merge the program's headers with the client's reserved ones, which the program must not set."""
     merged = {**headers}
     if taken := merged.keys() & reserved:
         raise ValueError(f"the header {min(taken)!r} is reserved for request and reply")

@@ -24,7 +24,7 @@ class Resources:
         self._timeout = timeout
 
     async def flush(self) -> None:
-        """Wait until buffered messages and acks are stored. Those that are not have been logged."""
+        """Wait until buffered messages and acks are stored. Failures are logged, not raised."""
         await asyncio.gather(*(each.flush() for each in self._streams()), return_exceptions=True)
 
     def _streams(self) -> list[Publisher | Subscription]:

@@ -11,7 +11,7 @@ StreamStart: TypeAlias = str | int | datetime | timedelta
 
 
 def write_start(start: StreamStart) -> str:
-    """Return a place in a stream as the API takes it. The member validates a text."""
+    """Convert a stream position to its API form. A string is validated by the member."""
     if isinstance(start, datetime):
         return start.astimezone().isoformat()
     if isinstance(start, timedelta):
@@ -20,7 +20,7 @@ def write_start(start: StreamStart) -> str:
 
 
 class StreamCursor:
-    """It has no effect if the queue turns out to be an ordinary one."""
+    """A consumer's position in a stream. It has no effect on an ordinary queue."""
 
     def __init__(
         self,
@@ -42,12 +42,12 @@ class StreamCursor:
 
     @property
     def awaits_start(self) -> bool:
-        """Whether it has options of a stream, and no member has fixed its first offset yet."""
+        """Whether the consumer has stream options, and no member has resolved its start offset yet."""
         return self._next is None and bool(self._options.ListFields())
 
     @property
     def next_offset(self) -> int:
-        """The offset behind the last received message."""
+        """The offset after the last received message."""
         return self._next or 0
 
     def next_options(self) -> pb.StreamOptions | None:

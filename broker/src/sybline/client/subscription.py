@@ -347,7 +347,7 @@ class Subscription:
             asyncio.get_running_loop().call_later(SUSPENDED_S, self._give_up, stream)
 
     def _give_up(self, stream: ConsumeStream | None) -> None:
-        """Resume a stream no more. Its messages are lost once its RPC has ended."""
+        """Stop trying to resume a stream. Its messages are lost once its RPC has ended."""
         if stream is not None and stream is self._resumable:
             if stream.is_suspended:
                 stream.end()
@@ -361,7 +361,7 @@ class Subscription:
         stream.is_ending.set()
 
     def _begin_session(self, stream: ConsumeStream, given: pb.ConsumerSession, former: ConsumeStream | None) -> None:
-        """Take the first response of a stream."""
+        """Handle the first response of a stream."""
         stream.session, self._is_standby = given.id, False
         if self.cursor.is_named:
             stream.failures = Failures()

@@ -23,7 +23,7 @@ def vhost_metadata(vhost: str) -> Metadata:
 
 
 class ConfirmedVhosts:
-    """The virtual hosts in which a member has acted for a connection."""
+    """The virtual hosts that a member has confirmed for a connection."""
 
     def __init__(self) -> None:
         self._names: set[str] = set()

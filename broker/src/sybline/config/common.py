@@ -70,7 +70,7 @@ class EffectiveSettings:
         ]
 
     def checked(self, name: str, text: str) -> str:
-        """See `check_value`."""
+        """Validate a setting's value and return its stored form; see `check_value`."""
         return check_value(name, text)
 
     # --- for the member ---

@@ -1,4 +1,4 @@
-"""Builds what verifies tokens and client certificates. The imports cost 10 MB, so they are lazy."""
+"""Builds the verifiers for tokens and client certificates. The imports cost 10 MB, so they are lazy."""
 
 from functools import partial
 from typing import TYPE_CHECKING
@@ -67,7 +67,7 @@ def _load_kubernetes(section: ServiceAccountsSection, clock: Clock) -> "TrustedI
 
 
 def build_certificate_reader(settings: Settings, tls: "MemberTls | None") -> "CertificateReader | None":
-    """Return the reader, or None if a certificate is no login."""
+    """Return the reader, or None if certificate login is off."""
     if tls is None or settings.tls.client_login == "none":
         return None
     from sybline.auth.client_certificates import CertificateReader

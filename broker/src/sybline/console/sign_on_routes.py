@@ -24,7 +24,7 @@ _LOGIN_S: Final = 900  # How long a person may take at the provider.
 
 
 class SignOnRoutes:
-    """The handlers."""
+    """The handlers for the single sign-on routes."""
 
     def __init__(
         self, provider: SingleSignOn, gateway: Gateway, find_cookie: Callable[[Request], SessionCookie]

@@ -56,7 +56,7 @@ def _digest(text: str) -> str:
 
 
 class SingleSignOn:
-    """It keeps nothing about a login: the browser has the verifier in a cookie. Methods raise ProviderError."""
+    """A stateless OIDC client: the browser keeps the PKCE verifier in a cookie. Methods raise ProviderError."""
 
     def __init__(self, options: SignOnOptions, clock: Clock) -> None:
         self._options, self._clock = options, clock
@@ -65,7 +65,7 @@ class SingleSignOn:
         self._slots = asyncio.Semaphore(_REQUESTS_MAX)
 
     async def build_login_url(self, redirect_uri: str, verifier: str) -> str:
-        """Return where to send the browser."""
+        """Return the provider's authorization URL, to which the browser is redirected."""
         query = {
             "response_type": "code",
             "client_id": self._options.client_id,
@@ -79,7 +79,7 @@ class SingleSignOn:
         return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode([*query.items(), *self._options.parameters])}"
 
     async def redeem(self, redirect_uri: str, verifier: str, returned: Mapping[str, str]) -> Tokens:
-        """Return the tokens for the query with which the provider has sent the browser back."""
+        """Exchange the authorization code in the provider's redirect for tokens."""
         if not verifier or not hmac.compare_digest(
             returned.get("state", "").encode(), _digest(f"state {verifier}").encode()
         ):
@@ -91,7 +91,7 @@ class SingleSignOn:
         )
 
     async def refresh(self, refresh_token: str) -> Tokens:
-        """Return newer tokens."""
+        """Exchange a refresh token for new tokens."""
         form = {"grant_type": "refresh_token", "refresh_token": refresh_token}
         if self._options.scopes:  # Entra ID needs them again.
             try:

@@ -59,7 +59,7 @@ class FirstAdministrator:
         return (self._settings.username, password) if password else None
 
     async def create(self) -> None:
-        """Create it in the cluster that this member leads. If that fails, the next leader tries again.
+        """Create the administrator in the cluster that this member leads. If that fails, the next leader tries again.
 
         Raises:
             OSError: the password cannot be written to its file.

@@ -27,7 +27,7 @@ def split_claim(claim: str) -> tuple[str, str]:
 
 
 class BindingKey(NamedTuple):
-    """What identifies a binding."""
+    """The fields that identify a binding."""
 
     source: str
     routing_key: str
@@ -46,7 +46,7 @@ class BindingKey(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> "BindingKey":
-        """Return the binding that `str` has written, or raise ValueError."""
+        """Parse the `str` form of a binding key, or raise ValueError."""
         try:
             parts = json.loads(text)
         except RecursionError:

@@ -79,7 +79,7 @@ def _find_root(current: Definitions) -> str:
 
 
 def _without_obsolete_patterns(current: Definitions) -> Definitions:
-    """Let the policies whose patterns a copy cannot be given match nothing."""
+    """Replace obsolete policy patterns, which the scratch copy would reject, with one that matches nothing."""
     sections: dict[str, Any] = {
         section: {
             name: policy | {"pattern": "^$"} if is_obsolete(policy["pattern"]) else policy
@@ -118,7 +118,7 @@ class _Copy:
         self._log.apply(BootstrapAdmin(_SETUP_USER, _PASSWORD))
 
     async def fill(self) -> None:
-        """Create everything that the cluster has."""
+        """Populate the copy with the cluster's definitions."""
         current = _without_obsolete_patterns(self._current)
         setup_client = self.log_in(_SETUP_USER)
         password_hash = write_password_hash(_PASSWORD)

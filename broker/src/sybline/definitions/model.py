@@ -157,7 +157,7 @@ class Definitions:
         return replace(self, **kept)
 
     def shared_with(self, wanted: "Definitions") -> "Definitions":
-        """Return these definitions without a manager for the objects that a file knows to be auto-delete."""
+        """Return these definitions, treating the objects that the file declares as auto-delete as unmanaged."""
         known = {
             ((section, name), manager)
             for section, manager in (("queues", CONSUMERS), ("exchanges", DECLARER))
@@ -364,7 +364,7 @@ def _is_lasting(queue: queues_pb2.Queue, state_version: int) -> bool:
 
 
 def _find_transient(queues: Iterable[queues_pb2.Queue]) -> set[str]:
-    """Return the queues that end with their consumers, and their dead-letter queues."""
+    """Return the queues that are deleted with their consumers, and their dead-letter queues."""
     found = (queue for queue in queues if queue.options.exclusive or queue.options.auto_delete)
     return {name for queue in found for name in (queue.name, queue.dead_letter_queue) if name}
 
@@ -385,7 +385,10 @@ def define_queue(queue: queues_pb2.Queue, state_version: int) -> Definition:
 
 
 def _define_origins(definition: queues_pb2.QueueDefinition) -> Definition:
-    """Return what an entry needs beside the values of the options, which released scripts read."""
+    """Return the keys that record where a queue's options come from.
+
+    The values stay too, because existing scripts read them.
+    """
     origins = {
         "type": definition.type,
         "arguments": json.loads(definition.arguments or "{}"),
@@ -399,7 +402,7 @@ def _define_origins(definition: queues_pb2.QueueDefinition) -> Definition:
 
 
 def read_queue_request(queue: Definition) -> QueueRequest:
-    """Return what the entry of a queue asks for."""
+    """Return the queue definition that a file's entry requests."""
     return QueueRequest(
         type=queue.get("type", ""),
         durable=queue.get("durable", True),

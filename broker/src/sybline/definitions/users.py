@@ -17,14 +17,17 @@ from sybline.v1 import accounts_pb2 as pb
 
 
 def warn_of_users(current: Definitions, wanted: Definitions) -> Iterator[str]:
-    """Yield what a file does not change about its users."""
+    """Yield warnings about user settings that the file leaves unchanged."""
     for name, user in wanted.users.items():
         if _stays_disabled(current.users.get(name), user):
             yield f"user {name} stays disabled; enable it with `disabled: false` or `sybline users enable`"
 
 
 def _stays_disabled(has: Definition | None, user: Definition) -> bool:
-    """Return whether a user was disabled, and the file does not know it. That may be the response to an incident."""
+    """Return whether a user stays disabled because the file does not mention it.
+
+    It may have been disabled after an incident.
+    """
     return has is not None and DENY in has["roles"] and DENY not in user.get("roles", ()) and "disabled" not in user
 
 
@@ -61,7 +64,10 @@ def change_user(name: str, has: Definition | None, user: Definition) -> Iterator
 
 
 def _change_tags(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """A file of an earlier release leaves tags alone. Only an import sets equal ones again, which activates them."""
+    """Plan a change of tags.
+
+    Older files leave tags unchanged. Only an import sets equal tags again, to activate them.
+    """
     old = has.get("tags", [])
     new = [tag for tag in user.get("tags", ()) if tag not in user.get("inactive_tags", ())]  # Setting activates all.
     if "tags" in user and ({*old} not in ({*user["tags"]}, {*new}) or user.get("activates_tags")):
@@ -71,7 +77,10 @@ def _change_tags(name: str, has: Definition, user: Definition) -> Iterator[Chang
 
 
 def _change_identities(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """An entry without the key leaves them alone, because an unbound subject gets what its own claims allow."""
+    """Plan a change of identities.
+
+    Without the key they are kept, because an unbound subject gets what its claims allow.
+    """
     old, new = list_identities(has), list_identities(user)
     if "identities" in user and old != new:
         request = pb.SetIdentitiesRequest(username=name, identities=new)
@@ -85,7 +94,7 @@ def role_of(change: Change) -> str:
 
 
 def restricts_user(change: Change) -> bool:
-    """Return whether a change of the caller's own user may take away what its other changes need."""
+    """Return whether a change to the caller's own user may revoke permissions that its other changes need."""
     if isinstance(change.request, pb.SetUserTagsRequest):
         return ADMINISTRATOR not in change.request.tags
     methods = "Accounts.UnassignRole", "Accounts.ClearPermissions", "Accounts.SetIdentities"
@@ -93,12 +102,12 @@ def restricts_user(change: Change) -> bool:
 
 
 def rank_restriction(change: Change) -> int:
-    """Return the order of such changes."""
+    """Return the sort key for changes that restrict the caller's own user."""
     return {ROOT: 1, DENY: 2}.get(role_of(change), 0)
 
 
 def change_assignments(current: Definitions, wanted: Definitions, *, delete: bool) -> tuple[list[Change], list[Change]]:
-    """Return the changes that give permissions in a virtual host other than the default one, and those that take."""
+    """Return the changes that grant, and those that revoke, permissions in a non-default virtual host."""
     given: list[Change] = []
     taken: list[Change] = []
     for name in {**wanted.users, **(current.users if delete and "users" in wanted.sections else {})}:
@@ -116,7 +125,7 @@ def change_assignments(current: Definitions, wanted: Definitions, *, delete: boo
 
 
 def _set_permissions(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """Topic permissions restrict, so they are set first and cleared last."""
+    """Plan the permissions to set. Topic permissions restrict access, so they are set first and cleared last."""
     for exchange, topic in user.get("topic_permissions", {}).items():
         if details := _show_expressions(has.get("topic_permissions", {}).get(exchange, {}), topic):
             restrict = pb.SetTopicPermissionsRequest(username=name, permissions={"exchange": exchange, **topic})
@@ -128,7 +137,10 @@ def _set_permissions(name: str, has: Definition, user: Definition) -> Iterator[C
 
 
 def _clear_permissions(name: str, has: Definition, user: Definition) -> Iterator[Change]:
-    """An entry without the key `topic_permissions` leaves them alone, because clearing them would allow more."""
+    """Plan the permissions to clear.
+
+    Without the key `topic_permissions` those are kept, because clearing them widens access.
+    """
     if "permissions" in has and "permissions" not in user:
         request = pb.ClearPermissionsRequest(username=name, keep_roles=True)
         yield Change(f"clear the permissions of user {name}", "Accounts.ClearPermissions", request)

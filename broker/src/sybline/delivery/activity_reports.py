@@ -1,7 +1,8 @@
-"""What only one member knows, as the leader collects it: channels, the rates of exchanges, and the last backup.
+"""Collects member-local statistics on the leader: channels, exchange rates and the last backup.
 
-As in `consumer_reports.py`, members report periodically by the notes of a barrier, and any member can ask the leader.
-The leader does not read the values. A leader before release 0.4.0 responds with an empty note.
+As in `consumer_reports.py`, members report periodically in notes, which are payloads piggybacked on read-index
+requests, and any member can ask the leader. The leader does not read the values. A leader before release 0.4.0 responds
+with an empty note.
 """
 
 from collections import OrderedDict

@@ -38,7 +38,7 @@ class _Batch:
         self.weight = self.bytes = 0
 
     def sort_by_destination(self) -> None:
-        """Make publishes to one destination neighbours, so that they share a run. Each caller's keep their order."""
+        """Group publishes by destination, so that they share a run. Each caller's publishes keep their order."""
         destinations: dict[object, int] = {}
         ranks = [
             destinations.setdefault(
@@ -79,7 +79,7 @@ class Batcher:
         batch.bytes += size
 
     def flush(self, add: Add, version: int) -> None:
-        """Propose all commands: in batches, or separately while the state version has none."""
+        """Propose all commands: in batches, or separately if the state version does not support batches."""
         batches, self._batches = self._batches, []
         self._open.clear()
         for batch in batches:
@@ -107,7 +107,7 @@ class Batcher:
         return bool(self._in_flight)
 
     def complete(self, reply: object) -> None:
-        """Pass on the outcome in a future that is done, unless it is another caller's or was passed on before."""
+        """Deliver the outcome of a completed future, unless it belongs to another caller or was already delivered."""
         callbacks = self._in_flight.pop(reply, None)
         if callbacks is not None:
             _distribute(callbacks, cast("asyncio.Future[AnyReply]", reply))

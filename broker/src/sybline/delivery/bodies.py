@@ -50,7 +50,7 @@ _Part: TypeAlias = tuple[Delivery, int, int, int]
 
 
 class MemoryRequest(NamedTuple):
-    """How a large lease gets its memory."""
+    """The parameters for reserving memory for a large lease."""
 
     holder: Holder
     within_s: float

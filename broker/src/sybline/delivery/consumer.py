@@ -42,7 +42,7 @@ _position = attrgetter("position")
 
 
 class ConsumerIdentity(NamedTuple):
-    """Who consumes from which queue."""
+    """The caller and the queue of a consumer."""
 
     queue: str
     login: Caller  # The client's session, which must stay valid.
@@ -153,7 +153,7 @@ class Consumer:
             self._multiplexer.flush_if_stalled(self.key)
 
     def share_credit(self, shared: SharedCredit) -> None:
-        """Keep to a limit together with other consumers, until it is closed."""
+        """Share a prefetch limit with other consumers, until this one is closed."""
         self._shared = shared
         shared.add(self)
 
@@ -214,7 +214,7 @@ class Consumer:
             self._free_shared_credit()
 
     def offer(self) -> None:
-        """Wait for messages, if it can take some."""
+        """Register with the scheduler, if this consumer can accept messages."""
         if self.wants_more() and not self._stands_by():
             self._multiplexer.scheduler.offer(self.key, self)
 
@@ -250,7 +250,7 @@ class Consumer:
         return LeaseMessages(self.holder, self.queue, amount, bytes_max, LEASE_MS, login=login)
 
     def on_lease(self, amount: int, outcome: Outcome) -> None:
-        """Take the outcome of a lease command; see `Taker`."""
+        """Handle the outcome of a lease command; see `Taker`."""
         self._reserved -= amount
         if type(outcome) is Leased:
             if outcome.deliveries:
@@ -359,7 +359,10 @@ class Consumer:
         self._on_change()
 
     def _may_retry(self, settlement: _Settlement) -> bool:
-        """Retry for one lease period. Otherwise every pause of the cluster would end all streams."""
+        """Return whether to retry, which lasts one lease period.
+
+        Otherwise every cluster stall would close all streams.
+        """
         now_s = self._clock.monotonic_s()
         settlement.retry_until_s = settlement.retry_until_s or now_s + LEASE_MS / 1000
         return now_s < settlement.retry_until_s

@@ -146,7 +146,7 @@ class Consumers:
         return Caller(principal, self.new_id())
 
     def new_id(self, prefix: bytes = b"") -> bytes:
-        """Return an id of this process for a session or a named reader. It is random behind the prefix."""
+        """Return an id of this process for a session or a named reader. The part after the prefix is random."""
         return prefix + new_consumer()[len(prefix) + len(self._process) :] + self._process
 
     def _add(self, identity: ConsumerIdentity, on_change: Callable[[], None]) -> Consumer:
@@ -221,7 +221,7 @@ class Consumers:
 
     # --- connections (S-13) ---
     async def connect(self, build: Callable[[bytes], OpenSession | OpenIdentitySession]) -> Caller | Rejected:
-        """Open the session of a connection, by the command for a new id. The adapter must `disconnect` it.
+        """Open the session of a connection, under a new id. The adapter must `disconnect` it.
 
         Raises:
             SyblineError: there is no leader, or some members are too old for connections.
@@ -291,7 +291,7 @@ class Consumers:
                 self._multiplexer.submit(command, partial(self._on_subscribed_late, consumer), RENEW_S)
 
     def _on_subscribed_late(self, consumer: Consumer, outcome: Outcome) -> None:
-        """Take the outcome of a running consumer's Subscribe. The next renewal repeats or ends it if needed."""
+        """Handle the outcome of a running consumer's Subscribe. The next renewal retries or cancels it if needed."""
         self._subscribing.discard(consumer.holder.consumer)
         if consumer.holder.consumer in self._open and not consumer.is_draining:
             consumer.is_subscribed = isinstance(outcome, Done)
@@ -332,4 +332,4 @@ class Consumers:
 
 
 def _leave_to_renewal(_outcome: Outcome) -> None:
-    """Ignore an outcome: the next renewal repeats a failed command, and without a renewal the leases expire."""
+    """Ignore an outcome: the next renewal retries a failed command, and without a renewal the leases expire."""

@@ -19,7 +19,7 @@ _MEMORY_PER_CONSUMER: Final = 20  # Shares are balanced over about this many mes
 
 
 class FairShare:
-    """This member's account for one queue. All times are log time."""
+    """This member's fair-share accounting for one queue. All times are log time."""
 
     __slots__ = (
         "_announced_ms",
@@ -45,7 +45,10 @@ class FairShare:
         self._ignored_until_ms = -1
 
     def should_announce(self, delivered: int, now_ms: int, priority: int = 0) -> bool:
-        """Return whether other members have had messages or lack this priority, and if so, count an announcement."""
+        """Return whether to announce waiting consumers, and record it if so.
+
+        That is the case if other members have received messages, or do not know this priority.
+        """
         age_ms = now_ms - self._announced_ms
         is_news = priority != self._priority or (priority != 0 and age_ms > limits.ANNOUNCEMENT_MS // 2)
         if (delivered - self.leased <= self._seen and not is_news) or age_ms < ANNOUNCE_MS:

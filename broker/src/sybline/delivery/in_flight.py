@@ -23,7 +23,7 @@ _Key = TypeVar("_Key")
 
 
 class Holder(NamedTuple):
-    """Who reserves bytes."""
+    """The owner of a reservation."""
 
     name: bytes  # A session, or a user.
     vhost: int = 0
@@ -154,7 +154,10 @@ class ByteSemaphore:
             granted.set_result(self._take(session, size))
 
     def _next_waiter(self) -> "tuple[Holder, asyncio.Future[Reservation], int] | None":
-        """Return the waiter to serve. Only those entitled to the reserve overtake one, or a large one could starve."""
+        """Return the next waiter to serve.
+
+        Only those entitled to the reserve may skip ahead, so large requests do not starve.
+        """
         is_first = True
         for vhost, sessions in self._waiters.items():
             for session, waiters in sessions.items():
@@ -184,7 +187,7 @@ def _add(counts: dict[_Key, int], key: _Key, change: int) -> None:
 
 
 class InFlight:
-    """The three stages of one member."""
+    """A member's memory semaphores for receiving, replicating and sending messages."""
 
     def __init__(self, budget: MemoryBudget = MemoryBudget()) -> None:  # noqa: B008 - it is immutable
         self.budget = budget

@@ -1,4 +1,4 @@
-"""What a client brings along when its consumer continues on a new RPC (T-12)."""
+"""The state that a client sends to resume its consumer on a new RPC (T-12)."""
 
 from typing import NamedTuple
 

@@ -12,11 +12,11 @@ class Sharer(Protocol):
         """Return how many messages it holds or has asked for."""
 
     def offer(self) -> None:
-        """Wait for messages, if it can take some."""
+        """Register with the scheduler, if this consumer can accept messages."""
 
 
 class SharedCredit:
-    """It is checked when a consumer asks for a lease, so no message is leased that would have to wait for room."""
+    """A shared prefetch limit. It is checked before leasing, so a leased message never waits for credit."""
 
     def __init__(self) -> None:
         self.limit = 0  # 0 means none.
@@ -36,7 +36,7 @@ class SharedCredit:
         self.on_freed()
 
     def take(self, sharer: Sharer, wanted: int) -> int:
-        """Return how many messages a consumer may ask for. If any, it moves to the end of the line."""
+        """Return how many messages a consumer may request. If any, it moves to the back of the round-robin order."""
         if not self.limit:
             return wanted
         if self._is_exhausted or (room := self._room()) <= 0:
@@ -49,7 +49,10 @@ class SharedCredit:
         return self.limit - sum([each.used_credit for each in self._sharers])
 
     def on_freed(self) -> None:
-        """Offer the consumers again, in turn, if there is room. Call this whenever one may have freed some."""
+        """Reschedule the consumers round-robin if credit is available.
+
+        Call this whenever credit may have been freed.
+        """
         if self._is_exhausted and (not self.limit or self._room() > 0):
             self._is_exhausted = False
             for each in self._sharers:

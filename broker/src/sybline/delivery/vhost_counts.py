@@ -1,4 +1,4 @@
-"""Counts what the clients of each virtual host keep open on this member, and applies the rule of shares (V-8)."""
+"""Counts each virtual host's open resources on this member, and limits it to its share of the maximum (V-8)."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -9,7 +9,7 @@ from sybline.state_machine.vhosts import shares
 
 
 class VhostCounts:
-    """The numbers of one kind of thing, such as consumers."""
+    """The count of one kind of resource, such as consumers, for each virtual host."""
 
     def __init__(self, what: str, machine: Callable[[], StateMachine]) -> None:
         self._what = what
@@ -18,7 +18,7 @@ class VhostCounts:
         self._total = 0
 
     def add(self, vhost: int, change: int) -> None:
-        """Count things that open, or that close if the number is negative."""
+        """Count opened resources, or closed ones if the number is negative."""
         self._total += change
         self._counts[vhost] += change
         if not self._counts[vhost]:

@@ -1,7 +1,8 @@
-"""Makes virtual hosts take turns in admission, so that a flood in one delays the others little (V-9, ADR-0028).
+"""Admits publishes fairly across virtual hosts, so that a flood in one barely delays the others (V-9, ADR-0028).
 
 A publish waits for everything that entered the log before it. So while another virtual host is active, each has only a
-small window of publishes in flight on this member, and the rest waits in a line of its own. One that is alone has none.
+small window of publishes in flight on this member, and the rest waits in its own FIFO queue. The only active virtual
+host has no such limit.
 """
 
 import asyncio
@@ -37,7 +38,7 @@ class _Waiting(NamedTuple):
 
 
 class _Line:
-    """The publishes of one virtual host, in their order."""
+    """The FIFO queue of one virtual host's waiting publishes."""
 
     def __init__(self, publish: Publish, waiting_bytes_max: int) -> None:
         self._publish = publish
@@ -108,7 +109,7 @@ class _Line:
 
 
 class VhostTurns:
-    """The lines of all virtual hosts."""
+    """The admission queues of all virtual hosts."""
 
     def __init__(
         self, publish: Publish, machine: Callable[[], StateMachine], clock: Clock, waiting_bytes_max: int

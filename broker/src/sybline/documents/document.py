@@ -1,4 +1,4 @@
-"""What the readers have in common: the parsed document, their error, and their limits."""
+"""Shared parts of the JSON and YAML readers: the parsed document, their error, and their limits."""
 
 import re
 from codecs import BOM_UTF8

@@ -15,17 +15,17 @@ class AuthorizationError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Authorization:
-    """What a request authenticates with: the gRPC metadata of a token, or a user name and a password."""
+    """A request's credentials: the gRPC metadata of a token, or a user name and a password."""
 
     metadata: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     password: tuple[str, str] | None = field(default=None, repr=False)
 
 
 def read_authorization(request: Request) -> Authorization:
-    """Return what a request authenticates with.
+    """Return a request's credentials.
 
     Raises:
-        Unauthorised: The header is missing or malformed.
+        AuthorizationError: The header is missing or malformed.
     """
     shown = request.headers.get("authorization")
     if shown is None:

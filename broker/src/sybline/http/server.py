@@ -54,7 +54,7 @@ def take_slot(request: Request) -> bool:
 
 
 def find_port_slot(request: Request) -> PortSlot | None:
-    """Return what counts the connection of a request toward a virtual host."""
+    """Return the slot that counts a request's connection against a virtual host's limit."""
     return getattr(request.state, _PORT_SLOT, None)
 
 
@@ -98,7 +98,7 @@ class _Connection(H11Protocol):
             self.opening.cancel()
 
     def check_progress(self) -> None:
-        """Close the connection if it waits for its client in the same request as at the previous check."""
+        """Close the connection if its client has stalled in the same request since the previous check."""
         earlier, self._stalled_in = self._stalled_in, (self.cycle,) if self.waits_for_client else ()
         if earlier and earlier == self._stalled_in:
             self.transport.abort()
@@ -180,7 +180,7 @@ class _Slots:
 
 
 def _take_slot(slots: _Slots, reference: "weakref.ref[_Connection]") -> bool:
-    """The reference is weak, because a connection keeps the state of its last request."""
+    """Take a slot through a weak reference, because a connection keeps the state of its last request."""
     connection = reference()
     return connection is not None and slots.take(connection)
 

@@ -1,4 +1,4 @@
-"""Bindings. Between two ends, a properties key identifies one by its routing key and its arguments."""
+"""The binding routes. For a given source and destination, a properties key identifies a binding."""
 
 import hashlib
 from collections.abc import Iterable
@@ -36,7 +36,7 @@ class BindingBody(msgspec.Struct, kw_only=True):
 
 
 class Variant(NamedTuple):
-    """A binding with one of the arguments that it was made with."""
+    """A binding together with one of its argument tables."""
 
     binding: Binding
     arguments: bytes
@@ -71,7 +71,7 @@ async def list_bindings_to(request: ManagementRequest) -> Response:
 
 
 async def get_binding(request: ManagementRequest) -> Response:
-    """Return the binding between two ends that has a properties key."""
+    """Return the binding with this source, destination and properties key."""
     return respond(request, show_binding(request, await _find_by_key(request)))
 
 
@@ -170,7 +170,7 @@ async def post_binding(request: ManagementRequest) -> Response:
 
 
 async def delete_binding(request: ManagementRequest) -> Response:
-    """Remove the binding between two ends that has a properties key."""
+    """Remove the binding with this source, destination and properties key."""
     binding, stored = await _find_by_key(request)
     actor, table = RequestActor(request), read_arguments(stored)
     fields = 0, binding.destination, binding.exchange, binding.routing_key

@@ -1,4 +1,4 @@
-"""Reads the JSON body of a request, within a size and a time. As in RabbitMQ, unknown fields are ignored."""
+"""Reads the JSON body of a request, with a size limit and a timeout. As in RabbitMQ, unknown fields are ignored."""
 
 import asyncio
 from typing import Any, Final, TypeAlias, TypeVar
@@ -20,7 +20,7 @@ Tags: TypeAlias = list[str] | str | None  # A text has commas between them.
 
 
 class DeclarationBody(msgspec.Struct, kw_only=True):
-    """What queues and exchanges are declared with."""
+    """The request body that declares a queue or an exchange."""
 
     durable: bool = False
     auto_delete: bool = False
@@ -61,7 +61,7 @@ def decode(text: bytes | bytearray | msgspec.Raw, kind: type[_B], what: str) -> 
 
 
 def read_table(table: Table, what: str) -> FieldTable:
-    """Return arguments or headers, if an AMQP client could have sent them."""
+    """Return arguments or headers, after checking that they fit an AMQP table."""
     try:
         encoded = encode_table(table or {})
         if len(encoded) > limits.HEADERS_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""What all requests share, and what the handler of one request works with."""
+"""The state shared by all management requests, and the context of a single request."""
 
 import asyncio
 import copy
@@ -100,14 +100,14 @@ class ManagementRequest:
         return call
 
     def within(self, vhost: str, number: int) -> "ManagementRequest":
-        """Return this request in a virtual host that the user may name, with a new deadline."""
+        """Return a copy of this request for an accessible virtual host, with a new deadline."""
         moved = copy.copy(self)
         moved.vhost, moved.call = vhost, self.new_call()
         moved.call.caller = self.call.caller.in_vhost(number)
         return moved
 
     async def enter(self, vhost: str) -> "ManagementRequest":
-        """Return this request in the virtual host with a name.
+        """Return a copy of this request for the named virtual host.
 
         Raises:
             ManagementError: 404 if it does not exist. As in RabbitMQ, only users who see all of them learn that.
@@ -125,7 +125,7 @@ class ManagementRequest:
     async def list_scopes(self, *, are_monitored: bool = False) -> list["ManagementRequest"]:
         """Catch up, and return this request in the virtual host of its path, or else in each that the user may see.
 
-        `are_monitored` is for what a monitor sees also where it has no permissions: sums and clients.
+        Set `are_monitored` for totals and clients, which a monitoring user sees even without permissions.
         """
         await self.catch_up()
         if "vhost" in self.path:
@@ -134,7 +134,7 @@ class ManagementRequest:
         return [each for each in scopes if are_monitored or each.sees_contents()]
 
     def sees_contents(self) -> bool:
-        """Return whether the user may look into the request's virtual host, which it may name."""
+        """Return whether the user may see the contents of the request's virtual host."""
         self._check_session()
         return self.may(USE_VHOST_ROUTES)
 
@@ -183,7 +183,7 @@ class ManagementRequest:
         return selected
 
     def _check_session(self) -> None:
-        """A user may be deleted at any await, and then has no permissions to look up."""
+        """Check that the session is still valid, because its user may be deleted at any await."""
         if not self.machine.has_session(self.call.caller.in_vhost(DEFAULT_VHOST)):
             raise no_session()
 
@@ -203,7 +203,7 @@ async def collect(
 
 
 class RequestActor(Actor):
-    """A request, for the declarations that it shares with AMQP."""
+    """Adapts a request to the declaration code that is shared with AMQP."""
 
     def __init__(self, request: ManagementRequest) -> None:
         super().__init__(request.api_context, request.gate, request.context.services.directory)
@@ -214,4 +214,4 @@ class RequestActor(Actor):
         return self._request.new_call()
 
     async def outwait_owner(self, queue: QueueKey) -> None:
-        """A request never owns a queue, so it has nothing to wait for."""
+        """Return immediately: a request never owns a queue, so it has nothing to wait for."""

@@ -1,4 +1,4 @@
-"""The cluster as a whole: its overview, its name, its feature flags and the sums of its virtual hosts."""
+"""The cluster as a whole: its overview, its name, its feature flags and the totals of its virtual hosts."""
 
 from dataclasses import asdict
 from typing import Final
@@ -26,7 +26,7 @@ _ALWAYS_ENABLED: Final = {"state": "enabled", "stability": "required", "provided
 
 
 class OverviewRoutes:
-    """The handlers that sum up the queues. A user's sums have only what that user may see."""
+    """The handlers that aggregate queue statistics. Totals include only the queues that the user may see."""
 
     def __init__(self, queues: QueueRoutes) -> None:
         self._queues = queues
@@ -101,5 +101,5 @@ async def enable_feature_flag(request: ManagementRequest) -> Response:
 
 
 async def list_nothing(request: ManagementRequest) -> Response:
-    """List what a cluster never has, such as shovels. Monitors ask for that regardless."""
+    """Return an empty list for unsupported objects, such as shovels, which monitoring tools request anyway."""
     return await respond_with_list(request, list[Json](), dict)

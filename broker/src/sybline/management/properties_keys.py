@@ -23,14 +23,14 @@ _SMALL_MAX: Final = 1 << 27
 
 
 def properties_key(routing_key: str, arguments: bytes) -> str:
-    """Return what identifies a binding among those between the same two ends."""
+    """Return the key that identifies a binding among those with the same source and destination."""
     key = quote_plus(routing_key).replace("~", "%7E")
     return f"{key}~{hash_arguments(arguments)}" if arguments or not key else key
 
 
 @lru_cache(maxsize=1_000)
 def hash_arguments(stored: bytes) -> str:
-    """Return the part of a properties key behind the tilde."""
+    """Return the part of a properties key after the tilde."""
     if not stored:
         return ""
     return urlsafe_b64encode(_hash_term(0, _as_table(read_arguments(stored))).to_bytes(4)).decode().rstrip("=")

@@ -1,4 +1,4 @@
-"""Queues, and the sums of their figures."""
+"""The queue routes, and aggregated queue statistics."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -34,7 +34,7 @@ _HIDDEN_PREFIX: Final = limits.DIRECT_REPLY_TO + "."  # RabbitMQ has no queues f
 
 
 def is_listed(request: ManagementRequest, queue: str) -> bool:
-    """Return whether the lists of a user have a queue."""
+    """Return whether a queue appears in a user's listings."""
     return not queue.startswith(_HIDDEN_PREFIX) and request.may(See("queue", queue))
 
 
@@ -44,7 +44,7 @@ async def list_queue_names(request: ManagementRequest) -> list[str]:
 
 
 class QueueRoutes:
-    """The handlers."""
+    """The handlers for reading queues."""
 
     def __init__(self, rates: MessageRates) -> None:
         self._rates = rates
@@ -103,7 +103,10 @@ class QueueRoutes:
 
 
 def _count_messages(queue: QueueStats) -> dict[str, int]:
-    """As in RabbitMQ, parked and retained messages count. One that is not due does not, so no worker is started."""
+    """Count messages, including parked and retained ones as RabbitMQ does.
+
+    Delayed ones are excluded, for autoscalers.
+    """
     return {
         "messages": queue.ready + queue.leased + queue.parked + queue.retained,
         "messages_ready": queue.ready + queue.retained,

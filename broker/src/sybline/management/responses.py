@@ -118,7 +118,7 @@ async def _sort(request: ManagementRequest, keys: Sequence[K], show: Callable[[K
 
 
 def _rank(value: Any, path: Sequence[str]) -> tuple[int, Any]:
-    """Return what sorts an item by a column. Numbers precede texts, and anything else counts as 0."""
+    """Return an item's sort key for a column. Numbers precede texts, and anything else counts as 0."""
     for name in path:
         value = value.get(name) if isinstance(value, dict) else None
     return (1, value) if isinstance(value, str) else (0, value if isinstance(value, int | float) else 0)

@@ -139,7 +139,10 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
 
 
 def _decide_root(request: ManagementRequest, name: str, tags: tuple[str, ...]) -> bool:
-    """Return whether a user is to have ROOT. It keeps that with the tag, and gets it only while tags have no effect."""
+    """Return whether a user should have ROOT.
+
+    The administrator tag preserves it, but grants it only while tags have no effect.
+    """
     machine = request.machine
     was_root = request.names.may(name, ACT_AS_ROOT)
     is_root = ADMINISTRATOR in tags and (was_root or machine.version < versions.EVALUATED_PERMISSIONS)
@@ -183,7 +186,7 @@ async def delete_user(request: ManagementRequest) -> Response:
 
 
 async def delete_users(request: ManagementRequest) -> Response:
-    """Delete those of some users that exist."""
+    """Delete several users, skipping those that do not exist."""
     await _delete(request, (await read_body(request, _BulkBody)).users)
     return respond_to_change()
 

@@ -1,10 +1,13 @@
-"""What a member reports about damage and repairs. Unlike a `HealthProblem`, it does not keep clients away."""
+"""A member's report of damage and repairs. Unlike a `HealthProblem`, damage does not make it unready."""
 
 from msgspec import Struct
 
 
 class Integrity(Struct, frozen=True):
-    """A part of the health report. It is a msgpack map, so it can grow. Totals count from the member's start."""
+    """The damage and repair counts in a health report.
+
+    It is a msgpack map, so it can grow. Totals count from the member's start.
+    """
 
     damaged_files: int = 0
     repairs: int = 0
@@ -14,7 +17,7 @@ class Integrity(Struct, frozen=True):
     state_divergences: int = 0
 
     def list_warnings(self) -> list[str]:
-        """Return what is wrong in words, the worst first."""
+        """Return the warnings as text, the most severe first."""
         texts = (
             (self.lost_messages, f"messages without a good copy: {self.lost_messages:,}; run `sybline lost-messages`"),
             (self.state_disputed, "its state differs from another member's, and is not repaired automatically"),

@@ -23,5 +23,5 @@ _TEXTS: Final[dict[str, str]] = {
 
 
 def describe_problems(problems: Iterable[str]) -> str:
-    """Return problems in words. One that only a later release knows appears by its name."""
+    """Describe problems as text. One that only a later release knows is shown by its name."""
     return "; ".join(_TEXTS.get(each, each) for each in problems)

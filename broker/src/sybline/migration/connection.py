@@ -57,7 +57,7 @@ class Message:
 
 
 class Depth(NamedTuple):
-    """What a passive declaration reports. Unlike RabbitMQ's management API, it is up to date."""
+    """The counts from a passive queue declaration. Unlike RabbitMQ's management API, it is up to date."""
 
     ready: int
     consumers: int
@@ -118,7 +118,7 @@ class BrokerConnection:
         self._client.sock.settimeout(listener.timeout_s)
 
     def _build_frame_handler(self, client: Any, on_method: Any) -> Callable[[_Frame], bool]:
-        """Keep messages from py-amqp, which would decode their properties, and nack those that cross a cancel."""
+        """Intercept messages, because py-amqp would decode their properties and nack those that race a cancel."""
         handle_method = frame_handler(client, on_method)
 
         def handle(frame: _Frame) -> bool:

@@ -1,4 +1,4 @@
-"""Counts the whole source again after a move, because each worker knows only its own queues, as of its own end."""
+"""Recounts the whole source after a move, because each worker knows only its own queues, as of when it finished."""
 
 import contextlib
 import threading
@@ -25,7 +25,7 @@ class Recount:
         self._has_stale_figures = False
 
     def confirm(self, reports: Iterable[QueueReport], stop: threading.Event) -> list[QueueReport]:
-        """Return the reports with what is at the source now. Those that give a reason already stay as they are.
+        """Update the reports with the source's current counts. Reports that already give a reason are unchanged.
 
         Success takes two counts, because a dead letter can pass from an uncounted queue to a counted one.
 

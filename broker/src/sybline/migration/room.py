@@ -13,7 +13,10 @@ _STALE_S: Final = 15.0  # The figures of the management API include a publish af
 
 
 class Room:
-    """A queue with consumers is filled only to half of its limits, so that its own producers have room too."""
+    """The free capacity of a target queue.
+
+    One with consumers is filled only halfway, to leave room for its producers.
+    """
 
     def __init__(self) -> None:
         self.messages = math.inf
@@ -38,7 +41,7 @@ class Room:
             self._used_bytes = listed.message_bytes
 
     def share_with_source(self, depth: Depth) -> None:
-        """Take one message for each consumer, and only once they have started all earlier ones."""
+        """Limit the move to one message per consumer, and only once the consumers have received all earlier ones."""
         self.messages = min(self.messages, 0 if depth.ready else depth.consumers)
 
     def count_fitting(self, sizes: Sequence[int]) -> int:

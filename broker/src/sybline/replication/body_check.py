@@ -1,4 +1,4 @@
-"""Checks that every message body that the state needs exists (ADR-0034). Checksums cannot show what is not there.
+"""Checks that every message body that the state needs exists (ADR-0034). Checksums cannot detect missing data.
 
 The log has no gaps, so only the cold entries are checked. The check works in slices, and between two of them the state
 and the files may change.
@@ -19,7 +19,7 @@ Bodies = dict[int, BodyRuns]  # By the index of their entry, in order.
 
 
 class Slice(NamedTuple):
-    """Needed bodies, and the only file that can have them."""
+    """A batch of referenced message bodies, and the file that must contain them."""
 
     file: ColdFile | None
     needed: Bodies
@@ -54,7 +54,8 @@ def list_slices(state: ReplicatedState, tier: ColdTier, entries: range) -> Itera
 def find_missing(state: ReplicatedState, part: Slice, reader: SegmentReader | None = None) -> Bodies:
     """Return the needed bodies that a file lacks. Any thread may call this.
 
-    Without `reader` it uses only the file's index, and does not notice an entry that compaction has thinned too much.
+    Without `reader` it uses only the file's index, and does not notice an entry from which compaction has removed
+    needed bodies.
 
     Raises:
         CorruptData: the sidecar or a record is damaged.
@@ -73,5 +74,5 @@ def find_missing(state: ReplicatedState, part: Slice, reader: SegmentReader | No
 
 
 def count_messages(bodies: Bodies) -> int:
-    """Return how many bodies these are."""
+    """Return the number of message bodies in these ranges."""
     return sum(count for runs in bodies.values() for _, count in runs)

@@ -71,7 +71,7 @@ class Counters:
     )
 
     def __init__(self) -> None:
-        self.apply_errors = 0  # replies INTERNAL (C-9)
+        self.apply_errors = 0  # commands that hit a bug, and got the reply INTERNAL (C-9)
         self.entries_applied = 0
         self.forwarded_in = 0  # proposals that other members forwarded to this leader
         self.forwarded_out = 0  # own proposals sent to the leader

@@ -161,7 +161,10 @@ class ResourceWatch:
             self._settled_bytes = 0
 
     async def _collect_garbage(self) -> bool:
-        """Free what no publish should be blocked for, unless that was just done. Return whether it ran."""
+        """Run the garbage collector, so that garbage does not raise a memory alarm, unless it just ran.
+
+        Return whether it ran.
+        """
         loop = asyncio.get_running_loop()
         if loop.time() < self._next_collection_s:
             return False

@@ -84,7 +84,7 @@ class HttpCall(HttpContext):
         """`asked` is the encoded request, or a function that builds it from the body.
 
         Raises:
-            Unauthorised: The method needs a session, and the `Authorization` header is missing or malformed.
+            AuthorizationError: The method needs a session, and the `Authorization` header is missing or malformed.
         """
         shown = read_authorization(request) if needs_session else Authorization()
         super().__init__(shown.password, announced_bytes(request))

@@ -1,6 +1,6 @@
 """Warns about values that JSON can express, and that mean "not given" in protobuf.
 
-They are no errors, because generated clients send them for every field that they do not use.
+They are not errors, because generated clients send them for every field that they do not use.
 """
 
 from collections.abc import Iterator, Mapping

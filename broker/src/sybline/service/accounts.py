@@ -21,7 +21,7 @@ from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
 
 
 class AccountOperations:
-    """Every method raises a CallError if its change is invalid, denied or rejected."""
+    """Operations on users and roles. Each raises a CallError if its change is invalid, denied or rejected."""
 
     def __init__(self, gate: Gate) -> None:
         self._gate = gate

@@ -41,7 +41,7 @@ class ChannelInfo(Struct, array_like=True):
 
 
 class ClientDetails(Struct, array_like=True, frozen=True):
-    """What the handshake of a connection has established. Members exchange it, so add fields only at the end."""
+    """The client details from a connection's handshake. Members exchange it, so add fields only at the end."""
 
     connected_ms: int = 0  # Wall time.
     properties: dict[str, str] = {}

@@ -149,7 +149,7 @@ class ApiContext:
         return DEFAULT_VHOST if found is None and name == self.default_vhost else found
 
     def holder(self, caller: Caller, *, by_user: bool = False) -> Holder:
-        """Return in whose name a caller reserves memory: that of its session, or that of its user."""
+        """Return the owner of a caller's memory reservations: its session or its user."""
         name = caller.account.encode() if by_user else caller.consumer
         return Holder(name, caller.vhost, self.machine().vhost(caller.vhost).max_share)
 

@@ -130,7 +130,10 @@ class Credentials:
         return None
 
     async def _match_imported(self, call: Call, password: str, stored: Credential) -> str | None:
-        """Accept a correct password at once, so that all users can move together. A wrong one takes the full time."""
+        """Verify an imported RabbitMQ hash.
+
+        Success is immediate, so that many users can migrate at once; failure takes the full time.
+        """
         username, spellings = stored.username, self.list_spellings(password)
         self.check_throttle(call, username)
         for meant in spellings:

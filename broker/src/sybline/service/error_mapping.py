@@ -154,7 +154,10 @@ def _key_not_found(rejected: Rejected) -> CallError:
 
 
 def _queue_exists(rejected: Rejected) -> CallError:
-    """Name the option as the manual does. The metadata keeps the state machine's name, which clients may compare."""
+    """Return the error for a conflicting redeclaration.
+
+    Its text has the option's documented name, its metadata the stored one.
+    """
     what, present, asked = rejected.values
     text = "failed to create new queue: {} has {}; you asked for {}"
     values: tuple[str | int, ...]

@@ -44,7 +44,10 @@ class Proof(NamedTuple):
 
 
 class IdentityLogins:
-    """Unless stated otherwise, a method raises a CallError if the client is not accepted."""
+    """Authenticates JWTs and certificates.
+
+    Unless stated otherwise, a method raises CallError if the client is rejected.
+    """
 
     def __init__(self, api_context: ApiContext) -> None:
         self._api_context = api_context
@@ -69,7 +72,7 @@ class IdentityLogins:
             raise self._reject(call, error) from None
 
     async def read_token(self, token: str) -> "VerifiedToken":
-        """Return what a JWT says, or raise LoginRejectedError."""
+        """Return the verified content of a JWT, or raise LoginRejectedError."""
         if self._api_context.tokens is None:
             raise LoginRejectedError("this member trusts no issuer: set oidc.issuer or service_accounts.audience")
         return await self._api_context.tokens.verify(token.strip())
@@ -83,7 +86,7 @@ class IdentityLogins:
         return await self._admit(call, Proof(self.describe(token), token.issuer.outlives_token, self.compare(token)))
 
     def compare(self, token: "VerifiedToken") -> str:
-        """Return what a token has and what was expected, if its claims count. This raises nothing."""
+        """Describe a token's actual and expected claims, if they determine its permissions. This never raises."""
         if (claimed := token.claimed) is None or self._machine().is_bound(token.identity):
             return ""
         return "; ".join((claimed.comparison, *(self.list_missing(claimed) if claimed.roles else ())))
@@ -123,7 +126,10 @@ class IdentityLogins:
         return await self._admit(call, Proof(login))
 
     async def _admit(self, call: Call, proof: Proof, *, needs_permissions: bool = False) -> Proof:
-        """Any pod or employee can get a valid token, so one that allows nothing must not take up a session."""
+        """Reject a login without permissions.
+
+        Any pod or employee can get a valid token, which must not use up a session.
+        """
         if self._machine().check_login(proof.login, needs_permissions=needs_permissions) is not None:
             await self._log.barrier(deadline_s=call.remaining_s())
             if (rejected := self._machine().check_login(proof.login, needs_permissions=needs_permissions)) is not None:
@@ -152,7 +158,7 @@ class IdentityLogins:
         return await self._propose(call, proof, command)
 
     async def _end_outdated(self, call: Call, proof: Proof, token_hash: bytes) -> None:
-        """End the session that a token without permissions was to renew, which would otherwise keep its old ones."""
+        """End a session whose renewal token has no permissions, so that it does not keep its old ones."""
         caller = self._machine().caller_of(token_hash, None)
         login = None if caller is None else self._machine().login_of(caller.consumer)
         if caller is not None and login is not None and login.identity == proof.login.identity:
@@ -171,7 +177,7 @@ class IdentityLogins:
         return proof
 
     def has_expired(self, proof: Proof) -> bool:
-        """Return whether a connection has outlasted its token or certificate."""
+        """Return whether a connection's token or certificate has expired."""
         return not (proof.outlives_token or self._left_ms(proof))
 
     def _left_ms(self, proof: Proof) -> int:

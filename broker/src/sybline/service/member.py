@@ -12,7 +12,7 @@ from sybline.service.waiters import LongCalls
 
 
 class MemberServices:
-    """What an adapter calls."""
+    """The services that protocol adapters call."""
 
     def __init__(self, api_context: ApiContext) -> None:
         self.api_context = api_context

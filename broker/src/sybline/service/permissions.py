@@ -44,7 +44,9 @@ def _unless_concurrent(*reasons: Reason) -> Iterator[None]:
 
 
 class PermissionOperations:
-    """Each change is in the caller's virtual host, and returns whether the user had such permissions before.
+    """Changes permissions in the caller's virtual host.
+
+    Each method returns whether the user had such permissions before.
 
     A repeated change writes nothing to the log.
     """

@@ -51,7 +51,7 @@ class PortShares:
             call.on_done(lambda: self._calls.add(vhost, -1))
 
     def _find_own_vhost(self, caller: Caller) -> int:
-        """Every user may make calls without a virtual host. A tenant's must still count toward its own share."""
+        """Find the virtual host to charge for a call that names none, so that it counts toward a tenant's share."""
         machine, caller = self._machine(), caller.in_vhost(DEFAULT_VHOST)
         if not machine.decide(caller, Connect(DEFAULT_VHOST, is_call=True)):
             return DEFAULT_VHOST
@@ -59,5 +59,8 @@ class PortShares:
         return next(own, DEFAULT_VHOST)
 
     def _is_exempt(self, call: Call) -> bool:
-        """Whoever may change the share must still get in, to find the leak or to raise the limit."""
+        """Return whether the caller is exempt.
+
+        Users who may change the share need access to find a leak or raise the limit.
+        """
         return self._machine().decide(call.caller, Perform(Action.MANAGE_CLUSTER)) is None

@@ -36,7 +36,7 @@ _ENDED_PER_COMMAND_MAX: Final = 500  # Grace periods. The next check ends the ot
 
 
 class StreamOperations:
-    """They read the local state, so catch up with the leader first."""
+    """Operations on streams. They read the local state, so catch up with the leader first."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._log, self._machine = api_context.log, api_context.machine
@@ -145,7 +145,10 @@ class StreamOperations:
         return command
 
     async def guard_disk(self) -> None:
-        """While this member leads, end grace periods, and hold streams if a disk alarm is near. Never returns."""
+        """While this member leads, end grace periods, and stop streams from growing if a disk alarm is near.
+
+        Never returns.
+        """
         while True:
             await asyncio.sleep(limits.RESOURCES_INTERVAL_S)
             share = self._disk_headroom() / limits.STREAMS_HELD_FACTOR

@@ -31,7 +31,7 @@ _POLL_S: Final = 0.02
 
 
 class VhostOperations:
-    """What the gRPC API and the management API both do."""
+    """The operations on virtual hosts and policies that the gRPC API and the management API share."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._api_context = api_context
@@ -39,7 +39,7 @@ class VhostOperations:
         self._gate = gate
 
     def list_visible(self, call: Call) -> dict[str, int]:
-        """Return the number of each virtual host that the caller may name, sorted by name. Catch up first."""
+        """Return the number of each virtual host that the caller may access, sorted by name. Catch up first."""
         machine, caller = self._machine(), call.caller
         if not machine.has_session(caller):
             raise rejection_error(Rejected(Reason.UNAUTHENTICATED))

@@ -1,4 +1,4 @@
-"""What is known to be damaged in the generation in use, until it is repaired (ADR-0034). Only the loop uses it."""
+"""Tracks the unrepaired damage in the current generation (ADR-0034). Only the event loop uses it."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -11,7 +11,7 @@ log = structlog.get_logger(__name__)
 
 
 class Damage:
-    """Whoever finds damage reports it here, and the repair clears it."""
+    """The registry of known damage. Any component may report to it, and repairs clear it."""
 
     def __init__(self, found: Iterable[CorruptData] = ()) -> None:
         self.files: dict[Path, str] = {}  # The reason for each file that is damaged or missing.

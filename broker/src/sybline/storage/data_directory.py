@@ -88,7 +88,7 @@ class DataDirectory:
 
         Raises:
             DirectoryInUse: the member runs.
-            CorruptData: it is no member's directory, its `IDENTITY` is damaged, or another file is missing.
+            CorruptData: it is not a data directory, its `IDENTITY` is damaged, or another file is missing.
         """
         path = root / "IDENTITY"
         if not files.exists(path):

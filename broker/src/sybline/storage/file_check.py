@@ -23,7 +23,7 @@ _READ_BYTES_MIN: Final = 4096  # A smaller page still takes one read of the devi
 
 
 class Checked(NamedTuple):
-    """What one step of a check has read."""
+    """The result of one step of a file check."""
 
     size_bytes: int
     records: int

@@ -1,6 +1,7 @@
 """The member that a data directory belongs to: written at the first start, and compared at each later one.
 
-A member is its disk, because its votes are there. A process that starts with another disk is another member.
+A member's identity is tied to its disk, which holds its votes. A process that starts with another disk is another
+member.
 """
 
 import hashlib

@@ -125,7 +125,7 @@ def _batches(file: ReadableFile, offsets: Sequence[int]) -> Iterator[bytes]:
 
 
 def _link(files: Files, path: Path, owner: FileOwner, file: ColdFile) -> None:
-    """Give a file a second name in the new generation. Its sidecar says how much of it counts."""
+    """Hard-link a file into the new generation. Its sidecar records how much of it is valid."""
     linked = replace(file, path=path / file.path.name)
     try:
         files.link(file.path, linked.path)

@@ -46,7 +46,7 @@ class Announced:
 
 
 class Adopt(Protocol):
-    """The journal's decision on a verified generation."""
+    """The callback through which the journal decides whether to switch to a verified generation."""
 
     def __call__(self, installation: "Installation", verified: Verified) -> bool:
         """Switch to the generation and return True, or return False if it is not needed."""
@@ -125,7 +125,7 @@ class Installation:
             self._reused = self._own_files(self.base)
 
     def _take_header(self, data: bytes) -> bytes:
-        """Collect the header, and return the bytes behind it."""
+        """Collect the header, and return the bytes after it."""
         self._head += data
         if len(self._head) < FIXED_BYTES:
             return b""

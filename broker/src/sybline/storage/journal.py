@@ -252,7 +252,7 @@ class Journal(SegmentedLog):
             self.salvage.lift_floor(self._path)
 
     def release_salvage(self) -> None:
-        """Have the damaged generations removed."""
+        """Schedule the removal of the damaged generations."""
         with self.limit_sync():
             for path in self.salvage.release():
                 self._leftovers.add(path)
@@ -376,7 +376,7 @@ class Journal(SegmentedLog):
             self.damage.report_hole(index, self.cold.tier.region(index, self.first)[1])
 
     def keep_last_entry(self) -> None:
-        """Have the last entry in memory after a start, so that an idle member can leave a segment that it loses."""
+        """Cache the last entry at startup, so that an idle member can replace its segment if that is damaged."""
         if not self._recent.bytes and self.last >= self.first and (entry := self.stored(self.last)) is not None:
             self._recent.add([entry])
 
@@ -682,7 +682,7 @@ class Journal(SegmentedLog):
     def discard(self) -> None:
         """Delete the log, the checkpoint and the cold files. Term and vote stay, and the member must stop.
 
-        To the next start this is damage, and so is whatever a crash leaves of it.
+        The next startup treats the result as a damaged log, even if a crash interrupts the deletion.
         """
         with self.limit_sync(), self._write_lock, self._checkpoint_lock:
             self._failed = True

@@ -70,7 +70,7 @@ class SnapshotHeader:
 
 
 def header_bytes(fixed: bytes, owner: FileOwner) -> int:
-    """Return the size of the whole header, which its first `FIXED_BYTES` bytes tell.
+    """Return the size of the whole header, given its first `FIXED_BYTES` bytes.
 
     Raises:
         BadSnapshot: the bytes are not a snapshot, or it has another format version or belongs to another cluster.

@@ -16,7 +16,7 @@ _ERRORS: Final = Family(
 
 
 class AmqpCounts(NamedTuple):
-    """The figures of the listener."""
+    """The counters of the AMQP listener."""
 
     connections: int
     channels: int

@@ -23,7 +23,7 @@ class Family:
 
 
 def label_text(**values: str | int) -> str:
-    """Return labels as they stand between braces, in the order given."""
+    """Format labels as the text between the braces, in the given order."""
     return ",".join(f'{name}="{str(value).translate(_ESCAPES)}"' for name, value in values.items())
 
 

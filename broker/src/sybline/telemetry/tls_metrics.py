@@ -32,11 +32,11 @@ class TlsMaterial(Protocol):
 
 
 class TlsSource(Protocol):
-    """One usage of TLS: clients or peers."""
+    """The TLS state for one purpose: client or peer connections."""
 
     @property
     def name(self) -> str:
-        """The usage."""
+        """The purpose: clients or peers."""
 
     @property
     def material(self) -> TlsMaterial:

@@ -33,7 +33,7 @@ class Refusals:
         """Begin a check."""
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
-        """Record and suppress a TlsFileError error."""
+        """Record and suppress a TlsFileError."""
         if not isinstance(error, TlsFileError):
             return False
         self._texts.update(dict.fromkeys(error.texts))
@@ -51,7 +51,10 @@ class Refusals:
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """The paths of one usage's files, all PEM. Intermediates may follow the certificate in its file."""
+    """The paths of the PEM files for client or for peer connections.
+
+    Intermediates may follow the certificate in its file.
+    """
 
     certificate: Path
     key: Path
@@ -62,7 +65,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class Pem:
-    """The content of these files at one moment."""
+    """A snapshot of the contents of the PEM files."""
 
     certificate: bytes
     key: bytes = field(repr=False)

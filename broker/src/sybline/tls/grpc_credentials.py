@@ -14,10 +14,16 @@ _HTTP2_CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"  # For TLS 1.2 (RFC 9113 Â
 
 
 class GrpcCredentials:
-    """Supports TLS 1.2 and 1.3. grpcio either requires a client certificate or does not request one."""
+    """The TLS 1.2 and 1.3 credentials of the client port.
+
+    grpcio either requires a client certificate or does not request one.
+    """
 
     def __init__(self, current: Callable[[], Pem], *, require_client_certificate: bool, is_login: bool = False) -> None:
-        """`current` returns the same object until the material is replaced. With `is_login`, nghttp2 asks for one."""
+        """`current` returns the same object until the material is replaced.
+
+        With `is_login`, nghttp2 requests a client certificate.
+        """
         self._current = current
         self._requires_certificate = require_client_certificate
         self._unless_required = ssl.CERT_OPTIONAL if is_login else ssl.CERT_NONE

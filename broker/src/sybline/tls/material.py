@@ -32,7 +32,7 @@ HANDSHAKE_ROUNDS_MAX: Final = 8  # flights of messages; TLS 1.3 needs two
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """The purpose of material. It decides how strict the contexts are."""
+    """The purpose of TLS material, which determines how strict its contexts are."""
 
     name: Literal["clients", "peers"]  # in logs and metrics
     minimum: ssl.TLSVersion

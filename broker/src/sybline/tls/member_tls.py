@@ -57,7 +57,7 @@ class MemberTls:
 
     @property
     def stores(self) -> tuple[TlsStore, TlsStore]:
-        """Return the stores of both usages, for metrics."""
+        """Return the stores for clients and for peers, for metrics."""
         return self._clients, self._peers
 
     def grpc_credentials(self, *, is_login: bool = False) -> GrpcCredentials:

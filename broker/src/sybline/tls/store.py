@@ -26,7 +26,7 @@ class TlsStore:
 
     @property
     def name(self) -> str:
-        """Return the name of the usage."""
+        """Return the store's purpose: clients or peers."""
         return self._usage.name
 
     @property
@@ -57,7 +57,7 @@ class TlsStore:
         return self.left_s <= min(limits.TLS_EXPIRY_WARNING_S, limits.TLS_EXPIRY_WARNING_SHARE * lasts_s)
 
     def load(self) -> None:
-        """Use the content of the files.
+        """Load the TLS material from the files.
 
         Raises:
             TlsFileError: the files cannot be used.

@@ -31,7 +31,9 @@ class TlsStream:
         self.failure = ""  # What was invalid.
 
     def shake_hands(self, data: bytes, on_done: Callable[[], None]) -> None:
-        """Continue the handshake when the lane allows it. Call `on_done` once it is complete or has failed.
+        """Continue the handshake when the listener's time budget allows it.
+
+        Call `on_done` once it is complete or has failed.
 
         The client's first request may have come with it, and `decrypt(b"")` returns that.
         """
@@ -109,7 +111,7 @@ class TlsStream:
 
 
 class _TlsTransport(asyncio.Protocol, asyncio.Transport):
-    """The protocol of a socket, and the transport of a protocol that knows nothing of TLS."""
+    """A TLS layer that acts as the socket's protocol, and as the transport of a plaintext protocol."""
 
     _transport: asyncio.Transport  # These exist once the socket is attached.
     _tls: TlsStream

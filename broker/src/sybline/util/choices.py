@@ -1,4 +1,4 @@
-"""The one reader of enumerations: `drop_oldest`, `drop-oldest`, `DROP_OLDEST` and `dropOldest` are the same word."""
+"""Parses enumerations: `drop_oldest`, `drop-oldest`, `DROP_OLDEST` and `dropOldest` are the same word."""
 
 from collections.abc import Iterable
 from typing import TypeVar

@@ -1,4 +1,4 @@
-"""The one reader of durations as people write them: `500ms`, `1.5s`, `5min`, `1h30m`, `7 days`."""
+"""Parses and formats human-readable durations: `500ms`, `1.5s`, `5min`, `1h30m`, `7 days`."""
 
 import math
 import re
@@ -37,7 +37,7 @@ def parse_duration_ms(
 
     Args:
         text: The duration.
-        default_unit: That of a number without a unit. Without it, only 0 needs no unit.
+        default_unit: The unit of a plain number. Without it, only 0 needs no unit.
         is_age: It is a retention or a place in a stream, so it may have years, and `M` means months.
         warn: It gets the warning that `M` was read as minutes. The default is Python's `warnings`.
     """

@@ -41,7 +41,7 @@ class LargeField(Generic[_M]):
         """Return a message and its field.
 
         Raises:
-            DecodeError: the bytes are no such message.
+            DecodeError: the bytes are not a valid message of this type.
         """
         found = self._find(data) if len(data) >= _BYTES_MIN else None
         if found is None:

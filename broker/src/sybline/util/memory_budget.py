@@ -39,7 +39,10 @@ class MemoryBudget:
 
     @property
     def waiting_bytes(self) -> int:
-        """Return the bytes of all large publishes that wait for replication. A stream reads a frame unannounced."""
+        """Return the bytes of all large publishes that wait for replication.
+
+        A stream learns a frame's size only by reading it.
+        """
         return max(self.spare_bytes * 3 // 4, self.receiving_bytes)
 
     @property

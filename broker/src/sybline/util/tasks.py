@@ -9,7 +9,7 @@ class Pause:
     """An interruptible pause between two checks of a polling task."""
 
     def __init__(self) -> None:
-        """Begin without a request for a check."""
+        """Start with no check requested."""
         self._asked = asyncio.Event()
 
     def end(self) -> None:
@@ -65,4 +65,4 @@ def note_outcome(task: "asyncio.Future[Any]") -> None:
 
 
 def ignore(*_: object) -> None:
-    """Replace the callback of something that has ended, so that no reference cycle keeps its owner in memory."""
+    """Do nothing. It replaces the callback of a closed object, to break the reference cycle with its owner."""

@@ -22,7 +22,7 @@ Step = Callable[[], None]
 
 
 class Lane:
-    """The steps of one listener, in their order. Lanes take turns, so a crowd at one port does not delay a probe.
+    """A FIFO of one listener's pending steps. Lanes run round-robin, so a burst at one port does not delay a probe.
 
     A connection has at most one step waiting, and a listener accepts in steps too. That bounds a lane.
     """
@@ -36,7 +36,7 @@ class Lane:
         return self._delay_s if time.perf_counter() - self._delayed_at_s < _DELAY_MEMORY_S else 0.0
 
     def record_delay(self, since_s: float) -> None:
-        """Take note of a step that has waited. Only the budget calls this."""
+        """Record how long a step has waited. Only the budget calls this."""
         if (now_s := time.perf_counter()) - since_s > self.delay_s:
             self._delay_s, self._delayed_at_s = now_s - since_s, now_s
 
@@ -48,7 +48,7 @@ class Lane:
         budget.run(self, step)
 
     async def wait_for_turn(self) -> None:
-        """Count what the calling task does next as a step."""
+        """Wait for the budget, and count the calling task's next work as a step."""
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.run(partial(_wake, turn))
         await turn

@@ -32,7 +32,7 @@ class Requests:
         self.unfinished = [each for each in self._all if each.get("status", {}).get("phase") not in _FINISHED]
 
     def hold(self, reason: str, text: str) -> None:
-        """Report on each unfinished one why it is not served."""
+        """Write into each unfinished SyblineBackup's status why it is not being run."""
         for request in self.unfinished:
             self.report(request, "Pending", reason, text)
 

@@ -55,7 +55,7 @@ _NOT_ASKED: Final = BackupReport(
 
 
 class Backups:
-    """The backups of one cluster, during one reconcile. Its methods raise ApiError without an API server."""
+    """The backups of one cluster, during one reconcile. Its methods raise ApiError if the API server is unreachable."""
 
     def __init__(self, api: KubernetesApi, wanted: Wanted, before: Json, *, now: str) -> None:
         """`before` is status.backup."""
@@ -212,7 +212,10 @@ class Backups:
 
 
 def too_old_for_backups(seen: Observed) -> str:
-    """Return why members cannot be backed up, or "". The others could, but a backup before an upgrade must not wait."""
+    """Return why members cannot be backed up, or "".
+
+    One old member is enough, so that a pre-upgrade backup does not wait.
+    """
     old = sorted(pod for pod, status in seen.statuses.items() if status.version.startswith(("0.1.", "0.2.")))
     return f"online backups need release 0.3.0 or newer, but these members are older: {', '.join(old)}" if old else ""
 

@@ -36,7 +36,7 @@ class Credentials:
     password: str = field(repr=False)
 
     def access(self, targets: Sequence[str], tls: Certificates | None) -> Access:
-        """Return the access to the members at "host:port", in plaintext unless `tls` is given."""
+        """Return the connection parameters for the members at "host:port", in plaintext unless `tls` is given."""
         return Access(
             tuple(targets),
             self.username,

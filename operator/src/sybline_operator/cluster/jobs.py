@@ -21,7 +21,7 @@ _BEFORE_CAUSE: Final = re.compile(r'.*Error creating: (pods "[^"]*" is forbidden
 
 @dataclass(frozen=True, slots=True)
 class JobSeen:
-    """A Job and what has become of it."""
+    """An observed Job and its outcome."""
 
     body: Json
     phase: Literal["Running", "Completed", "Failed"]

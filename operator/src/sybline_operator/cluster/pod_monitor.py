@@ -38,7 +38,7 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: Observed) ->
 
 
 def _check_scrapes(seen: Observed, interval_s: float) -> Condition:
-    """Return the condition by what the members report. One that has just started does not change it."""
+    """Return the condition, based on the scrapes that members report. A member that has just started is ignored."""
     counting = {pod: status for pod, status in seen.statuses.items() if status.scrapes is not None}
     if seen.statuses and not counting:
         text = "the PodMonitor exists; members before 0.3.0 do not report whether Prometheus scrapes them"

@@ -1,4 +1,4 @@
-"""Reads and builds the ConfigMap that records a recovery and later contains the survivor's order.
+"""Reads and builds the ConfigMap that records a recovery and later contains the survivor's recovery file (its order).
 
 The broker reads the order as a file at its start (`replication/recovery/recovery_order.py`). The rest of the ConfigMap
 is the operator's record.
@@ -55,7 +55,7 @@ def config_map(wanted: Wanted, record: RecoveryRecord) -> Json:
 
 
 def order_patch(record: RecoveryRecord) -> Json:
-    """Return the patch that gives the survivor its order."""
+    """Return the patch that adds the recovery order, which tells the survivor to continue alone."""
     order = {
         "member": record.member,
         "configuration_version": record.configuration_version,

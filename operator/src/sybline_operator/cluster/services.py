@@ -11,7 +11,7 @@ from sybline_operator.names import Names
 
 
 def read_services(api: KubernetesApi, names: Names) -> dict[str, Json]:
-    """Return those that exist, by name, in the order in which pods should prefer them.
+    """Return the existing Services, by name, in the order in which pods should prefer them.
 
     Raises:
         ApiError: the API server does not respond.
@@ -22,7 +22,7 @@ def read_services(api: KubernetesApi, names: Names) -> dict[str, Json]:
 
 
 def apply_services(api: KubernetesApi, wanted: Wanted, *, is_open: bool) -> list[ApiError]:
-    """Apply them, and return the errors. One that is no longer wanted stays until the others are accepted.
+    """Apply the Services, and return the errors. An obsolete one is kept until the others are accepted.
 
     Raises:
         ApiError: the API server does not respond.

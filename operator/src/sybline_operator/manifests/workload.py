@@ -138,7 +138,7 @@ def is_claim_metadata_current(about: Json, given: Metadata) -> bool:
 
 
 def _digest_of(given: Metadata) -> str:
-    """Return "" for no metadata, so that the objects of clusters without any stay as earlier operators wrote them."""
+    """Return a digest of the metadata, or "" if it is empty, so that earlier operators' objects stay unchanged."""
     return digest(given.model_dump()) if given.labels or given.annotations else ""
 
 
@@ -330,7 +330,7 @@ def _probe(wanted: Wanted, path: str) -> Json:
 
 
 def _startup_probe(wanted: Wanted) -> Json:
-    """Return the only probe that counts until a member has started, because reading a long log takes time."""
+    """Return the startup probe. It suspends the other probes, because reading a long log takes time."""
     connection = f'HTTPConnection("127.0.0.1", {HTTP_PORT})'
     if wanted.spec.tls.enabled:  # The member connects to itself, so no verification is needed.
         unverified = "context=__import__('ssl')._create_unverified_context()"

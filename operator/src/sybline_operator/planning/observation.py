@@ -1,4 +1,4 @@
-"""The observed state of one cluster, as data. Every reconcile reads it afresh.
+"""The observed state of one cluster, as data. Every reconcile reads it again.
 
 `None` means that a value is not known, never that the thing does not exist.
 """
@@ -138,7 +138,7 @@ class MemberSeen:
 
     @property
     def is_fit(self) -> bool:
-        """Return whether it can take part in a quorum at once."""
+        """Return whether the member is healthy and caught up, so that it counts toward a quorum."""
         return self.healthy and self.caught_up
 
 

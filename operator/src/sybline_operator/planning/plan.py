@@ -150,7 +150,7 @@ def _repair_addresses(goal: Goal, seen: Observed, membership: MembershipSeen) ->
 
 
 def _take_messages(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
-    """Open a new cluster that still awaits voters but has enough now, because `replicas` was lowered."""
+    """Let a new cluster accept publishes if it still awaits voters, but has enough because `replicas` was lowered."""
     if membership.voters_awaited and may_take_clients(goal.replicas, seen):
         return Plan(TakeMessages(membership.version))
     return None

@@ -48,7 +48,7 @@ class Survivor:
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """A bootstrapped cluster without a leader that a quorum confirms."""
+    """A quorum loss: a bootstrapped cluster without a confirmed leader."""
 
     survivors: tuple[Survivor, ...]  # the survivor with the most entries is first
     voters: tuple[ConfiguredSeen, ...]  # in the newest configuration of the first survivor
@@ -71,7 +71,7 @@ class Loss:
 
 # --- assessment ---
 def assess(seen: Observed) -> Loss | None:
-    """Return the loss, or None if there is a quorum, or the cluster is not bootstrapped yet."""
+    """Return the quorum loss, or None if there is a quorum, or the cluster is not bootstrapped yet."""
     if seen.has_leader or not (seen.bootstrapped_uid or known_uids(seen)):
         return None
     survivors = _survivors(seen)
@@ -304,7 +304,7 @@ def _record(loss: Loss, seen: Observed) -> RecoveryRecord:
 
 
 def _victims(survivor: Survivor, seen: Observed) -> Iterator[FenceTarget]:
-    """Yield all other pods and members, each with the uids of its present pod and disk."""
+    """Yield the pods and members to fence, each with the uids of its current pod and disk."""
     pods = {pod.name: pod.uid for pod in seen.pods}
     configured = {member.name for member in survivor.status.configured}
     for name in sorted((pods.keys() | configured) - {survivor.pod}):

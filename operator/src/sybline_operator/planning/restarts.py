@@ -107,7 +107,7 @@ def assess_restart(
 
 
 def _made_before(wish: DesiredTemplate, workload: WorkloadSeen, outdated: Sequence[PodSeen]) -> MadeOf | None:
-    """Return the parts of the oldest pod that a change of the spec has not reached, or of the template before.
+    """Return the template summary of the oldest outdated pod, or that of the previous template.
 
     The current template alone is not enough, because an upgrade of the operator during a user's change would stop that
     change. If the pods have the current template, use its description, because different specs may lead to the same

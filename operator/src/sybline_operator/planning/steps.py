@@ -151,7 +151,7 @@ class FenceMember:
 
 @dataclass(frozen=True, slots=True)
 class OrderRecovery:
-    """Give the survivor its order, after all other members are gone."""
+    """Tell the survivor to continue alone, after all other members are gone."""
 
     record: RecoveryRecord
 

@@ -110,7 +110,7 @@ class _Process:
             guard.cancel()
 
     async def _stop_at_newer_crds(self) -> None:
-        """Stop as for a rollout, which releases the Lease. The restarted process then waits."""
+        """Shut down gracefully when newer CRDs appear, which releases the Lease. The restarted process then waits."""
         while True:
             await asyncio.sleep(limits.CRD_CHECK_S)
             if await asyncio.to_thread(are_crds_newer, self.api):

@@ -14,7 +14,7 @@ from sybline_operator.topology.brokers import Brokers
 async def serve_scaler(listen: str, brokers: Brokers) -> AsyncIterator[int]:
     """Serve on "host:port" during a `with` block, and yield the port.
 
-    The server runs in the event loop of the admin clients, because gRPC does not support two loops in one process.
+    Serve the scaler on the admin clients' event loop, because gRPC does not support two loops in one process.
 
     Raises:
         OSError: the address cannot be used.

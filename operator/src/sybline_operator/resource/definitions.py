@@ -74,7 +74,10 @@ def _column(name: str, path: str, kind: str = "string", *, is_wide: bool = False
 
 
 def _unchanged(name: str, default: str, message: str) -> Rule:
-    """Return the rule for an immutable field of the spec. A default that is spelled out or removed is no change."""
+    """Return the rule for an immutable field of the spec.
+
+    A default that is spelled out or removed does not count as a change.
+    """
     new, old = (f"(has({each}.spec.{name}) ? {each}.spec.{name} : {default})" for each in ("self", "oldSelf"))
     return Rule(f"{new} == {old}", message)
 

@@ -35,7 +35,7 @@ class GroupRole(Part):
 
     @property
     def text(self) -> str:
-        """Return it as the setting `oidc.roles` has it."""
+        """Format this mapping for the setting `oidc.roles`."""
         return f"{quote(self.group)}={quote(self.role)}" + (f"@{quote(self.vhost)}" if self.vhost else "")
 
 

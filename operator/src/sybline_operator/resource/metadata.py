@@ -38,7 +38,7 @@ class Metadata(Part):
 
 
 class CommonMetadata(Metadata):
-    """Those of every object of a cluster."""
+    """The labels and annotations for every object of a cluster."""
 
     labels: dict[str, LabelValue] = field(
         "Labels of every object. The operator's own labels cannot be replaced.",
@@ -50,14 +50,14 @@ class CommonMetadata(Metadata):
 
 
 class PodMetadata(Metadata):
-    """Those of pods."""
+    """The labels and annotations for pods."""
 
     labels: UserEntries = field("Labels of each pod. The operator's own labels cannot be replaced.", {})
     annotations: UserEntries = field("Annotations of each pod.", {})
 
 
 class SecretMetadata(Metadata):
-    """Those of a user's Secret."""
+    """The labels and annotations for a user's Secret."""
 
     labels: dict[str, Annotated[str, Schema(max_length=63)]] = field("Labels of the Secret.", {}, max_properties=64)
     annotations: Entries = field("Annotations of the Secret.", {})

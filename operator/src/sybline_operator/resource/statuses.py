@@ -81,7 +81,7 @@ class Endpoints(Part):
 
 
 class AcceptedAmqp(Part):
-    """What the users' Secrets need of spec.amqp."""
+    """The last accepted `spec.amqp`, as far as the users' Secrets need it."""
 
     enabled: bool | None = field("Whether AMQP is enabled.", None)
     virtual_host: str | None = field("Name of the default virtual host.", None)

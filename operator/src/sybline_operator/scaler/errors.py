@@ -1,4 +1,4 @@
-"""The scaler's only way to say that it does not know a backlog. Reporting 0 instead would stop the consumers."""
+"""The error that the scaler reports for an unknown backlog. Reporting 0 instead would scale the consumers down."""
 
 import grpc
 

@@ -19,7 +19,7 @@ _NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")  # Names beco
 
 @dataclass(frozen=True, slots=True)
 class Trigger:
-    """What a ScaledObject asks for."""
+    """The parsed trigger of a ScaledObject."""
 
     namespace: str
     queue: str  # the name of a SyblineQueue in that namespace

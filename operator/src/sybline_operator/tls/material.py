@@ -120,7 +120,7 @@ def decode(data: Mapping[str, str], key: str) -> bytes:
 
 
 def certificate_id(certificate: x509.Certificate) -> CertificateId:
-    """Return the mark that identifies a certificate.
+    """Return the identifier of a certificate.
 
     Raises:
         TlsFileError: the certificate is damaged.

@@ -163,7 +163,7 @@ def _behind(members: Mapping[str, MemberTls], is_there: Callable[[MemberTls], bo
 
 
 def _awaited(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> dict[str, str]:
-    """Return the members that may run, of those that are behind."""
+    """Return the outdated members that may be running."""
     return {name: why for name, why in behind.items() if not members[name].is_gone}
 
 

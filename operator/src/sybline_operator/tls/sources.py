@@ -182,7 +182,7 @@ class Source:
         return made
 
     def _check_ours(self, found: Json, name: str) -> None:
-        """Reject to overwrite a Secret that the operator did not create, because its key would be lost."""
+        """Fail instead of overwriting a Secret that the operator did not create, because its key would be lost."""
         if not is_ours(found, self._wanted.names):
             raise SourceRefused(Refusal.CERTIFICATE_REFUSED, _not_ours(name))
 

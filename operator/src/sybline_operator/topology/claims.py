@@ -26,7 +26,7 @@ _FIXED: Final = ("internal", "hash_header", "hash_property")  # Of an exchange, 
 
 
 class Applied(NamedTuple):
-    """What applying a spec has done."""
+    """The result of applying a spec."""
 
     is_created: bool
     changes: list[str]
@@ -52,7 +52,7 @@ class Claimed(ABC):
 
     @abstractmethod
     def confine(self, vhost: Vhost, scope: Scope) -> None:
-        """Undo what reaches from a namespace's remaining names to those that it may no longer use."""
+        """Remove this object's links to names that its namespace may no longer use."""
 
     @abstractmethod
     def is_in_use(self, vhost: Vhost) -> bool:
@@ -98,7 +98,7 @@ class _Vhost(Claimed):
         return Applied(found is None, changes)
 
     def confine(self, vhost: Vhost, scope: Scope) -> None:
-        """Do nothing, because no tenant has ever had one."""
+        """Do nothing, because tenants cannot own virtual hosts."""
 
     def is_in_use(self, vhost: Vhost) -> bool:
         listed = vhost.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
@@ -166,7 +166,10 @@ class _Binding(Claimed):
         }
 
     def check_scope(self, scope: Scope, spec: Json) -> Iterator[str]:
-        """Another source would read another team's messages, and another destination would publish to it."""
+        """Yield scope violations.
+
+        A source outside the scope would read another team's messages; a destination would publish to it.
+        """
         yield from scope.check("spec.source", [self._key.source])
         yield from scope.check("spec.destination", [self._key.destination])
 
@@ -254,12 +257,12 @@ def read_claim(claim: str) -> Claimed:
 
 
 def check_claimed_scope(resource: Resource, scope: Scope) -> Iterator[str]:
-    """Yield what the namespace may not have."""
+    """Yield the reasons why a resource is outside its namespace's scope."""
     return read_claim(resource.key).check_scope(scope, resource.spec)
 
 
 def confine_claimed(topology: Topology, resource: Resource, scope: Scope) -> None:
-    """Undo what a resource has applied, and its namespace may no longer have."""
+    """Undo the parts of an applied resource that are now outside its namespace's scope."""
     vhost = topology.vhosts.get(topology.resolve(resource.vhost))
     if vhost is not None and vhost.claim(resource.key).name == resource.owner:
         read_claim(resource.key).confine(vhost, scope)

@@ -29,7 +29,7 @@ class _Deleted(NamedTuple):
 
 
 class Index:
-    """The index. Thread-safe."""
+    """An index of watched resources by cluster. Thread-safe."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.clock = clock

@@ -62,7 +62,10 @@ def collect(
 
 
 def choose_policy(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, final: OnDelete | None) -> OnDelete:
-    """Return what becomes of a queue or a claimed object. The arguments and the ValueError are those of `collect`."""
+    """Return the deletion policy for a queue or a claimed object.
+
+    The arguments and the ValueError are those of `collect`.
+    """
     policy = final or topology.recorded_policy(owner)
     if policy == "Delete" and final is None:  # The policy may have been changed while the operator was down.
         policy = "DeleteIfEmpty"

@@ -131,7 +131,10 @@ class _Reconcile:
             return limits.REQUEUE_S
 
     def _list(self, more: Iterable[str] = ()) -> list[Resource]:
-        """Return the cluster's resources. A namespace that cannot be listed is skipped, and nothing is judged of it."""
+        """Return the cluster's resources.
+
+        A namespace that cannot be listed is skipped, and its objects are not orphans.
+        """
         found = []
         for namespace in filter(self._brokers.watches, sorted({*self._index.namespaces(self._key), *more})):
             for kind in KINDS:
@@ -356,7 +359,10 @@ class _Reconcile:
 
     # --- objects without a resource ---
     def _hold_back(self, name: str) -> None:
-        """Disable a user from a backup. This needs no list of its namespace, because its resource undoes it."""
+        """Disable a restored user.
+
+        This needs no listing of its namespace, because applying its resource enables it again.
+        """
         user = self._topology.users.get(name)
         if user is None or not self._topology.is_from_backup(user.owner):
             return
@@ -370,7 +376,7 @@ class _Reconcile:
         self._reporter.record_event(self._topology.cluster, "Warning", reason, text)
 
     def _collect_orphans(self, resources: list[Resource]) -> float:
-        """Delete or release what has been without a resource for a moment, and return the seconds until more is due.
+        """Delete or release objects that have been orphaned for a short delay. Return the seconds until more are due.
 
         The delay lets the watch report the final spec, and lets a resource that is replaced come back.
         """
@@ -399,9 +405,9 @@ class _Reconcile:
         return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
 
     def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[Owned, accounts_pb2.Owner]]:
-        """Yield the objects without a resource. What another resource names, as after a rename, is left to that one.
+        """Yield the objects without a resource, except those that another resource names, as after a rename.
 
-        A login does not wait for a resource that fails, or for a namespace that can no longer be listed.
+        A user is yielded even if that other resource fails, or if its namespace can no longer be listed.
         """
         topology = self._topology
         located = (topology.locate(each) for each in resources if self._check_scope(each) is None)

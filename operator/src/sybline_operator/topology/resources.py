@@ -160,7 +160,10 @@ class Resource:
         return bool(self.status.get("appliedGeneration") == self.metadata["generation"])
 
     def manages(self, owner: str) -> bool:
-        """Return whether its object is its own, given that object's owner. One that was recreated by hand has none."""
+        """Return whether this resource manages its object, given the object's owner.
+
+        A manually recreated object has no owner.
+        """
         return owner == self.owner or (not owner and "appliedGeneration" in self.status)
 
 

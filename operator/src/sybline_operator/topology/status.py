@@ -81,7 +81,7 @@ class Reporter:
         return {**_names(resource), **outcome.status, **applied, **observed}
 
     def _is_stalled(self, resource: Resource, problem: NotReady) -> bool:
-        """Return whether waiting will not help. One sync may bring a resource first, and then its tenant's entry."""
+        """Return whether waiting will not help. A GitOps sync may create a resource just before its tenant entry."""
         if problem.reason is not Reason.NOT_ALLOWED:
             return problem.is_permanent
         ready = _ready(resource)

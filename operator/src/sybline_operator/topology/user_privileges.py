@@ -1,4 +1,4 @@
-"""What a SyblineUser can have besides its roles: tags, and ROOT and RabbitMQ's expressions, which it never keeps."""
+"""Manages a SyblineUser's privileges besides roles: applies its tags, and removes ROOT and RabbitMQ's expressions."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -43,7 +43,10 @@ def _find_expressions(topology: Topology, user: pb.User) -> set[str]:
 
 
 def _clear_expressions(topology: Topology, user: pb.User) -> list[str]:
-    """Remove and describe them. Topic permissions stay, because they only restrict."""
+    """Remove a user's expressions, and describe what was removed.
+
+    Topic permissions stay, because they only restrict.
+    """
     vhosts = [topology.vhosts[each] for each in sorted(_find_expressions(topology, user))]
     for vhost in vhosts:
         vhost.call("Accounts.ClearPermissions", pb.ClearPermissionsRequest(username=user.name, keep_roles=True))
@@ -52,7 +55,7 @@ def _clear_expressions(topology: Topology, user: pb.User) -> list[str]:
 
 
 def demote(topology: Topology, user: pb.User, kept_tags: Iterable[str] = ()) -> list[str]:
-    """Take ROOT, the expressions and the other tags from a listed user, and describe them."""
+    """Remove ROOT, expressions and other tags from a listed user, and describe what was removed."""
     if user.name == topology.broker.access.user:  # The operator would lock itself out.
         return []
     taken = []

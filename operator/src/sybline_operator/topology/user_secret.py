@@ -28,7 +28,7 @@ ROTATION_ANNOTATION: Final = "sybline.io/rotation"  # The spec.rotatePassword fo
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """What clients must know about a cluster besides its name."""
+    """The connection details that clients need besides the cluster's name."""
 
     ca: str  # The CAs that clients must trust; empty without TLS.
     amqp: Amqp

@@ -16,7 +16,7 @@ _LISTED_MAX: Final = 100
 
 
 class ExpiryMethods:
-    """The handlers."""
+    """The handlers for suspended expiry."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._context, self._gate = api_context, gate

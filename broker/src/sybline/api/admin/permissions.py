@@ -13,7 +13,7 @@ from sybline.v1 import accounts_pb2 as pb
 
 
 class PermissionMethods:
-    """The handlers."""
+    """The handlers for expressions and topic permissions."""
 
     def __init__(self, changes: PermissionOperations) -> None:
         self._changes = changes

@@ -1,4 +1,4 @@
-"""Puts the trace of a route into words, for the console and the command line alike."""
+"""Formats a routing trace as text, for the console and the command line."""
 
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -67,7 +67,7 @@ def _summarise(route: pb.TraceRouteResponse) -> str:
 
 
 def _visible(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator[Hop]:
-    """Leave out what the user may not see, and everything behind it."""
+    """Omit the hops that the user may not see, and everything downstream of them."""
     depth_max = 0
     for hop in hops:
         if hop.depth > depth_max:

@@ -1,4 +1,4 @@
-"""What an engine gets, and what it must do. Both engines enforce the same limits."""
+"""The interface and configuration of a gRPC engine. Both engines enforce the same limits."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

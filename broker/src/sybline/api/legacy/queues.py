@@ -30,7 +30,7 @@ class Queues:
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         if self._api_context.machine().queue_number(call.caller.key(request.name)):
             await self._gate.catch_up(call)
-        attempts = request.retryLimit or int(request.hasDLQueue)  # N-4
+        attempts = request.retryLimit or int(request.hasDLQueue)  # With dead letters, 0 means one attempt (N-4).
         requested = QueueRequest(
             dead_letters=request.hasDLQueue,
             options=QueueOptions(max_messages=request.size, max_bytes=0, max_attempts=attempts),

@@ -227,7 +227,7 @@ class PublishStream:
         return request.sequence
 
     def _on_outcome(self, frame: _Frame, outcome: Outcome) -> None:
-        """Record what has become of a frame. A client that waits for each confirm gets it from here."""
+        """Record the outcome of a frame. A client that waits for each confirm gets it directly from this callback."""
         frame.outcome = outcome
         if frame.memory is not None:
             frame.memory.release()

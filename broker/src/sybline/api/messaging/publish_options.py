@@ -80,7 +80,7 @@ def _read_delivery_options(request: pb.PublishRequest, rows: int) -> list[Delive
 
 
 def destination_error(routing_key: str, exchange: str) -> CallError | None:
-    """Return the error of a malformed key, which a fanout or topic exchange would route all the same."""
+    """Return the error of a malformed key, which a fanout or topic exchange would route anyway."""
     try:
         if exchange:
             check_binding_key(routing_key, field="routing_key")

@@ -63,7 +63,7 @@ def _add_unstored(
 
 
 def _cut(ranges: Iterable[tuple[int, int]], start: int, stop: int) -> Iterator[tuple[int, int]]:
-    """Yield the parts of (first, count) ranges from their message `start` up to their message `stop`."""
+    """Slice (first, count) ranges: yield the parts from message number `start` up to `stop`."""
     at = 0
     for first, count in ranges:
         begin, end = max(start, at), min(stop, at + count)

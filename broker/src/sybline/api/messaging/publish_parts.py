@@ -1,4 +1,4 @@
-"""Cuts a frame that is too much work for one log entry into parts (T-10).
+"""Splits a publish frame that is too expensive for one log entry into parts (T-10).
 
 Only the member knows what a frame costs, because that depends on the queues behind its keys. A part is a range of rows.
 """
@@ -28,7 +28,7 @@ def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content:
     """Give each header set a destination of its own where the route depends on it (R-11). Return whether any does.
 
     Raises:
-        CallError: that makes too many destinations.
+        CallError: the split yields too many destinations.
     """
     mixed = machine.vhost(content.command.caller.vhost).destinations(content.command).mixed
     if not mixed:
@@ -48,7 +48,7 @@ def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content:
 
 
 def is_light(vhost: VhostReads, command: EnqueueFrame) -> bool:
-    """Return whether a frame needs no cut, and may share a turn of the event loop with others of its stream."""
+    """Return whether a frame is cheap enough to stay unsplit and share a loop iteration with other frames."""
     budget = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options))
     destinations = vhost.destinations(command)
     for run in command.runs:

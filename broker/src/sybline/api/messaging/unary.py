@@ -1,4 +1,4 @@
-"""The service sybline.v1.Messaging: what streams publish and deliver, with one call per request. REST uses it."""
+"""The service sybline.v1.Messaging: unary equivalents of streaming publish and consume. REST uses it."""
 
 import hashlib
 from collections.abc import Callable

@@ -149,7 +149,7 @@ def _add_end(parser: Any) -> None:
 
 
 def _sizes(*, first: int) -> Callable[[str], tuple[int, ...]]:
-    """Return the parser of sizes from `first` on."""
+    """Return a parser for sizes of at least `first`."""
     parse_one = whole_number(first, limits.BODY_BYTES_DEFAULT)
 
     def parse(text: str) -> tuple[int, ...]:

@@ -56,7 +56,7 @@ class Latencies:
 
 @dataclass
 class Figures:
-    """The figures of one measurement."""
+    """The results of one measurement."""
 
     action: str
     producers: int

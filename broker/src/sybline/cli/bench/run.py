@@ -134,7 +134,7 @@ class Bench:
 
     # --- producers ---
     async def _produce(self, producers: list[Broker]) -> None:
-        """Publish until there are enough, then wait until the consumers have everything."""
+        """Publish the requested messages, then wait until all are consumed."""
         arguments = self._arguments
         if producers:
             if arguments.count is None:
@@ -231,14 +231,14 @@ async def _connected(access: Access, count: int) -> AsyncIterator[list[Broker]]:
 
 
 async def _all(works: Iterable[Awaitable[object]]) -> None:
-    """Wait until all works have ended, and then raise the first error."""
+    """Wait until all tasks have ended, and then raise the first error."""
     for result in await asyncio.gather(*works, return_exceptions=True):
         if isinstance(result, BaseException):
             raise result
 
 
 async def _until_first(*works: Coroutine[Any, Any, None]) -> None:
-    """Return when one of the works has ended, or raise its error. The others are cancelled."""
+    """Return when one of the tasks has ended, or raise its error. The others are cancelled."""
     tasks = [asyncio.create_task(work) for work in works]
     try:
         ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -95,7 +95,7 @@ def _take(repository: Repository, arguments: Namespace) -> CommandResult:
 
 
 def _describe_remaining(listed: Sequence[Listed]) -> dict[str, Any]:
-    """Return the log indexes of the oldest backups. One with an index up to `until` that is not among them is gone."""
+    """Return the log indexes of the oldest backups. An unlisted backup with an index up to `until` was deleted."""
     indexes = sorted(each.index for each in listed)[:_REMAINING_MAX]
     return {"indexes": indexes, "until": max(indexes, default=0)}
 
@@ -215,7 +215,10 @@ def _pin(repository: Repository, arguments: Namespace) -> CommandResult:
 
 
 def _choose_for_restore(repository: Repository, arguments: Namespace, own_id: str) -> Manifest | None:
-    """Return the backup to restore, or None for an empty cluster. That option never takes another cluster's unasked."""
+    """Return the backup to restore, or None for an empty cluster.
+
+    If an empty one is allowed, another cluster's backup is used only on request.
+    """
     may_be_empty = arguments.if_none == "empty" and arguments.backup == history.LATEST
     source = arguments.source_cluster or (own_id if may_be_empty else "")
     listed, where = repository.backups(), repository.store.location

@@ -78,7 +78,7 @@ def run_logout(arguments: argparse.Namespace) -> int:
 
 
 def _forget(arguments: argparse.Namespace) -> Access:
-    """Delete a saved login, and return its access so that the session can be ended."""
+    """Delete a saved login, and return its connection parameters so that the session can be ended."""
     name = name_profile(arguments)
     profile = read_profile(name, os.environ)
     if profile is None:

@@ -33,7 +33,7 @@ def format_membership(view: admin.Membership) -> str:
 
 
 def _describe_integrity(view: admin.Membership) -> Iterator[str]:
-    """Yield the lines about scrubbing, damage and repairs. They are no columns, because scripts read the table."""
+    """Yield the lines about scrubbing, damage and repairs. They are not columns, because scripts read the table."""
     reporting = [each for each in view.members if each.HasField("integrity")]
     if reporting:
         ages = (f"{format_duration(each.integrity.scrub_age_ms)} (member {each.member.id})" for each in reporting)

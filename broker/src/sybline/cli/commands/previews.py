@@ -1,4 +1,4 @@
-"""Says what a change of options or policies does to the messages that queues have."""
+"""Previews how a change of options or policies affects the messages in queues."""
 
 from typing import Any, Final
 

@@ -18,5 +18,5 @@ async def remove(client: MemberClient, method: str, request: Any, *, done: str, 
 
 
 def name_vhost(client: MemberClient) -> str:
-    """Return where a command has looked, because a forgotten --vhost is the usual reason for finding nothing."""
+    """Return the virtual host's name for a not-found message, because a forgotten --vhost is the usual cause."""
     return f"virtual host {client.access.vhost}" if client.access.vhost else "the default virtual host"

@@ -1,11 +1,11 @@
-"""The flags that name a place in a stream."""
+"""The flags that specify a position in a stream."""
 
 import argparse
 from typing import Any
 
 
 def place(meaning: str) -> dict[str, Any]:
-    """Return the arguments of `add_argument` for such a flag."""
+    """Return the arguments of `add_argument` for a stream position flag."""
     forms = "first, last, next, an offset, an age such as 1h, or a time such as 2030-01-31T08:00:00Z"
     return {"type": _check_place, "metavar": "PLACE", "help": f"{meaning}: {forms}"}
 

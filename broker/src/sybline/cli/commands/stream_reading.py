@@ -44,7 +44,7 @@ async def consume(arguments: Namespace, access: Access) -> int:
 async def _print_messages(
     client: MemberClient, request: messaging_pb2.FetchMessagesRequest, arguments: Namespace
 ) -> None:
-    """Keep the cursor of the request behind the last printed message."""
+    """Print messages, and advance the request's cursor past each printed one."""
     output, printed, wanted = open_output("nothing was read"), 0, arguments.count or sys.maxsize
     while printed < wanted:
         request.max_messages, before = min(wanted - printed, limits.FETCHED_MESSAGES_MAX), request.cursor

@@ -106,7 +106,7 @@ class _Demo:
         self._say(f"demo: member {member} is back, pid {self._fleet.members[member].pid}")
 
     async def _find_leader(self) -> int:
-        """Return the leader. Members that were not started here may all be away, so they keep the demo from beginning.
+        """Return the leader. Fail if the cluster has members that were not started here, because they may all be down.
 
         Raises:
             DemoRejected: there are some.

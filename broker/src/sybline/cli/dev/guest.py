@@ -25,7 +25,7 @@ class GuestError(Exception):
 
 
 def marker_path(directory: Path) -> Path:
-    """Return the file that says that the data in a directory may have the user."""
+    """Return the path of the marker file, which records that the cluster may have the guest user."""
     return directory / "has-guest"
 
 

@@ -31,7 +31,7 @@ _COMMAND = (sys.executable, "-P", "-m", "sybline", "serve", "--stop-with-stdin")
 
 
 class MemberEnded(Exception):
-    """A member ended unexpectedly. The way in which it ended was reported."""
+    """A member exited unexpectedly. The cause has already been reported."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +85,7 @@ class RunningMember:
 
     @property
     def is_running(self) -> bool:
-        """Return whether the process lives."""
+        """Return whether the process is running."""
         return self._process is not None and self._process.returncode is None
 
     @property
@@ -108,14 +108,14 @@ class RunningMember:
             )
 
     def signal(self, number: int) -> None:
-        """Send a signal, if the process lives. Its end is expected from then on, and not reported."""
+        """Send a signal if the process is running. Its exit is then expected, and is not reported."""
         self.is_expected_to_end = True
         if self._process is not None and self.is_running:
             with suppress(ProcessLookupError):
                 self._process.send_signal(number)
 
     async def wait(self) -> int:
-        """Wait for the end and return the exit status, negative for a signal."""
+        """Wait for the process to exit, and return the exit status, negative for a signal."""
         assert self._process is not None
         status = await self._process.wait()
         if self._process.stdin is not None:

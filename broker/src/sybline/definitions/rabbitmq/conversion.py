@@ -125,7 +125,7 @@ def _omit_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]
 
 
 class _VhostOptions:
-    """The options that a virtual host is to have, or None if it cannot be imported. Those that it has stay."""
+    """The desired options of a virtual host, or None if it cannot be imported. Existing options are kept."""
 
     def __init__(self, vhost: RabbitVhost, name: str, current: Definitions) -> None:
         self.omissions: list[Omission] = []

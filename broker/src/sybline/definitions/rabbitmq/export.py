@@ -211,7 +211,7 @@ def read_export(where: str, raw: bytes, vhost: str | None) -> RabbitExport:
     """Return the export with all its virtual hosts, or only with `vhost`.
 
     Raises:
-        InvalidDefinitions: the text is no export, or has no such virtual host. The message begins with `where`.
+        InvalidDefinitions: the text is not an export, or has no such virtual host. The message begins with `where`.
     """
     check_size(where, raw)
     try:
@@ -247,7 +247,7 @@ def _is_pairs(value: object) -> bool:
 
 
 class _Warning(msgspec.Struct):
-    """What Sybline's own export could not express."""
+    """An omission that Sybline's own export has recorded."""
 
     item: str
     reason: str

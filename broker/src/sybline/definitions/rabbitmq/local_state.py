@@ -1,4 +1,4 @@
-"""Reads from a member's own state the objects that a few entries of an export name."""
+"""Looks up the objects named by a few entries of an export in the member's local state."""
 
 import json
 
@@ -22,7 +22,10 @@ from sybline.state_machine.reads.vhost import VhostReads
 
 
 def read_named(machine: StateMachine, vhost: int, part: RabbitVhost) -> Definitions:
-    """Return the queues, exchanges and bindings of a part that exist. Its policies are left out, to be replaced."""
+    """Return the existing queues, exchanges and bindings that a part of an export names.
+
+    Policies are omitted, to be replaced.
+    """
     names, managers = machine.vhost(vhost), dict[tuple[str, str], str]()
     found = Definitions({}, {}, {}, {}, state_version=machine.version, managers=managers)
     # Other bindings need only the name of their queue, and they are most of a large file.

@@ -17,7 +17,7 @@ _INTERNAL: Final = "Direct"  # The connections of shovels and federation, which 
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """What an import carries over, whether or not the cluster has it already."""
+    """The report of the objects that an import covers, including those that already exist."""
 
     counts: dict[str, int]
     queues: list[dict[str, Any]]  # `vhost`, `name`, and `messages`, which is None if it is unknown

@@ -138,7 +138,7 @@ class _Import:
             await users.set_user(await self._request.enter(self._request.vhost), user.name, _to_body(user))
 
     async def _set_permissions(self, vhost: RabbitVhost, skipped: str | None) -> None:
-        """Topic permissions restrict the others, so they come first."""
+        """Set the permissions. Topic permissions restrict the others, so they come first."""
         listed = vhost.topic_permissions + vhost.permissions
         async for [each] in self._request.context.batches((each for each in listed if each.user != skipped), 1):
             scope = await self._request.enter(vhost.name)

@@ -38,11 +38,11 @@ class _SkippedError(ValueError):
 
 
 class _MissingError(ValueError):
-    """An end of a binding does not exist."""
+    """The source or the destination of a binding does not exist."""
 
 
 class _Names(Stored, frozen=True):
-    """Names and keys, in the form for which `needed_by` finds the state version."""
+    """A wrapper for names and keys, so that `needed_by` can find the state version that they require."""
 
     names: tuple[str, ...]
 
@@ -96,7 +96,7 @@ class RabbitTopology:
 
     @property
     def wanted(self) -> Definitions:
-        """Return the contents that the virtual host is to get."""
+        """Return the desired contents of the virtual host."""
         policies = self.policies.wanted
         return Definitions(self.queues, {}, {}, {}, self.exchanges, policies["policies"], policies["operator_policies"])
 

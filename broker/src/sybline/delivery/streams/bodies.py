@@ -15,7 +15,7 @@ from sybline.state_machine.vhosts.names import QueueKey
 
 
 class StreamBodies(BodyReader):
-    """It reads `Retained` deliveries. It has a cache of its own, so that a replay evicts nothing that queues need."""
+    """Reads `Retained` deliveries through a separate cache, so that a replay evicts nothing that queues need."""
 
     decoding_s = 0.0  # The time that it has spent on entries that were not cached.
 

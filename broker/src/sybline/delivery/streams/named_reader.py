@@ -31,7 +31,10 @@ _NACKED_MAX: Final = 10_000  # With this many messages that wait for their redel
 
 
 class StoringReader(StreamReader):
-    """It gets a nacked message again, and its offset does not pass that message until an ack or a reject."""
+    """A named reader.
+
+    Nacked messages are redelivered, and the stored offset stops at them until they are acked or rejected.
+    """
 
     is_named = True
 
@@ -53,7 +56,7 @@ class StoringReader(StreamReader):
         self._retry_until_s = 0.0
 
     def resume(self, resumption: Resumption) -> None:
-        """Continue behind what the client has received, with its acks above the gap and its failure counts."""
+        """Resume after the client's last received message, restoring its out-of-order acks and failure counts."""
         held, now_s = resumption.held_offsets(), asyncio.get_running_loop().time()
         self._cursor = self.start_offset = self.read_offset = max(self._stored, resumption.next_offset)
         self._pending = {offset for offset in resumption.pending_offsets() if offset >= self._stored}
@@ -226,7 +229,10 @@ class StoringReader(StreamReader):
 
 
 def release_name(multiplexer: Multiplexer, command: ReleaseReader, attempts: int = _RELEASE_ATTEMPTS) -> None:
-    """Let a standby take a name. This outlasts an outage, because the member's renewals would keep the name taken."""
+    """Release a reader's name for a standby.
+
+    This retries through an outage, because renewals would keep the name taken.
+    """
 
     def on_outcome(outcome: Outcome) -> None:
         if isinstance(outcome, SyblineError) and attempts > 1:

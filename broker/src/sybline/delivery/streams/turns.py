@@ -1,4 +1,4 @@
-"""Gives the readers of this member their turns: at once at the tail, and within a time budget in a backlog."""
+"""Schedules this member's stream readers: immediately at the tail, and within a time budget in a backlog."""
 
 import asyncio
 from collections import Counter
@@ -18,7 +18,7 @@ _IDLE_ENTRIES: Final = 2  # Ticks and renewals add at most so many entries to a 
 
 
 class TurnTaker(Protocol):
-    """A reader."""
+    """A stream reader that can be scheduled."""
 
     number: int  # Of its stream.
     is_catching_up: bool  # Its last turn had old messages, and reduced its lag.
@@ -50,20 +50,20 @@ class ReaderTurns:
         self._charged_s = 0.0  # The part of `decoding_s` that a rest has made up for.
 
     def offer(self, reader: TurnTaker) -> None:
-        """Give a reader a turn soon."""
+        """Schedule a reader soon."""
         if not self._due:
             asyncio.get_running_loop().call_soon(self._run)
         self._due[reader] = None
 
     def wait(self, reader: TurnTaker, offset: int) -> None:
-        """Give a reader a turn once its stream has this offset, or is deleted."""
+        """Schedule a reader once its stream has this offset, or is deleted."""
         if not self._is_listening:  # A member without readers does no work for them.
             self._is_listening = True
             self._log.on_applied(self._on_applied, is_awaited=lambda: bool(self._waiting))
         self._waiting.setdefault(reader.number, {})[reader] = offset
 
     def retry(self, reader: TurnTaker) -> None:
-        """Give a reader that waits for a repair or for its name another turn later."""
+        """Schedule a later retry for a reader that waits for a repair or for its name."""
         if not self._retrying:
             asyncio.get_running_loop().call_later(REPAIR_POLL_S, self._end_retries)
         self._retrying[reader] = None

@@ -194,7 +194,7 @@ class Administration:
 
     # --- the leader's side ---
     def serve(self, call: AnyCall, respond: Respond) -> None:
-        """Serve a request as the leader. This must be called inside the fail-stop edge."""
+        """Serve a request as the leader. This must be called under the fail-stop guard."""
         match call:
             case ChangeCall():
                 self._change(call, respond)

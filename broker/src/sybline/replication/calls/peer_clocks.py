@@ -33,7 +33,7 @@ class PeerClocks:
         self._next_report_s = -math.inf
 
     def report_to(self, peer: int) -> None:
-        """Send this member's wall clock to a peer, unless its release would close the connection over that."""
+        """Send this member's wall clock to a peer, unless its release does not support the report."""
         if self._known_state_version(peer) >= SetClock.since:
             self._send(peer, ClockReport(self._clock.wall_ms()))
 

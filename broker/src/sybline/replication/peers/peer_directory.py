@@ -53,7 +53,7 @@ class PeerDirectory:
 
     @property
     def _configuration(self) -> Configuration:
-        """Return the effective configuration, or a newer one that a log that is being recovered does not have yet."""
+        """Return the effective configuration, or a newer saved one while the log is being recovered."""
         return max(self._node.configuration, self._node.recovery.last_known, key=lambda each: each.version)
 
     @property

@@ -17,7 +17,7 @@ GROWTH_FACTOR: Final = 1.25  # The leader's data may grow during the transfer.
 
 
 class DeadDataWatch:
-    """Decides when a full follower gives up its data."""
+    """Decides when a full follower deletes its data."""
 
     def __init__(self, node: RaftNode) -> None:
         self._node = node
@@ -42,7 +42,7 @@ class DeadDataWatch:
         return HealthProblem.DISK_FULL in self._node.health.report_of(self._node.member).problems
 
     def _is_redundant(self) -> bool:
-        """Return whether all other voters are sound, and have committed more than this member has."""
+        """Return whether all other voters are healthy, and have committed more than this member has."""
         node = self._node
         are_sound = all(_is_sound(node.health.report_of(peer)) for peer in node.voting_peers)
         return are_sound and node.is_quorum(node.voting_peers) and node.follower.leader_commit > node.journal.last

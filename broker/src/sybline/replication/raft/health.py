@@ -115,7 +115,10 @@ class MemberHealth:
 
     # --- checking ---
     def check(self) -> None:
-        """Measure, report, and withdraw or return. Call it every HEALTH_CHECK_S; a tick must follow."""
+        """Measure the disk, report health, and withdraw from Raft or rejoin it.
+
+        Call every HEALTH_CHECK_S; a tick must follow.
+        """
         core = self._core
         self.disk.advance(core.now_s())
         self._stored_bytes = core.journal.bytes_total

@@ -60,7 +60,7 @@ class LogExchange:
             self._core.post(peer, self.own_report())
 
     def forget(self, peer: int) -> None:
-        """Stop counting on a peer until it reports again."""
+        """Discard a peer's log report."""
         self.reports.pop(peer, None)
         if self._asked is not None and self._asked[0] == peer:
             self._asked = None

@@ -1,4 +1,4 @@
-"""Leads a member with a damaged log from its start until it may vote freely again (ADR-0035).
+"""Drives the recovery of a member with a damaged log, from startup until its votes are unrestricted (ADR-0035).
 
 `Elections` obeys the vote floor, and `LogExchange` copies entries. This module lowers the floor when reports allow it,
 lifts it when the log has reached it, and releases the damaged files.
@@ -88,7 +88,7 @@ class LogRecovery:
                 self.exchange.on_reply(peer, message, now_s)
 
     def defers(self, leader: int, message: RaftMessage, now_s: float) -> bool:
-        """Return whether to ignore a leader for now, because it would send entries that the salvage has too."""
+        """Return whether to ignore a leader for now, because it would send entries that can be salvaged locally."""
         if not isinstance(message, Append | BaseRequest | SnapshotChunk) or self._elections.hears_leader(now_s):
             return False
         awaits_report = self._supports_reports(leader) and leader not in self.exchange.reports
@@ -104,7 +104,7 @@ class LogRecovery:
 
     # --- steps ---
     def step(self, now_s: float) -> None:
-        """Do what is due. Call this from `due_s` on."""
+        """Run the next recovery step. Call this once `due_s` is reached."""
         self.exchange.expire(now_s)
         if self._elections.floor != NO_ENTRY:
             self._lower_floor_if_all_reported()

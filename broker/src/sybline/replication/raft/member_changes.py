@@ -92,7 +92,10 @@ class MemberChanges:
             quorums.check_quorum(after, self._fit_members())
 
     def _may_have_last_copy(self, member: int, after: Configuration) -> bool:
-        """A member that is down does not count, because a loss could otherwise never be declared."""
+        """Return whether a member may have the last good copy.
+
+        One that is down does not, or a loss could never be declared.
+        """
         reports = (self._health.report_of(each).integrity for each in after.voters)
         is_up = (
             self._condition(member)[1] <= self._core.timing.election_s if member in self._core.voting_peers else False

@@ -28,7 +28,7 @@ BLOCKING_BYTES_MAX: Final = 256 * limits.MIB
 
 
 class SnapshotDemands:
-    """The part of a Raft node that sends this member's demand, and serves those of its followers."""
+    """The part of a Raft node that requests a full snapshot for this member, and serves such requests of followers."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class SnapshotDemands:
         self.due_s = math.inf  # when `step` has work
 
     def step(self, now_s: float) -> None:
-        """Repeat this member's demand, and prepare the checkpoints that followers wait for."""
+        """Resend this member's snapshot request, and prepare the checkpoints that followers wait for."""
         core = self._core
         waiting = [each for each in self._replicator.progress.values() if each.demanded_index and not each.transfer]
         for progress in waiting:
@@ -80,7 +80,7 @@ class SnapshotDemands:
         ]
 
     def on_demand(self, peer: int, message: SnapshotDemand, now_s: float) -> None:
-        """Begin a snapshot for a follower, if this is a good moment. The follower repeats its demand."""
+        """Start a snapshot for a follower if that is possible now. Otherwise the follower will ask again."""
         core, progress = self._core, self._replicator.progress.get(peer)
         if progress is None or message.term != core.term:
             return

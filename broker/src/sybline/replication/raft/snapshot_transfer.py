@@ -22,7 +22,7 @@ class SnapshotTransfer:
         self._window_bytes = min(window_bytes, limits.INSTALL_WINDOW_CHUNKS * limits.INSTALL_CHUNK_BYTES)
 
     def next_chunks(self, term: int, round_: int) -> Iterator[SnapshotChunk]:
-        """Yield the chunks that fit into the window. The first one travels alone, as the follower may reject it."""
+        """Yield the chunks that fit into the window. The first one is sent alone, as the follower may reject it."""
         end = min(self.acked + self._window_bytes if self.acked else 1, self.snapshot.total_bytes)
         while self._sent < end:
             size = min(limits.INSTALL_CHUNK_BYTES, self.snapshot.total_bytes - self._sent)

@@ -1,10 +1,10 @@
-"""Schedules the removal and compaction of cold files, and surveys which of their bodies are live.
+"""Schedules the removal and compaction of cold files, and scans (surveys) them for live bodies.
 
 It runs on the loop in small steps: one slice of the survey per turn, and one job at a time in the file thread.
 `storage/cold/cold_store.py` decides what is done with a file.
 
-A round surveys all files. Those with many live runs are left to a second lane, so that a large backlog or stream does
-not delay the files that a busy queue has just emptied.
+A round surveys all files. Those with many live runs are left to a separate, slower scan, so that a large backlog or
+stream does not delay the files that a busy queue has just emptied.
 """
 
 import math
@@ -112,7 +112,7 @@ class Upkeep:
                 self._check_dead_bytes()
 
     def _line_up(self, file: ColdFile) -> None:
-        """Have the second lane survey a file. One that was never surveyed goes first."""
+        """Queue a file for the slow scan. One that was never scanned goes first."""
         if not self._costly.get(file.path):
             self._costly[file.path] = True
             self._line.insert(0 if file.needs is None else len(self._line), file)
@@ -143,7 +143,7 @@ class Upkeep:
         return True
 
     def _begin_round(self, now_s: float) -> bool:
-        """Survey all files from here on, unless nothing has changed, or earlier findings are still to be acted on."""
+        """Start a scan of all files, unless nothing has changed or earlier results are still being processed."""
         store, applied = self._store, self._core.applied_index
         if (
             now_s < self._survey_again_s
@@ -160,7 +160,7 @@ class Upkeep:
         return bool(self._to_survey)
 
     def _survey_slice(self, survey: _Survey, runs_max: int) -> int:
-        """Survey one slice of a file. Return how many runs it had, or how many queues if they were more."""
+        """Scan one slice of a file. Return its cost: the number of runs or of queues, whichever is larger."""
         try:
             live = self._state.live_bodies(survey.position, survey.end, runs_max)
         except DataDamaged:  # The file stays as it is until the stream's index is repaired.

@@ -48,7 +48,7 @@ def join_logs(chosen: Survivor, survivors: Sequence[Survivor]) -> JoinedLog:
 
 
 def write_joined_log(files: Files, journal: Journal, chosen: Survivor, survivors: Sequence[Survivor]) -> None:
-    """Give the chosen survivor's journal the joined log."""
+    """Write the merged log to the chosen survivor's journal."""
     with contextlib.ExitStack() as locks:
         sources = list(journal.salvage.generations.values())
         for other in (each for each in survivors if each != chosen):

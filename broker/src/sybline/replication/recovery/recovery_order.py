@@ -29,7 +29,7 @@ _Positive = Annotated[int, Meta(ge=1)]
 
 
 class BadOrder(Exception):
-    """The file does not contain an order; the text says why."""
+    """The file does not contain a valid recovery request; the text says why."""
 
 
 class RecoveryOrder(Struct, frozen=True, forbid_unknown_fields=True):
@@ -44,7 +44,7 @@ class RecoveryOrder(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def load_order(path: Path) -> RecoveryOrder | None:
-    """Return the order in a JSON file, or None if the file does not exist.
+    """Return the recovery request in a JSON file, or None if the file does not exist.
 
     Raises:
         BadOrder: the file cannot be read, or does not contain an order.
@@ -65,7 +65,7 @@ def load_order(path: Path) -> RecoveryOrder | None:
 
 
 def carry_out_file(path: Path, files: Files, directory: Path, *, options: JournalOptions) -> None:
-    """Carry out the order in a file, if it is for this disk in its current state. The member must not run.
+    """Execute the recovery request in a file, if it is for this disk in its current state. The member must not run.
 
     An order that is unreadable, or meant for another disk or state, is logged and ignored.
 
@@ -82,7 +82,7 @@ def carry_out_file(path: Path, files: Files, directory: Path, *, options: Journa
 
 
 def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: JournalOptions) -> Configuration | None:
-    """Make a member the only one of a new cluster. Return None if the order is for another disk or state.
+    """Make a member the only one of a new cluster. Return None if the request is for another disk or state.
 
     Raises:
         CorruptData, DirectoryInUse, OSError: as `carry_out_file`.
@@ -114,7 +114,7 @@ def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: J
 
 
 def _objection(order: RecoveryOrder, found: Survivor) -> str:
-    """Return why the order does not match the state of the disk, or "" if it matches.
+    """Return why the recovery request does not match the state of the disk, or "" if it matches.
 
     The cluster UID is compared with the one in the configuration. An interrupted start may have changed the other one
     already, and the order must be finished.

@@ -32,7 +32,7 @@ class Actor(ABC):
         return self.machine().vhost(self.login.vhost)
 
     def queue_declarations(self) -> QueueDeclarations:
-        """Return what declares queues on the user's behalf."""
+        """Return the service that declares queues on the user's behalf."""
         return QueueDeclarations(self._api_context, self.login, self.propose)
 
     @abstractmethod
@@ -41,7 +41,7 @@ class Actor(ABC):
 
     @abstractmethod
     async def outwait_owner(self, queue: QueueKey) -> None:
-        """Wait while a queue is exclusive to a connection that may be a dead one of this client."""
+        """Wait while a queue is exclusive to a connection that may be this client's dead earlier one."""
 
     async def catch_up(self) -> None:
         """Wait until this member has applied everything that is committed (G-6)."""

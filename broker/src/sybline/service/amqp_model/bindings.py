@@ -30,7 +30,7 @@ async def remove_binding(client: Actor, binding: Binding, arguments: FieldTable)
 
 
 async def propose_removal(client: Actor, command: Unbind | RemoveBinding) -> None:
-    """Remove a binding. As in RabbitMQ, it is no error if one of its ends is gone."""
+    """Remove a binding. As in RabbitMQ, a missing source or destination is not an error."""
     reply = await client.propose(command)
     if isinstance(reply, Rejected) and reply.reason not in _MISSING:
         raise client.error(reply)

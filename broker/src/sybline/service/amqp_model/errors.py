@@ -104,7 +104,7 @@ def to_amqp_error(failure: Failure, virtual_host: str) -> AmqpError:
 
 
 def _rejection_error(rejected: Rejected, virtual_host: str) -> AmqpError:
-    """Use RabbitMQ's wording where clients look for it."""
+    """Convert a rejection to an AMQP error, with RabbitMQ's wording where clients match on it."""
     subject = f"{quote(rejected.subject)} in vhost {quote(virtual_host)}"
     match rejected.reason:
         case Reason.UNAUTHENTICATED:

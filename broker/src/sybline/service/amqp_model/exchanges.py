@@ -85,7 +85,10 @@ def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> comman
 
 
 def _compare(client: Actor, found: DeclaredExchange, method: methods.ExchangeDeclare) -> None:
-    """Compare an exchange with its declaration. If an administrator has created it, only what is asked for counts."""
+    """Compare an exchange with its declaration.
+
+    If an administrator has created it, only the requested values are compared.
+    """
     wanted, traits = _build_declaration(client, method), found.traits
     received: dict[str, object] = {"type": AMQP_TYPES[wanted.kind]}
     current: dict[str, object] = {"type": AMQP_TYPES[found.kind]}

@@ -1,4 +1,4 @@
-"""Logs names that RabbitMQ and Sybline both ignore, but that look like one with an effect. AMQP has no warnings."""
+"""Logs likely misspellings of arguments and headers, which are otherwise ignored. AMQP cannot warn the client."""
 
 from collections.abc import Iterable
 from functools import cache

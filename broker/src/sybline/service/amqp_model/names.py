@@ -1,4 +1,4 @@
-"""The names of queues and exchanges, as AMQP clients and as the log have them (R-9)."""
+"""Validates the names of queues and exchanges, and maps them between AMQP and the log (R-9)."""
 
 import secrets
 from typing import Final
@@ -51,7 +51,7 @@ def check_text(*names: str) -> None:
 
 
 def check_not_reserved(kind: str, name: str) -> None:
-    """Reject a name that only the broker may give or take away."""
+    """Reject a name that is reserved for the broker."""
     if name.startswith(_RESERVED_PREFIX):
         raise AmqpError(ReplyCode.ACCESS_REFUSED, f"{kind} name {quote(name)} contains reserved prefix 'amq.*'")
 

@@ -221,7 +221,10 @@ class Accounts:
         user.epoch, user.revision = epoch, 0
 
     def replace_hash(self, user: User, password: PasswordHash, revision: int) -> None:
-        """Give a user a hash that may be of another password. The epoch stays, and with it logins and leases."""
+        """Replace a user's hash, possibly with that of another password.
+
+        The epoch is kept, so sessions and leases survive.
+        """
         self.renew_hash(user, password)
         user.revision = revision
 

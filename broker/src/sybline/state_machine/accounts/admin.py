@@ -143,7 +143,7 @@ def decide_change_password(state: State, meta: Meta, command: ChangePassword) ->
 
 
 def _find_for_new_login(state: State, command: SetPassword | SetIdentities) -> User | Rejected:
-    """Return the user whose way to log in changes. Only a user with ROOT may change that of a user with ROOT."""
+    """Return the user whose credentials change. Only a user with ROOT may change those of a user with ROOT."""
     for action in SET_PASSWORD_NEEDS:
         rejected = authorise(state, command.caller, action, ())
         if rejected is not None:

@@ -30,7 +30,7 @@ class VhostPermissions(Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
     @property
     def size_bytes(self) -> int:
-        """Return what they count toward the limits."""
+        """Return the size that counts toward the limits."""
         texts = [exchange + each.write + each.read + each.vhost_name for exchange, each in self.topics.items()]
         if (own := self.expressions) is not None:
             texts.append(own.configure + own.write + own.read)
@@ -42,7 +42,7 @@ NO_PERMISSIONS: Final = VhostPermissions()
 
 # --- what operations need ---
 def needs_of(action: Action, name: str, *, is_first: bool = True) -> tuple[Need, ...]:
-    """Return what an action needs on one of its entities, or () if no expression allows it.
+    """Return the permissions that an action requires on one entity, or () if no expression can allow it.
 
     After the queue, the entities of a redrive have its target, and those of a binding its routing keys.
     """
@@ -60,23 +60,23 @@ def needs_of(action: Action, name: str, *, is_first: bool = True) -> tuple[Need,
 
 
 def needs_to_publish(exchange: str) -> tuple[Need, ...]:
-    """Return what a publish needs."""
+    """Return the permissions required to publish."""
     return (("write", exchange or BY_QUEUE_NAME),)
 
 
 def needs_to_bind(source: str, destination: str) -> tuple[Need, ...]:
-    """Return what adding or removing a binding needs."""
+    """Return the permissions required to add or remove a binding."""
     return ("write", destination), ("read", source)
 
 
 def needs_to_forward(source: str, exchange: str) -> tuple[Need, ...]:
-    """Return what a dead-letter exchange of a queue needs, or an alternate exchange of an exchange."""
+    """Return the permissions required to set a dead-letter exchange or an alternate exchange."""
     return ("read", source), *needs_to_publish(exchange)
 
 
 # --- matching ---
 def matches(expression: str, name: str) -> bool:
-    """Return whether a valid expression allows a name. Nothing can have a longer one than the limit."""
+    """Return whether a valid expression allows a name. No object can have a name above the length limit."""
     return expression == EVERYTHING or (
         len(name) <= limits.QUEUE_NAME_BYTES_MAX and _search(expression or NOTHING, name)
     )

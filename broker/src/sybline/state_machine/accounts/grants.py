@@ -110,11 +110,11 @@ class Grants(dict[str, Grant]):
         )
 
     def ceiling(self, action: str) -> Grant | None:
-        """Return what the denies of the roles leave for the expressions to allow, or None if that is nothing."""
+        """Return the most that expressions may allow after the roles' deny rules, or None if everything is denied."""
         return self._ceilings.get(action, _UNLIMITED)
 
     def publish_steps(self, exchange: str, routing_key: str) -> int:
-        """Return the most work of matching a publish with the expressions, in the steps of a route (R-7)."""
+        """Return the worst-case cost of matching a publish against the expressions, in routing steps (R-7)."""
         own, topic = self.expressions, self.topics.get(exchange)
         steps = 0 if own is None else self._count_steps(own.write, exchange)
         return steps if topic is None else steps + self._count_steps(topic.write, routing_key)

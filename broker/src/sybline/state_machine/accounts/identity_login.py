@@ -24,7 +24,7 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST, token_user_name
 
 
 def find_user(state: State, verified: VerifiedLogin) -> User | Rejected:
-    """Return whom a login acts as. A token user is not in the state yet, and is named as its account.
+    """Return the user that a login acts as. A token user is not in the state yet, and is named as its account.
 
     The subject of the rejection says why, for the member's log.
     """
@@ -77,7 +77,10 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
 
 
 def _resumable(state: State, command: OpenIdentitySession) -> Session | None:
-    """A change of the binding ends sessions, so one of the same identity also has the same user."""
+    """Find the session to resume.
+
+    Rebinding an identity ends its sessions, so the same identity implies the same user.
+    """
     session = state.sessions.of_token(command.resume_token_hash)
     if session is None or session.login is None or session.ends_ms <= state.now_ms:
         return None
@@ -99,7 +102,10 @@ def _check_renewal(state: State, session: Session, user: User) -> Rejected | Non
 
 
 def _check_size(state: State, user: User) -> Rejected | None:
-    """A renewal that does not grow always fits. The sessions of one subject are taken to be of one size."""
+    """Check the size limits of scopes.
+
+    A renewal that does not grow always fits; a subject's sessions count as equal in size.
+    """
     before = state.accounts.acting_user(user.name)
     if not isinstance(user, TokenUser) or (isinstance(before, TokenUser) and user.size_bytes <= before.size_bytes):
         return None
@@ -127,7 +133,7 @@ def check_unbound(state: State, username: str, identities: tuple[ClientIdentity,
 
 
 def bind(state: State, user: User, identities: tuple[ClientIdentity, ...]) -> None:
-    """Replace the identities of a user, and end the sessions of those that come or go (J-5)."""
+    """Replace the identities of a user, and end the sessions of those that are added or removed (J-5)."""
     both = dict.fromkeys((*user.identities, *identities))
     if changed := [each for each in both if (each in identities) != (each in user.identities)]:
         state.accounts.set_identities(user, identities)

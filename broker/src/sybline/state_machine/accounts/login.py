@@ -151,7 +151,10 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
 
 
 def _can_remember_end(state: State, user: str) -> bool:
-    """Sessions belong to no virtual host, so this reserve is for the users that log out rarely (V-8)."""
+    """Return whether another revocation fits.
+
+    Sessions have no virtual host, so the reserve is for users with few (V-8).
+    """
     own, total = state.outside.count_ended(user)
     if state.version < versions.SHARES:
         return total < limits.ENDED_SESSIONS_MAX

@@ -20,7 +20,7 @@ PermissionCommand = SetUserTags | SetPermissions | SetTopicPermissions
 
 
 def list_needed_actions(command: PermissionCommand) -> tuple[Action, ...]:
-    """Return what the caller needs: as much as for doing the same with a role."""
+    """Return the actions that the caller needs: the same as for making this change with a role."""
     if isinstance(command, SetUserTags):
         return (Action.ASSIGN_ROLE,)
     if isinstance(command, SetPermissions) and command.expressions is None:
@@ -36,7 +36,7 @@ def _find_user(state: State, command: PermissionCommand) -> User | Rejected:
 
 
 def decide_set_user_tags(state: State, _meta: Meta, command: SetUserTags) -> Decision:
-    """Decide the tags of a user."""
+    """Decide SetUserTags, which replaces a user's tags."""
     user, are_active = _find_user(state, command), state.version >= versions.EVALUATED_PERMISSIONS
     if isinstance(user, Rejected):
         return user
@@ -51,7 +51,7 @@ def decide_set_user_tags(state: State, _meta: Meta, command: SetUserTags) -> Dec
 
 
 def decide_set_permissions(state: State, _meta: Meta, command: SetPermissions) -> Decision:
-    """Decide the three expressions, which the API has validated. Topic permissions stay, as in RabbitMQ."""
+    """Decide SetPermissions, whose expressions the API has validated. Topic permissions stay, as in RabbitMQ."""
     user, vhost = _find_user(state, command), command.caller.vhost
     if isinstance(user, Rejected):
         return user
@@ -61,7 +61,7 @@ def decide_set_permissions(state: State, _meta: Meta, command: SetPermissions) -
 
 
 def decide_set_topic_permissions(state: State, _meta: Meta, command: SetTopicPermissions) -> Decision:
-    """Decide topic permissions, which the API has validated. Their exchange need not exist."""
+    """Decide SetTopicPermissions, which the API has validated. The exchange need not exist."""
     user, vhost = _find_user(state, command), command.caller.vhost
     if isinstance(user, Rejected):
         return user

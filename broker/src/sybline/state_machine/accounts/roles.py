@@ -1,4 +1,4 @@
-"""Roles, and the built-in ones among them. `grants` adds up those of a user.
+"""Roles, including the built-in ones. `grants` combines the roles of a user.
 
 A role can be replaced as a whole, and deleted once no user has it. Built-in roles cannot be changed.
 """

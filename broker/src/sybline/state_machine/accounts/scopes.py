@@ -55,7 +55,10 @@ def list_widest_expressions(scopes: Sequence[Scope], vhost: str) -> tuple[list[s
 
 
 def _find_heaviest_keys(scopes: Sequence[Scope], vhost: str) -> Iterable[str]:
-    """Two scopes can apply to one exchange only if the literal prefix of one name begins that of the other."""
+    """Find the costliest key expressions.
+
+    Two scopes share an exchange only if one's literal prefix starts with the other's.
+    """
     weights: dict[str, dict[str, int]] = {}  # By prefix and key.
     for scope, filled in zip(scopes, fill_in_vhost(scopes, vhost), strict=True):
         if scope.key != EVERYTHING:

@@ -109,7 +109,7 @@ class TokenUser(User):
         return bool(self._claimed.scopes or self.tags)
 
     def resolve_roles(self, existing: Mapping[str, Role]) -> None:
-        """Look up its roles, at first and after any role has changed."""
+        """Resolve the user's roles, initially and after any role has changed."""
         if self._claimed.roles:
             self.roles, self.other_roles, self.grants = {}, {}, {}
         for vhost, name in self._claimed.roles:

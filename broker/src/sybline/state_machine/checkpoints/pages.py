@@ -51,11 +51,11 @@ class Paged:
 
     @property
     def is_evicted(self) -> bool:
-        """Return whether only its page has its content."""
+        """Return whether this part was evicted from memory, and exists only on disk."""
         return False
 
     def on_saved(self, read_page: ReadPage) -> None:
-        """Learn that its page is durable. A part that apply never reads may leave memory."""
+        """Handle its page becoming durable. A part that apply never reads may then be evicted from memory."""
 
 
 def _cost(page: Page) -> int:
@@ -307,7 +307,7 @@ class Table(Generic[K, V]):
         self._chunk_of.clear()
 
     def dump(self) -> bytes:
-        """Return all rows as one page, however they are cut."""
+        """Return all rows as one page, regardless of how they are chunked."""
         return self.encode_rows(dict(self.items()))
 
     def window(self, turn: int) -> list[Part]:

@@ -22,7 +22,7 @@ class LongList(Protocol):
         """Return all rows as a value to compare."""
 
     def window(self, turn: int) -> list[Part]:
-        """Return some rows. Consecutive turns cover all of them."""
+        """Return one window of rows. Consecutive values of `turn` cover the whole list."""
 
 
 Expand: TypeAlias = Callable[[LongList], Any]  # Returns what stands for a list in the dump of its owner.
@@ -42,7 +42,7 @@ def cut_window(
     gone: int = 0,
     are_large: bool = False,
 ) -> list[Part]:
-    """Return the window of a turn. `read` returns a row of a chunk, and the first `gone` rows do not count."""
+    """Return the window of rows for `turn`. `read` returns a row of a chunk, and the first `gone` rows are skipped."""
     if not chunks:
         return []
     starts = list(accumulate(lengths, initial=0))

@@ -64,7 +64,7 @@ def _walk(state: State, start: Cursor) -> Iterator[tuple[Cursor, Part]]:
 
 
 def _with_all_fields(value: object) -> object:
-    """Spell out the options of queues. msgspec omits a default only if it is the same object, which is local."""
+    """Expand queue options to all fields. msgspec omits defaults by object identity, which differs between members."""
     if isinstance(value, bool):  # Caches of options take True for 1.
         return int(value)
     fields = structs.astuple(value) if isinstance(value, Struct) else value

@@ -45,12 +45,15 @@ class PasswordHash(Stored, frozen=True):
 
     @property
     def is_imported(self) -> bool:
-        """Return whether another broker made it. Such a hash has neither costs nor a pepper (U-6)."""
+        """Return whether the hash was imported from another broker.
+
+        Such a hash has neither costs nor a pepper (U-6).
+        """
         return self.scheme != "scrypt"
 
 
 class ClientIdentity(Stored, frozen=True):
-    """Whom a JWT or a client certificate names."""
+    """The identity in a JWT or a client certificate."""
 
     issuer: str  # A URL, or one of the names in `sybline.identities`.
     subject: str

@@ -44,7 +44,7 @@ class ChooseSettings(Command, frozen=True, tag=66):
 
 
 class DiscardLost(Command, frozen=True, tag=190):
-    """Give up messages of one queue of which no member has a good copy. Repeat it until the reply counts none."""
+    """Discard messages of one queue of which no member has a good copy. Repeat it until the reply counts none."""
 
     caller: Caller
     number: int  # Of the queue.

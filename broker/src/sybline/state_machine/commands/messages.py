@@ -151,7 +151,7 @@ class AnnounceConsumers(Command, frozen=True, tag=12):
 
 
 class AnnouncePriority(AnnounceConsumers, frozen=True, tag=97):
-    """The same, if the highest priority of those that wait is not 0 (T-11)."""
+    """Like AnnounceConsumers, for waiting consumers whose highest priority is not 0 (T-11)."""
 
     priority: int
     since = 4

@@ -67,7 +67,7 @@ class Scope(Stored, frozen=True):
 
 
 class TokenPermissions(Stored, frozen=True):
-    """What the claims of a token allow a subject that is bound to no user (J-2)."""
+    """The permissions from a token's claims, for a subject that is not bound to a user (J-2)."""
 
     account: str  # See `names.account_of`.
     scopes: tuple[Scope, ...]
@@ -77,7 +77,7 @@ class TokenPermissions(Stored, frozen=True):
 
 
 class VerifiedLogin(Stored, frozen=True):
-    """What a member has read from a valid JWT or certificate."""
+    """The identity data from a verified JWT or certificate."""
 
     identity: ClientIdentity
     expires_at_ms: int  # Unix time.

@@ -36,7 +36,7 @@ class OpenReader(StreamCall, frozen=True, tag=160):
 
 
 class ReleaseReader(Command, frozen=True, tag=170):
-    """Let a standby take a name, because its reader has ended. It has no caller, whose session may have ended too."""
+    """Release a reader's name for a standby. The command has no caller, because that session may have ended too."""
 
     number: int
     name: str
@@ -55,7 +55,7 @@ class StoreOffset(StreamCall, frozen=True, tag=161):
 
 
 class ResetReader(StreamCall, frozen=True, tag=162):
-    """Set the offset of a name, and fence its consumer."""
+    """Set the offset of a named reader, and fence its consumer."""
 
     name: str
     offset: int
@@ -66,7 +66,7 @@ class DeleteReader(StreamCall, frozen=True, tag=163):
 
 
 class ReplayedMessage(Stored, frozen=True):
-    """What the log says of a retained message."""
+    """The metadata of a retained message, as read from the log."""
 
     position: int
     size_bytes: int

@@ -1,4 +1,4 @@
-"""How state versions 1 to 4 keep the options of a queue and combine them with policies, and the way to a definition.
+"""Queue options in state versions 1 to 4: their storage, their combination with policies, and their upgrade.
 
 These versions store values without their origin. Their rules are frozen, because old logs are replayed.
 """
@@ -64,7 +64,7 @@ def _infer(own: StoredOptions, declaration: bytes, defaults: tuple[tuple[str, st
     if not declaration and own.features.overflow == "skip":  # No policy has changed it, even where it is the default.
         definition = definition.with_options({"overflow": "skip"})
     unset = {name for name, text in defaults if text == str(values[name]) and not declaration}
-    unset |= set() if own.config.retry_limit else {"max_attempts"}  # N-4
+    unset |= set() if own.config.retry_limit else {"max_attempts"}  # 0 means not specified (N-4).
     return definition.with_defaults({name: values[name] for name in unset}).matching(values)
 
 
@@ -99,7 +99,7 @@ def _apply_definition(
 
 
 def _choose_overflow(own: QueueOptions, declared: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """A queue that was not declared over AMQP never drops its oldest messages unless somebody has asked for that."""
+    """Choose the overflow mode. A queue not declared over AMQP drops its oldest messages only if that was requested."""
     overflow = declared.get("x-overflow") or given.get("x-overflow")
     if not declared:
         return {"overflow": "drop_oldest"} if overflow == "drop-head" and own.overflow == "reject" else {}

@@ -1,4 +1,4 @@
-"""What a reader asks of a stream: where it starts, under which name, and with which filter."""
+"""The options of a stream reader: start position, name and filter."""
 
 import re
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ _READER, _FILTER, _UNFILTERED = "x-stream-reader", "x-stream-filter", "x-stream-
 
 
 class Start(NamedTuple):
-    """A place in a stream."""
+    """A start position in a stream."""
 
     kind: Literal["first", "last", "next", "offset", "time", "age"] = "next"
     value: int = 0  # An offset, a Unix time in milliseconds, or an age in milliseconds.
@@ -46,10 +46,10 @@ class ReadOptions:
 
 
 def parse_start(text: str) -> Start:
-    """Read a place as the API and the command line write it.
+    """Parse a stream position in the format of the API and the command line.
 
     Raises:
-        ValueError: it is none. The text lists the forms.
+        ValueError: the text is not a position. The error lists the valid forms.
     """
     if text in _NAMED:
         return _NAMED[text]

@@ -42,7 +42,7 @@ class Operations(ExpiringTable[bytes, _Done]):
         super().__init__(Table(_SESSIONS_PER_PAGE, _encode), _decode, _due_ms)
 
     def remember(self, consumer: bytes, operation: Operation, now_ms: int) -> None:
-        """Record that the session did this."""
+        """Record that the session performed this operation."""
         if consumer in self.rows:
             self.rows.move_to_end(consumer)
         else:
@@ -54,7 +54,7 @@ class Operations(ExpiringTable[bytes, _Done]):
             del done[next(iter(done))]
 
     def did(self, consumer: bytes, operation: Operation, now_ms: int) -> bool:
-        """Return whether the session did this within the retry window."""
+        """Return whether the session performed this operation within the retry window."""
         done_ms = (self.rows.get(consumer) or {}).get(operation)
         return done_ms is not None and done_ms + limits.RETRY_WINDOW_MS >= now_ms
 

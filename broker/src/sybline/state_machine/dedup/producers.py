@@ -22,7 +22,7 @@ _PRODUCERS_PER_PAGE: Final = 1
 
 
 class ProducerRow(Stored, frozen=True):
-    """One producer."""
+    """The deduplication state of one producer."""
 
     sequence: int  # of its newest frame
     last_ms: int

@@ -53,7 +53,7 @@ def list_copies(headers: Mapping[str, Any]) -> list[str]:
 
 
 def reading_steps(stored: bytes) -> int:
-    """Return the work of reading a set, in the steps of a route."""
+    """Return the cost of reading a header set, in routing steps."""
     return len(stored) // _BYTES_PER_STEP
 
 

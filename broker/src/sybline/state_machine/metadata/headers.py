@@ -50,7 +50,7 @@ def join_headers(rows: Iterable[tuple[int, bytes]]) -> HeaderColumns:
 
 
 class HeaderRows:
-    """The headers of one entry, for finding those of a message."""
+    """The headers of one log entry, indexed by message."""
 
     __slots__ = ("_firsts", "_numbers", "_sets")
 

@@ -1,4 +1,4 @@
-"""What consumers learn about how a message was published: its destination, priority and group.
+"""Labels, the publish metadata that consumers receive: destination, priority and group.
 
 Like headers, labels stay in the log entry beside the bodies. Compaction keeps those of every live message.
 """
@@ -39,7 +39,7 @@ def delivery_options_of(command: Enqueue) -> tuple[DeliveryOptions, ...]:
 
 
 class LabelRows:
-    """The labels of one entry, for finding that of a message."""
+    """The labels of one log entry, indexed by message."""
 
     __slots__ = ("_labels", "firsts", "has_empty", "only", "text_bytes")
 

@@ -216,7 +216,7 @@ def _set_roles(state: State, user: User, own: Role, others: tuple[str, ...], vho
 
 
 def decide_release_user(state: State, meta: Meta, command: ReleaseUser) -> Decision:
-    """Decide that an owner gives up a user, or deletes it together with its own role (M-5)."""
+    """Decide that an owner releases a user, or deletes it together with its own role (M-5)."""
     rejected = authorise(state, command.caller, Action.DELETE_USER, ())
     if rejected is not None:
         return rejected

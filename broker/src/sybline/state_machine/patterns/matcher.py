@@ -27,7 +27,7 @@ class NamePattern(NamedTuple):
 
 
 class SearchCost(NamedTuple):
-    """The sums for several patterns."""
+    """The combined search cost of several patterns."""
 
     weight: int = 0
     least_steps: int = 0
@@ -36,7 +36,7 @@ class SearchCost(NamedTuple):
         return SearchCost(self.weight + pattern.weight, self.least_steps + pattern.least_steps)
 
     def steps(self, name: str) -> int:
-        """Return the most work of searching a name for all of them, in steps of about 1 us."""
+        """Return the worst-case cost of searching a name for all of them, in steps of about 1 us."""
         return self.least_steps + self.weight * len(name) // _WEIGHT_PER_STEP
 
 
@@ -159,7 +159,10 @@ def _build_sequence(nodes: Sequence[Node], *, is_forward: bool) -> Iterator[_Ste
 
 
 def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
-    """Each repetition gets its own steps, because a loop remembers the positions that it has passed on."""
+    """Build a repeat.
+
+    Each repetition gets its own steps, because a loop remembers the positions that it has passed on.
+    """
     build = partial(_build, node.body, is_forward=is_forward)
     if isinstance(node.body, Byte):  # It remembers nothing, and thousands of repetitions would be slow to build.
         build = partial(next, repeat(build()))
@@ -201,7 +204,7 @@ def _next_text(text: bytes, at: int, subject: _Subject) -> int:
 
 
 def _next_bytes(table: bytes, at: int, subject: _Subject) -> int:
-    """The carry of the addition runs from each position to the end of its run of matching bytes."""
+    """Advance over runs of matching bytes. An addition's carry propagates from each position to the end of its run."""
     matching = subject.before(table)
     return at | ((at & matching) + matching) ^ matching
 

@@ -103,7 +103,7 @@ def _is_count(atom: str) -> bool:
 
 
 def is_obsolete(expression: str) -> bool:
-    """Return whether a policy may have this pattern from state version 4, but can no longer be given it."""
+    """Return whether a pattern was valid in state version 4, but is rejected for new policies."""
     return not _accepts(matcher.compile_pattern, expression) and _accepts(compile_pattern, expression)
 
 

@@ -47,7 +47,7 @@ def decide(state: State, identity: Caller | tuple[User | None, Vhost], operation
 
 
 def authorise(state: State, caller: Caller, action: Action, names: Sequence[str]) -> Verdict:
-    """Decide a plain action."""
+    """Check the permission for a plain action."""
     return decide(state, caller, Perform(action, names))
 
 

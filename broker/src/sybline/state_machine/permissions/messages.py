@@ -105,7 +105,7 @@ class Publish(Struct, gc=False):
 
 
 class DeclareReplyQueue(Struct):
-    """Whoever may send requests needs a reply queue, and so no permission for its name."""
+    """Declare a reply queue. Any user who may send requests can do so, without a permission for its name."""
 
     name: str
 

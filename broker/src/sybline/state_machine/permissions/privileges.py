@@ -26,7 +26,8 @@ _ADMINISTERING: Final = frozenset((Action.MANAGE_CLUSTER, Action.ASSIGN_ROLE))
 _USING: Final = (Action.GET_MESSAGES, Action.PURGE_QUEUE, Action.PEEK_QUEUE, Action.REDRIVE_QUEUE)
 _IN_VHOST: Final = (*_MANAGING, *ENTITY_ACTIONS, *NAMED_ACTIONS)
 _MESSAGING: Final = (Action.SUBMIT_BATCHED_MESSAGES, Action.GET_MESSAGES)
-_UNGUESSABLE: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")  # F-12
+# The prefixes of reply queues, whose names are random (F-12).
+_UNGUESSABLE: Final = (limits.SERVER_NAMED_PREFIX, limits.DIRECT_REPLY_TO + ".")
 
 
 class Connect(Struct):
@@ -110,7 +111,7 @@ def _lists_all(who: Subject) -> bool:
 
 
 def _may_use_route(who: Subject, *tags: str) -> bool:
-    """RabbitMQ requires a tag for some routes. A user with a role needs none."""
+    """Return whether the user may use a management route. It needs RabbitMQ's tag for that route, or a role."""
     return who.has_role or not who.user.has_active_tags or not who.grants.tags.isdisjoint(tags)
 
 

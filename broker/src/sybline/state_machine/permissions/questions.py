@@ -1,4 +1,4 @@
-"""Translates a question of `sybline users may` or of the console into the operations that a client would attempt."""
+"""Translates an access check, as from `sybline users may`, into the operations that a client would attempt."""
 
 from collections.abc import Iterator, Mapping
 from operator import methodcaller
@@ -30,7 +30,7 @@ GENERAL_QUESTIONS: Final[Mapping[str, GuardedOperation]] = {
 
 
 class Question(Struct):
-    """The fields are those of CheckAccessRequest."""
+    """An access check, with the fields of CheckAccessRequest."""
 
     action: str
     name: str = ""

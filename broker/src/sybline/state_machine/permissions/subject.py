@@ -79,7 +79,7 @@ class Subject(Struct, gc=False):
 
     @property
     def is_monotonic(self) -> bool:
-        """Return whether A-12 applies yet."""
+        """Return whether the state version has the rule that adding a deny never allows more (A-12)."""
         return self.state.version >= versions.MONOTONIC_PERMISSIONS
 
     def role_allows(self, action: Action, name: str = "") -> bool:

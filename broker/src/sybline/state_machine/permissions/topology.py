@@ -139,7 +139,7 @@ class ChangeBinding(Struct):
         )
 
     def _check_grant(self, who: Subject, grant: Grant | None, names: Sequence[str]) -> Verdict:
-        """A grant must have the names, and every key that would match."""
+        """Check that a grant covers the names, and every routing key that the binding would match."""
         if grant is None:
             return forbidden(self.action, "")
         for name in names:
@@ -191,5 +191,5 @@ class ManageAllQueues(Struct):
 
 
 def change_policy(*, is_operator: bool) -> Perform | ManageAllQueues:
-    """Return the operation that changes a policy. An operator policy also binds those who manage all queues."""
+    """Return the operation that changes a policy. An operator policy also constrains those who manage all queues."""
     return Perform(Action.MANAGE_CLUSTER) if is_operator else ManageAllQueues(by_policy=True)

@@ -1,4 +1,7 @@
-"""What a member has yet to log or to show in its metrics. It is not in a checkpoint, and no decision depends on it."""
+"""Counts of removed messages, pending for logs and metrics.
+
+They are not checkpointed, and no decision depends on them.
+"""
 
 from typing import Final, NamedTuple
 

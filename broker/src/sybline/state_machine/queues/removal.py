@@ -1,4 +1,4 @@
-"""The one way in which messages leave a queue, with a reason that is counted (G-3), and how dead letters wait (D-4).
+"""Removes messages from a queue and counts the reason (G-3), or parks them as dead letters (D-4).
 
 These functions are parts of an effect and cannot fail. Their callers have already taken the ranges out of their lists.
 """
@@ -44,7 +44,7 @@ def remove(
 
 
 def take_anywhere(state: State, queue: Queue, span: MessageRange) -> None:
-    """Take a part of a range out of whichever state it has. Afterwards, let the parked messages be tried again."""
+    """Remove part of a range, whatever its state. Parked messages must be retried afterwards."""
     if (leased := queue.leased.part(span.key, span.end)[1]) is not None:
         queue.end_lease(leased)
     elif queue.parked.spans.at(span.key) is not None:

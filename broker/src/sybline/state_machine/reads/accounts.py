@@ -41,7 +41,7 @@ class Credential(Struct, frozen=True):
 
 
 class AccountReads:
-    """The queries. `StateMachine` provides the state."""
+    """Account queries, mixed into `StateMachine`, which provides the state."""
 
     _state: State
 
@@ -102,7 +102,7 @@ class AccountReads:
         return NO_PERMISSION if needs_permissions and access.decide(self._state, identity, LOG_IN) else None
 
     def preview_login(self, login: VerifiedLogin) -> dict[int, tuple[listing.ListedUser, list[str]]] | Rejected:
-        """Return whom an identity would act as in each virtual host, and what it could do where it may connect."""
+        """Return an identity's user in each virtual host, and its permissions where it may connect."""
         state = self._state
         if isinstance(found := identity_login.find_user(state, login), Rejected):
             return found

@@ -12,7 +12,7 @@ from sybline.state_machine.vhosts.names import QueueKey
 
 
 class SubscriptionReads:
-    """The queries. `StateMachine` provides the state."""
+    """Account queries, mixed into `StateMachine`, which provides the state."""
 
     _state: State
 
@@ -52,7 +52,7 @@ class SubscriptionReads:
         return () if found is None or found.subscribers is None else found.subscribers.by_consumer.keys()
 
     def has_sole_consumer(self, queue: QueueKey) -> bool:
-        """Return whether a consumer keeps all others away from a queue (F-13)."""
+        """Return whether a queue has an exclusive consumer (F-13)."""
         found = self._state.queues.get(queue)
         return found is not None and found.subscribers is not None and found.subscribers.has_sole
 
@@ -72,7 +72,7 @@ class SubscriptionReads:
         return None if until_ms is None else until_ms - limits.SUBSCRIPTION_MS
 
     def member_of_process(self, process: bytes) -> int | None:
-        """Return the member that a process runs, or None if it has no connection that tells."""
+        """Return the member id of a process, or None if it has no connection that records it."""
         session = next(iter(self._state.sessions.connections_of(process)), None)
         return None if session is None or session.connection is None else session.connection.member
 
@@ -82,7 +82,7 @@ class SubscriptionReads:
         return {process: member for process, member in members if member is not None}
 
     def lock_holder(self, queue: QueueKey) -> bytes:
-        """Return the session of the connection or consumer that has a queue to itself, or b"" (F-11, F-13)."""
+        """Return the session of the connection or consumer that holds a queue exclusively, or b"" (F-11, F-13)."""
         sole = next(iter(self.subscribed_consumers(queue))) if self.has_sole_consumer(queue) else b""
         return self.owning_connection(queue) or sole
 
@@ -106,7 +106,7 @@ class SubscriptionReads:
         return [each.consumer for each in sessions if each.connection is not None and each.tokens]
 
     def connection_of(self, consumer: bytes) -> listing.ListedConnection | None:
-        """Return the open connection that has this session for itself or for one of its consumers."""
+        """Return the open connection that owns this session, directly or through one of its consumers."""
         return listing.connection_of(self._state, consumer)
 
     def is_foreign_queue(self, queue: QueueKey, connection: Caller) -> bool:
@@ -116,7 +116,7 @@ class SubscriptionReads:
         return found is not None and found.options.exclusive and found.number not in own
 
     def queue_number(self, queue: QueueKey) -> int:
-        """Return the number that tells a queue from earlier ones of its name (Q-6), or 0 if it is unknown."""
+        """Return the number that distinguishes a queue from earlier ones of its name (Q-6), or 0 if it is unknown."""
         found = self._state.queues.get(queue)
         return 0 if found is None else found.number
 

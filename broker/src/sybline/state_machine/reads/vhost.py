@@ -50,7 +50,7 @@ class VhostUsage(Struct, frozen=True):
 
 
 class VhostReads:
-    """The queries. Like the state machine itself, do not keep this across an await."""
+    """Queries of one virtual host. Like the state machine itself, do not keep this across an await."""
 
     __slots__ = ("_state", "_vhost", "number")
 
@@ -79,7 +79,7 @@ class VhostReads:
         return {name: value for name, value in (found | {"max_share": self.max_share}).items() if value is not None}
 
     def usage(self) -> VhostUsage:
-        """Return what counts toward the limits."""
+        """Return the usage that counts toward the limits."""
         connections = self._state.sessions.connection_counts[self.number]
         return VhostUsage(
             connections, len(self._vhost.queues), self._vhost.stored.bytes, shares.used_share(self._state, self._vhost)
@@ -109,7 +109,7 @@ class VhostReads:
         return self._vhost.policies.match(exchange, EXCHANGE)
 
     def exchange_policy_steps(self, exchange: str) -> int:
-        """Return the most work that `exchange_policy` can take, in the steps of a route."""
+        """Return the worst-case cost of `exchange_policy`, in routing steps."""
         return self._vhost.policies.match_steps(exchange, EXCHANGE)
 
     @property
@@ -183,7 +183,7 @@ class VhostReads:
         return find_destinations(self._vhost, command)
 
     def trace(self, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[list[tracing.Hop], bool]:
-        """Return the hops that a message would take, depth first, and whether they are all."""
+        """Return the hops that a message would take, depth first, and whether the list is complete."""
         return tracing.trace(self._vhost, exchange, routing_key, headers)
 
     # --- exchanges and bindings ---
@@ -223,7 +223,7 @@ class VhostReads:
         return sorted(name for name in self._vhost.exchanges.named if name.startswith(prefix))
 
     def bindings(self, after: Binding, *, exchange: str = "", queue: str = "") -> Iterator[Binding]:
-        """Yield the bindings to named exchanges that sort behind `after`. Consume them before the next await.
+        """Yield the bindings to named exchanges that sort after `after`. Consume them before the next await.
 
         `exchange` selects those with this source, and `queue` those with this destination.
         """

@@ -32,7 +32,7 @@ Capacity = tuple[int, int, int]  # A stream's max_messages and max_bytes, and it
 
 
 class NamedReader(Stored, frozen=True):
-    """The stored offset of a name."""
+    """The stored offset of a named reader."""
 
     offset: int  # It has acked all messages before this one.
     updated_ms: int  # In log time.
@@ -41,14 +41,14 @@ class NamedReader(Stored, frozen=True):
 
 
 class Retention(Stored, frozen=True):
-    """What a stream keeps. 0 means no limit."""
+    """The retention limits of a stream. 0 means no limit."""
 
     age_ms: int
     size_bytes: int
     counts_headers: bool
 
     def widen(self, other: "Retention") -> "Retention":
-        """Return a retention that keeps all that either keeps."""
+        """Return the wider of two retentions, limit by limit."""
         pairs = (self.age_ms, other.age_ms), (self.size_bytes, other.size_bytes)
         age_ms, size_bytes = (min(pair) and max(pair) for pair in pairs)
         return Retention(age_ms, size_bytes, self.counts_headers and other.counts_headers)

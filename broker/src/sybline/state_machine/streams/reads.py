@@ -51,7 +51,7 @@ class StreamView:
         self.first_offset, self.next_offset = history.first_offset, history.next_offset
 
     def seek(self, start: Start, now_ms: int, *, is_end: bool = False) -> int:
-        """Return the offset of a place, within what the stream has. `now_ms` is the log time.
+        """Return the offset of a start position, clamped to the retained range. `now_ms` is the log time.
 
         Messages are stamped slightly early, so a time errs toward a longer range.
         """
@@ -64,7 +64,7 @@ class StreamView:
         return min(max(offsets[start.kind], self.first_offset), self.next_offset)
 
     def read(self, offset: int, messages: int, body_bytes: int) -> list[Retained]:
-        """Return up to so many retained messages from an offset on, of about so many bytes, or one larger message.
+        """Return retained messages from an offset on, up to a count and a soft byte limit.
 
         Raises:
             DataDamaged: the index of the first one waits for its repair.
@@ -84,11 +84,11 @@ class StreamView:
         return found
 
     def reader(self, name: str) -> NamedReader | None:
-        """Return the stored offset of a name."""
+        """Return the stored offset of a named reader."""
         return self._history.readers.get(name)
 
     def is_vacant(self, reader: NamedReader, now_ms: int) -> bool:
-        """Return whether a standby may take a name. `now_ms` is the log time."""
+        """Return whether a standby may take over a named reader. `now_ms` is the log time."""
         return rules.is_vacant(self._state, reader, max(now_ms, self._state.now_ms))
 
     def readers(self) -> Iterator[ReaderStats]:

@@ -54,7 +54,7 @@ def trim_due(state: State) -> None:
 
 
 def may_grow(state: State, stream: Queue) -> bool:
-    """Return whether neither a hold nor its retention by bytes keeps a stream at its size."""
+    """Return whether a stream can grow: neither a low-disk hold nor its size retention caps it."""
     assert stream.history is not None
     size = stream.retained_bytes + stream.history.header_bytes * stream.history.counts_headers
     return not stream.is_held and (state.is_expiry_suspended or not 0 < stream.options.retention_bytes <= size)

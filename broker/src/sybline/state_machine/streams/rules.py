@@ -106,7 +106,10 @@ def decide_release_reader(state: State, meta: Meta, command: ReleaseReader) -> D
 
 
 def is_vacant(state: State, reader: NamedReader, now_ms: int) -> bool:
-    """Return whether a standby may take a name: its reader has ended, or its member has (T-13)."""
+    """Return whether a standby may take over a named reader.
+
+    The active one or its member has stopped (T-13).
+    """
     vacant_from = reader.holder.removeprefix(lineage.of(reader.holder))
     if len(vacant_from) == _VACANT_FROM_BYTES:
         return int.from_bytes(vacant_from) <= now_ms
@@ -128,7 +131,7 @@ def decide_store_offset(state: State, meta: Meta, command: StoreOffset) -> Decis
 
 
 def decide_reset_reader(state: State, meta: Meta, command: ResetReader) -> Decision:
-    """Decide a new offset for a name. Its instance may reconnect, and then continues there."""
+    """Decide a new offset for a named reader. Its instance may reconnect, and then continues there."""
     if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
         return history
     if (known := history.readers.get(command.name)) is None:
@@ -156,7 +159,7 @@ def _decide_put(
 
 
 def decide_delete_reader(state: State, meta: Meta, command: DeleteReader) -> Decision:
-    """Decide the removal of a name, which fences its consumer."""
+    """Decide the removal of a named reader, which fences its consumer."""
     if isinstance(history := _find_history(state, command, Action.PURGE_QUEUE), Rejected):
         return history
     if command.name not in history.readers:
@@ -210,7 +213,7 @@ def _replay(state: State, target: Queue, command: Replay) -> AnyReply:
     for done, each in enumerate(command.messages):
         if _check_room(state, target, each) is not None:
             return Moved(done)
-        if target.holds_position(each.position):  # P-6
+        if target.holds_position(each.position):  # A queue never holds a message twice (P-6).
             target.counters.merged += 1
             continue
         marks = MessageMarks(0, each.priority, group_number(each.group), None, each.header_bytes)

@@ -1,6 +1,6 @@
 """Suspends and resumes TTLs, queue expiry and retention, and counts what they would delete (ADR-0038).
 
-The clock goes on meanwhile, so delays end on time, and a message whose time has passed goes at the resumption.
+The clock keeps running, so delays end on time. Overdue messages expire when expiry is resumed.
 """
 
 from functools import partial

@@ -16,7 +16,7 @@ _MARK: Final = "\0"  # No queue has this in its name.
 
 
 def queue_key(vhost: int, name: str) -> QueueKey:
-    """Return the key of a queue. Whatever a client sends as a name, the key is none of another virtual host."""
+    """Return the key of a queue. No name that a client sends can produce a key of another virtual host."""
     return QueueKey(f"{_MARK}{vhost}{_MARK}{name}" if vhost or name[:1] == _MARK else name)
 
 
@@ -43,5 +43,5 @@ def token_user_name(account: str, index: int) -> str:
 
 
 def account_of(user: str) -> str:
-    """Return the name that all token users of a subject share (J-2). That of a stored user is its own."""
+    """Return the name that all token users of a subject share (J-2). For a stored user, return its own name."""
     return user.rpartition(":")[0] if user.count(":") == 2 else user

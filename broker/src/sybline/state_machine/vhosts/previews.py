@@ -20,7 +20,7 @@ class QueuePreview(NamedTuple):
 
 
 class ChangePreview:
-    """It may be kept while the state changes, because it reads each queue when it is asked."""
+    """A lazy preview of changes. It reads each queue on demand, so it may be kept while the state changes."""
 
     def __init__(self, state: State, batch: ChangeBatch, now_ms: int) -> None:
         self._state, self._vhost = state, state.vhost_of(batch.caller)
@@ -54,7 +54,7 @@ class ChangePreview:
         return QueuePreview(matched, losses)
 
     def _count_excess(self, queue: Queue, stored: StoredOptions) -> int:
-        """For a queue's limit of bytes, this assumes messages of equal size."""
+        """Estimate how many messages exceed the limits. For the byte limit, this assumes messages of equal size."""
         config, features = stored
         if queue.history is not None:
             return queue.history.count_outside(queue.history.retention_of(features), self._timer_ms)

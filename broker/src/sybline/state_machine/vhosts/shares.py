@@ -22,7 +22,7 @@ def part_of(most: int, percent: int) -> int:
 
 
 def fits_reserve(most: int, *, own: int, total: int) -> bool:
-    """Like `fits`, once a maximum is used up."""
+    """Return whether a virtual host fits into the reserve that remains once a maximum is reached."""
     reserve = part_of(most, limits.RESERVE_PERCENT)
     return own <= reserve and total <= most + reserve
 
@@ -40,7 +40,7 @@ def check_share(what: str, most: int, max_share: int | None, own: int) -> Reject
 
 
 class SharedCount(NamedTuple):
-    """Something that the state has a maximum of."""
+    """A resource with a cluster-wide maximum that virtual hosts share."""
 
     what: str
     most: Callable[[], int]
@@ -61,7 +61,7 @@ class SharedCount(NamedTuple):
 
 
 def _count_owned_roles(state: State, vhost: Vhost) -> int:
-    """A controller gives each user that it owns a role of its own (M-3)."""
+    """Count the roles of managed users. A controller gives each of its users a role (M-3)."""
     users = filter(None, map(state.accounts.user, state.ownership.users))
     return sum([own_role(user.name) in user.roles_in(vhost.number) for user in users])
 

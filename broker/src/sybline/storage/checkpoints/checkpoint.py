@@ -148,7 +148,7 @@ def write_root(files: Files, path: Path, owner: FileOwner, info: CheckpointInfo,
     The names of the page files must be durable first, because names may reach the disk in any order.
 
     Raises:
-        OSError, CorruptData: the file did not get its name.
+        OSError, CorruptData: the file could not be written or renamed.
     """
     rows = [*((term | _TERM_BIT, last) for term, last in info.term_ends), *info.needed]
     rest = _HEADER.pack(

@@ -85,7 +85,7 @@ class PageFileWriter:
         Return the file, closed.
 
         Raises:
-            OSError, CorruptData: the file did not get its name.
+            OSError, CorruptData: the file could not be written or renamed.
         """
         rows = b"".join(_ROW.pack(*row) for row in self._rows) + _COUNT.pack(len(self._rows))
         checksum = crc32(rows, crc32(self._header))

@@ -78,7 +78,7 @@ def parse_record_file_name(name: str) -> ColdName | None:
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """The messages of a cold file that the state needed as of an entry. It never needs others later, only fewer."""
+    """The live messages of a cold file, as of a log entry. This set can only shrink later."""
 
     as_of: int  # index of the last applied entry
     positions: "array[int]"  # of the first message of each run, in order; empty when `is_counted_only`

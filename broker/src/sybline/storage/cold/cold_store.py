@@ -119,7 +119,7 @@ class Leftovers:
             self._files.remove_directory(path)
 
     def removed(self) -> None:
-        """Go on with the next directory if the first one is gone."""
+        """Advance to the next directory if the first one has been removed."""
         if not self._files.exists(self._paths[0]):
             del self._paths[0]
 

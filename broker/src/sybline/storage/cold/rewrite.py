@@ -85,7 +85,7 @@ def write_cold(
     """Write a cold file into the directory `path`, read it back, and give it its name durably.
 
     Raises:
-        CorruptData, OSError: the file did not get its name.
+        CorruptData, OSError: the file could not be written or renamed.
     """
     temporary = path / f"{name}.tmp"
     try:

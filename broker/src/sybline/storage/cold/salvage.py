@@ -20,7 +20,7 @@ _BLOCK_BYTES: Final = 4096
 
 
 def find_intact(files: ReadableFiles, cold: ColdFile, within: range, checkpoint: CheckpointInfo) -> ColdFile:
-    """Return a file with only its intact entries. Of `cold`, it needs neither the header nor the index."""
+    """Return a file with only its intact entries. This works even if the header or index of `cold` is damaged."""
     offsets, indexes = array(NUMBERS), array(KEYS)
 
     def belongs(index: int, term: int) -> bool:

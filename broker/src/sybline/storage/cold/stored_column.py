@@ -21,10 +21,10 @@ CACHED_BLOCKS: Final = 1_024  # 4 MiB
 
 
 class StoredColumn:
-    """Numbers in a file, by position."""
+    """An on-disk array of numbers."""
 
     def __init__(self, files: ReadableFiles, path: Path, offset: int, numbers: "array[int]") -> None:
-        """The file has `numbers` at `offset`."""
+        """Refer to `numbers`, which the file stores at `offset`."""
         self._files = files
         self._path = path
         self._offset = offset

@@ -1,1 +1,1 @@
-"""What a start does with a damaged log or checkpoint (ADR-0035)."""
+"""Startup handling of a damaged log or checkpoint (ADR-0035)."""

@@ -1,4 +1,4 @@
-"""Tells a torn last write from a damaged one.
+"""Distinguishes a torn last write from a damaged one.
 
 The space after the log is zeroed, and a disk writes whole sectors. A torn record therefore overlaps a sector of zeros,
 or the end of the file. Damage can look like that too, but a power loss leaves nothing else.

@@ -50,7 +50,7 @@ def _no_rebuild(_sequence: int) -> ColdFile:
 
 
 class LogEnd(Enum):
-    """What has become of the end of a log."""
+    """The condition of a log's tail."""
 
     INTACT = "intact"
     UNCERTAIN = "uncertain"  # Its last write is bad, and may never have been acknowledged.
@@ -116,7 +116,7 @@ class Remains:
 
     @property
     def _source(self) -> ReadableFiles:
-        """Return the files. Their buffer is worth its cost only if a read may reach into an unreadable block."""
+        """Return the file system to read from. The buffered one is used only if a read may hit an unreadable block."""
         return self.readable if self.readable.unreadable else self._files
 
     @property

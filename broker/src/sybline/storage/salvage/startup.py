@@ -79,7 +79,7 @@ def _find_generation(place: DataDirectory) -> Current:
 
 
 class Startup:
-    """One opening of a data directory."""
+    """Verifies a data directory at startup, and rebuilds it if it is damaged."""
 
     def __init__(
         self,
@@ -132,7 +132,7 @@ class Startup:
         return self._take_back_checkpoint(self._check_last_write(contents))
 
     def _take_back_checkpoint(self, contents: Contents) -> Contents:
-        """Use a checkpoint that was set aside and is intact now, because its files were put back. The floor stays."""
+        """Reuse a quarantined checkpoint that is intact again because its files were restored. The vote floor stays."""
         remains = max(self._salvage.generations.values(), key=lambda each: each.checkpoint.index, default=None)
         recovered, number = contents.recovered, contents.current.generation
         if remains is None or recovered.checkpoint.index or remains.checkpoint.index <= recovered.terms.last:
@@ -203,7 +203,7 @@ class Startup:
         )
 
     def _floor_alone(self, error: CorruptData, remains: Remains) -> EntryId:
-        """Return the floor of a member without peers, which must have every entry after its checkpoint itself."""
+        """Return the vote floor of a member without peers, which must have every entry after its checkpoint itself."""
         base = EntryId(remains.checkpoint.term, remains.checkpoint.index)
         reached = best_log(base, [*remains.runs, *self._salvage.runs])[-1].end
         if remains.end in (LogEnd.DAMAGED, LogEnd.LOST) or reached < remains.highest:

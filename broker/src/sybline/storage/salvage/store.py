@@ -33,7 +33,7 @@ def floor_of(remains: Remains, current_term: int) -> EntryId:
 
 
 def newest_configuration(place: DataDirectory, generations: Iterable[Remains]) -> Configuration:
-    """Return the newest configuration of which a damaged directory has a trace."""
+    """Return the newest configuration that can be found in a damaged directory."""
     found = [NO_MEMBERS, place.load_peers()]
     with contextlib.suppress(CorruptData):  # the start reports it
         found.append(place.load_first_configuration())

@@ -25,7 +25,7 @@ _UNQUOTED: Final = bytes(each for each in range(0x20, 0x7F) if each != ord("%"))
 
 
 class StatusError(Exception):
-    """The engine ends a call, with a status that no handler has chosen."""
+    """A gRPC error status raised by the engine rather than by a handler."""
 
     def __init__(self, code: grpc.StatusCode, text: str, metadata: Metadata = (), *, http_status: int = 200) -> None:
         super().__init__(text)

@@ -27,7 +27,7 @@ _COPY_BYTES_MAX: Final = 4 * limits.KIB  # Up to this size, a second copy is che
 
 
 class StreamOwner(Protocol):
-    """A connection, as its calls see it."""
+    """The interface through which a call uses its connection."""
 
     shared: Shared
     session: Http2Session
@@ -130,7 +130,7 @@ class RequestReader(ABC):
         return True
 
     async def _wait(self, take: Callable[[bytes], bool] | None = None) -> bool:
-        """Wait for a reason to look at the buffer. Return whether `take` has stopped meanwhile."""
+        """Wait until the buffer needs to be checked again. Return whether `take` has stopped meanwhile."""
         self._reader, self._take = self._owner.shared.loop.create_future(), take
         try:
             return await self._reader
@@ -182,7 +182,10 @@ class RequestReader(ABC):
         self._owner.request_flush()
 
     async def _read_unusual(self) -> Any:
-        """Return a compressed request or EOF, or end the call because of what is in the buffer."""
+        """Handle the slow path.
+
+        Return a decompressed request or EOF, or fail the call if the buffered data is invalid.
+        """
         buffer, shared = self._buffer, self._owner.shared
         if not buffer or self._is_ended:
             return grpc.aio.EOF

@@ -68,7 +68,7 @@ class HeaderBlock:
 
 
 class StreamEvents(Protocol):
-    """A stream, as its session sees it. The library is running during these calls."""
+    """The session's callbacks to a stream. They run inside libnghttp2."""
 
     def on_data(self, chunk: memoryview) -> None:
         """Copy a part of the request body. The view is valid only during the call."""
@@ -80,7 +80,7 @@ class StreamEvents(Protocol):
 
 
 class SessionEvents(Protocol):
-    """A connection, as its session sees it. The library is running during these calls."""
+    """The session's callbacks to its connection. They run inside libnghttp2."""
 
     def on_request(self, stream_id: int, fields: Fields | None) -> StreamEvents:
         """Open a stream. `fields` is None if they exceed REFUSED_METADATA_BYTES_MAX."""

@@ -1,4 +1,4 @@
-"""What the connections of one port share: the handlers, the open calls, the timers and the flush."""
+"""State shared by the connections of one port: the handlers, the open calls, the timers and the flush."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -121,7 +121,7 @@ class Stream(RequestReader):
 
     @property
     def port_slot(self) -> PortSlot:
-        """Return what counts the connection toward a virtual host."""
+        """Return the slot that counts this connection against a virtual host's limit."""
         return self._owner.port_slot
 
     def add_done_callback(self, callback: Callable[[Any], None]) -> None:

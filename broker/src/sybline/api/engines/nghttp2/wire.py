@@ -25,7 +25,7 @@ _LINGER_S: Final = 1.0  # The time for the client to read the last frames and cl
 
 
 class WireEvents(Protocol):
-    """The connection that a wire serves."""
+    """The callbacks through which the socket notifies its connection."""
 
     def on_open(self) -> None:
         """Start the protocol. With TLS, the handshake is complete."""
@@ -38,7 +38,7 @@ class WireEvents(Protocol):
 
 
 class GrpcWire(asyncio.Protocol):
-    """One socket."""
+    """The asyncio protocol of one AMQP socket."""
 
     _transport: asyncio.Transport
 

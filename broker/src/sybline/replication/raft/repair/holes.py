@@ -1,4 +1,7 @@
-"""Fills the holes of cold files with the peers' entries. Each repaired file is a new one, with every intact record."""
+"""Restores the missing entries (holes) of cold files from peers.
+
+Each repair writes a new file with all intact records.
+"""
 
 import contextlib
 from functools import partial
@@ -20,7 +23,7 @@ UNFILLED_RANGES_MAX: Final = 2_000  # Further ones are listed once these are rep
 
 
 class HoleFiller:
-    """One attempt at the holes of a generation. Compaction must wait meanwhile."""
+    """One attempt to restore a generation's missing entries. Compaction must wait meanwhile."""
 
     def __init__(self, journal: Journal, state: ReplicatedState, copies: PeerCopies) -> None:
         self._journal = journal
@@ -59,7 +62,7 @@ class HoleFiller:
         return intact
 
     def _fetch_missing(self, intact: ColdFile | None, entries: range) -> Steps[tuple[dict[int, Entry], int]]:
-        """Return the fetched entries, and the entry with which to go on."""
+        """Return the fetched entries, and the index at which to continue."""
         fetched: dict[int, Entry] = {}
         size, size_max = 0, min(FETCHED_BYTES_MAX, self._journal.cold.segment_bytes)
         for needed in list_needed(self._state, entries):

@@ -17,7 +17,7 @@ RESPONSE_S: Final = 5.0
 
 
 class PeerCopies:
-    """One request is in flight at a time."""
+    """Requests copies of entries and pages from peers, one request at a time."""
 
     def __init__(self, core: RaftCore, state: ReplicatedState, supports_repairs: Callable[[int], bool]) -> None:
         self._core = core
@@ -30,7 +30,7 @@ class PeerCopies:
         self.begin_round()
 
     def begin_round(self) -> None:
-        """Forget what the peers have responded."""
+        """Start a repair round by discarding the peers' earlier responses."""
         self._silent: set[int] = set()  # They are not asked again in this round.
         self.undecided: set[int] = set()  # The voters that may have a copy, although they have sent none.
         self.unsent_pages: set[IndexPage] = set()
@@ -63,7 +63,7 @@ class PeerCopies:
         return bool(is_known) and not self._state.lacking(entry.payload, needed[entry.index])
 
     def _salvaged(self, index: int) -> Iterator[Entry]:
-        """Yield the copies in generations that a start has set aside, except those that are known to be replaced."""
+        """Yield the copies in generations that were quarantined at startup, except entries known to be overwritten."""
         journal = self._core.journal
         for entry in journal.salvage.copies(index):
             is_replaced = journal.checkpoints.newest.has_in_history(index, entry.term) is False
@@ -74,7 +74,10 @@ class PeerCopies:
         return self._core.journal.stored(index) or next(self._salvaged(index), None)
 
     def _is_in_history(self, entry: Entry, reply: RepairReply) -> bool:
-        """A peer may still have an entry that a later leader has replaced."""
+        """Return whether an entry matches this member's history.
+
+        A peer may still have one that a later leader replaced.
+        """
         is_known = self._core.journal.checkpoints.newest.has_in_history(entry.index, entry.term)
         return entry.index <= reply.committed if is_known is None else is_known
 

@@ -1,7 +1,7 @@
 """Repairs what `Journal.damage` lists, in rounds, until nothing is left.
 
-A round first reduces all damage to holes, with what is in memory. Then it fills those from the peers. Each step keeps
-what it has achieved, so a later round only needs to do the rest.
+A round first rewrites damaged files from memory, which leaves only missing entries (holes). Then it fetches those from
+the peers. Each step keeps what it has achieved, so a later round only needs to do the rest.
 """
 
 import contextlib
@@ -126,7 +126,7 @@ class Repairs:
 
     @contextlib.contextmanager
     def _attempt(self) -> Iterator[None]:
-        """Leave a step to the next round if it meets further damage or a full disk."""
+        """Run a repair step. If it hits further damage or a full disk, defer it to the next round."""
         try:
             yield
         except CorruptData as error:
@@ -200,7 +200,10 @@ class Repairs:
             yield from self._write_checkpoint()
 
     def _stop_if_deadlocked(self) -> Steps[None]:
-        """Stop a leader that needs a commit to leave a damaged segment, while its followers need a snapshot first."""
+        """Stop a deadlocked leader.
+
+        It needs a commit to retire a damaged segment, but its followers need a snapshot first.
+        """
         core, journal, applied = self._core, self._journal, self._core.applied_index
 
         def is_free() -> bool:
@@ -229,7 +232,7 @@ class Repairs:
         raise DataDamaged("no checkpoint can be written now")
 
     def _count_lost(self) -> Steps[None]:
-        """What no voter has is lost, if this member still needs it once it is as far as they were."""
+        """Count as lost the data that no voter has, and that this member still needs after catching up with them."""
         core, copies, (bodies, pages, *_) = self._core, self.copies, self._unfilled
         if not (bodies or pages) or copies.undecided:
             self.lost = LostData()
@@ -247,7 +250,7 @@ class Repairs:
             self.lost = LostData(bodies, pages, messages)
 
     def _complete(self, filled: list[range]) -> Steps[None]:
-        """Clear what is repaired, after a checkpoint that needs nothing of what is gone."""
+        """Clear the repaired damage, once a checkpoint no longer references any missing data."""
         journal, damage = self._journal, self._journal.damage
         if damage.is_audited and filled == damage.holes:
             journal.cold.awaited.clear()

@@ -29,12 +29,12 @@ def in_thread(work: Callable[[], T]) -> Steps[T]:
 
 
 def next_turn() -> Steps[None]:
-    """Give the event loop a turn, and wait for the jobs that the file thread has."""
+    """Yield to the event loop, and wait for the file thread's pending jobs."""
     yield lambda: None
 
 
 class Routine:
-    """Endless work on the generation in use. It starts over when that is replaced."""
+    """A background loop over the current storage generation. It restarts when the generation is replaced."""
 
     def __init__(self, core: RaftCore, run: Callable[[], Steps[None]], wake: Callable[[], None]) -> None:
         """`wake` is called when a job has ended, so that the next tick takes a step."""

@@ -64,7 +64,7 @@ def destination(state: State, queue: Queue, key: int) -> tuple[str, str, bytes] 
 
 
 def lane_route(state: State, queue: Queue, key: int) -> LaneRoute | None:
-    """Return what tells the route of a dead letter from the others of its queue, or None if only the log has that."""
+    """Return the key of a dead letter's lane (its per-route FIFO), or None if that needs data from the log."""
     if not queue.options.routes_dead_letters:
         return LaneRoute()
     if (found := destination(state, queue, key)) is None:
@@ -75,7 +75,7 @@ def lane_route(state: State, queue: Queue, key: int) -> LaneRoute | None:
 
 
 def route_steps(state: State, queue: Queue, key: int) -> int:
-    """Return the work of routing a dead letter."""
+    """Return the cost of routing a dead letter."""
     found = destination(state, queue, key) or (queue.options.dead_letter_exchange, "", b"")
     return state.vhosts[queue.vhost].route_steps(*found)
 

@@ -84,12 +84,12 @@ def needs_ticks(state: State, queue: Queue) -> bool:
 
 
 def has_due(state: State, queue: Queue) -> bool:
-    """Return whether the first parked message in line could move."""
+    """Return whether the first parked message of the main FIFO could move."""
     return (first := queue.parked.first()) is not None and not waits_for(state, queue, first)
 
 
 def unpark(state: State, queue: Queue, budget: int) -> int:
-    """Move parked messages or set them aside, and return how much of a budget of moves that has used."""
+    """Move parked messages to their targets or to per-route lanes. Return how much of the move budget was used."""
     state.overflowed.pop(queue, None)
     budget = budget if state.version < versions.SHARED_MOVE_BUDGET else min(budget, moves_left(state, queue))
     used = 0
@@ -113,7 +113,7 @@ def _advance_line(state: State, queue: Queue, budget: int) -> int:
 
 
 def purge_first(state: State, queue: Queue, positions: Collection[int]) -> int:
-    """Remove the named dead letters that are first in their lane or in line, and move those that they have held up."""
+    """Remove the named dead letters at the head of a lane or of the main FIFO, and move those that they blocked."""
     routes = filter(None, (queue.parked.route_of(queue.moves.key_of(each)) for each in sorted(positions)))
     removed = 0
     for route in (*dict.fromkeys(routes), None):
@@ -128,14 +128,14 @@ def purge_first(state: State, queue: Queue, positions: Collection[int]) -> int:
 
 
 def retry_parked(state: State, queue: Queue) -> None:
-    """Move the dead letters that a removed one has held up."""
+    """Retry the parked dead letters that a removed one was blocking."""
     queue.parked.wake(ROUTES)
     unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
     watch(state, queue)
 
 
 def move_overflow(state: State, published: int) -> None:
-    """Dead-letter what queues have dropped in an entry with this many messages, and what their targets drop (F-7)."""
+    """Dead-letter the messages that overflowed in this log entry, and those that then overflow a target (F-7)."""
     left = limits.MOVES_PER_COMMAND_MAX if published + 1 < limits.BATCH_MESSAGES_MAX else 0
     state.first_free_key += published + 1  # The gap keeps published and moved messages in separate runs.
     while state.overflowed:

@@ -26,7 +26,7 @@ _AWAITED_TARGETS_MAX: Final = 8  # If any of several full queues would do, a dea
 
 
 class _Plan(NamedTuple):
-    """What would become of a dead letter now."""
+    """The planned outcome of moving a dead letter now."""
 
     waits_for: Causes = ()  # It is empty if the message can leave.
     takers: tuple[Queue, ...] = ()
@@ -58,7 +58,7 @@ def waits_for(state: State, queue: Queue, first: Parked) -> Causes:
 
 
 def planning_cost(state: State, queue: Queue, key: int) -> int:
-    """Return as how many moves it counts to find that a dead letter cannot move, because its route may be large."""
+    """Return the cost, in moves, of finding that a dead letter cannot move. It grows with the size of the route."""
     steps = dead_letter_routes.route_steps(state, queue, key)
     return (steps + len(dead_letter_routes.targets(state, queue, key) or ())) // PLANNED_PER_MOVE
 

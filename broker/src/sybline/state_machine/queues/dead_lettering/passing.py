@@ -1,6 +1,6 @@
-"""How dead letters that cannot move are set aside in lanes, and tried again, so that others pass them (D-11).
+"""Sets blocked dead letters aside in lanes (per-route FIFOs) and retries them, to avoid head-of-line blocking (D-11).
 
-Every look at a dead letter counts as a move, so the budget of an entry bounds this work too. These functions are parts
+Every check of a dead letter counts as a move, so the budget of an entry bounds this work too. These functions are parts
 of an effect and cannot fail.
 """
 
@@ -19,7 +19,7 @@ _LISTS_PER_MOVE: Final = 100  # Putting a queue on this many wait lists takes as
 
 
 def find_lane(state: State, queue: Queue, key: int) -> LaneRoute | None:
-    """Return the route under which a dead letter can be set aside, or None if it must stay first in line."""
+    """Return the route of the lane for a dead letter, or None if it must stay at the head of the main FIFO."""
     if state.version < versions.DEAD_LETTER_LANES or (route := lane_route(state, queue, key)) is None:
         return None
     if (lanes := queue.parked.lanes) is None:
@@ -28,7 +28,7 @@ def find_lane(state: State, queue: Queue, key: int) -> LaneRoute | None:
 
 
 def set_aside(state: State, queue: Queue, first: Parked, budget: int) -> int:
-    """Move the front of the line to its lane if it has to wait, and return the budget that this has used."""
+    """Move the head of the main FIFO to its lane if it is blocked, and return the budget used."""
     span = first.span
     route = find_lane(state, queue, span.key) if moving.moves_left(state, queue) else None
     if route is None or ROUTES not in (causes := moving.waits_for(state, queue, first)):
@@ -42,7 +42,7 @@ def set_aside(state: State, queue: Queue, first: Parked, budget: int) -> int:
 
 
 def retry(state: State, queue: Queue, budget: int) -> int:
-    """Try the lanes whose events have happened, and return the budget that this has used."""
+    """Retry the lanes that an event has woken, and return the budget used."""
     used = 0
     while used < budget and moving.moves_left(state, queue) and (lanes := queue.parked.lanes) is not None:
         if (route := lanes.next_due()) is None or (first := queue.parked.first(route)) is None:

@@ -16,14 +16,14 @@ TURNS_PER_TICK_MAX: Final = 100  # A turn in which nothing moves takes about as 
 
 
 def is_due(state: State) -> bool:
-    """Return whether a tick has parked messages to look after."""
+    """Return whether a tick has parked messages to process."""
     if state.version >= versions.WAIT_LISTS:
         return bool(state.waits.woken)
     return any(dead_letters.has_due(state, queue) for queue in state.unparking.values())
 
 
 def take_turns(state: State) -> None:
-    """Give a turn to the queues on woken lists, as far as the budget of a tick goes."""
+    """Process the queues on woken wait lists, within the budget of a tick."""
     waits = state.waits
     share = max(MOVES_PER_TICK_MAX // TURNS_PER_TICK_MAX, MOVES_PER_TICK_MAX // max(1, sum(waits.woken.values())))
     left = MOVES_PER_TICK_MAX

@@ -37,7 +37,7 @@ class WaitLists:
         return self._causes.get(queue, ()) not in ((), (TICK,), (ROUTING_KEYS,))
 
     def is_at_rest(self, queue: int) -> bool:
-        """Return whether a queue has parked messages, and none of them is on its way."""
+        """Return whether a queue has parked messages, and none of them is about to move."""
         return self.is_stuck(queue) and {TICK, ROUTING_KEYS}.isdisjoint(self._causes[queue])
 
     def put(self, queue: int, causes: Causes) -> None:
@@ -57,12 +57,12 @@ class WaitLists:
             self.wake(TICK)
 
     def wake(self, cause: int) -> None:
-        """Give a turn to every queue that waits for this."""
+        """Schedule every queue that waits for this event."""
         if cause in self.lists:
             self.woken[cause] = len(self.lists[cause])
 
     def take_turn(self, cause: int) -> int:
-        """Return the next queue of a woken list. Both go to the back of their lines."""
+        """Return the next queue of a woken list. Lists and their queues are served round-robin."""
         waiting = self.lists[cause]
         if owed := min(self.woken.pop(cause), len(waiting)) - 1:
             self.woken[cause] = owed

@@ -29,7 +29,7 @@ def fill(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRe
 
 
 class _Prefixes:
-    """The load of any number of leading messages."""
+    """Prefix sums: the load of the first N messages, for any N."""
 
     def __init__(self, parts: Sequence[Part]) -> None:
         self._parts = parts

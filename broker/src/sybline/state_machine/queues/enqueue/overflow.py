@@ -68,7 +68,7 @@ NO_LOAD: Final = Load()
 
 
 def _leaving(state: State, queue: Queue) -> tuple[int, int]:
-    """Return the parked messages and bytes that a queue does not count when it drops, because they are on their way."""
+    """Return the parked messages and bytes that overflow ignores, because they are about to leave the queue."""
     if state.version < versions.DEFERRED_DROPS:
         return state.overflowed.get(queue, (0, 0))
     if not queue.parked.messages or queue.options.overflow != "drop_oldest" or state.waits.is_stuck(queue.number):
@@ -267,7 +267,7 @@ def _above_limits(queue: Queue, leaving: int, leaving_bytes: int) -> tuple[int, 
 
 
 def _trim(state: State, queue: Queue, last_key: int) -> None:
-    """Bring a queue that requeues took above its limits back to them, by dropping messages up to `last_key`."""
+    """Drop messages up to `last_key` from a queue that requeues have pushed above its limits."""
     over, over_bytes = _above_limits(queue, *_leaving(state, queue))
     left = TRIMMED_PER_ENTRY_MAX
     while left and (over > 0 or over_bytes > 0) and state.dropped_ranges < DROPPED_PER_ENTRY_MAX:

@@ -34,7 +34,10 @@ def may_route_by_headers(vhost: Vhost, sets: Collection[bytes]) -> bool:
 
 
 def find_destinations(vhost: Vhost, command: Enqueue) -> Destinations:
-    """Return the destinations. A member gives each header set a key number of its own where its state calls for it."""
+    """Return the destinations.
+
+    A member gives each header set a key number of its own if its route depends on headers.
+    """
     if not isinstance(command, EnqueueFrame) or not may_route_by_headers(vhost, command.headers.sets):
         return Destinations(command, {})
     rows, first, steps = HeaderRows(command.headers), 0, 0

@@ -53,7 +53,7 @@ class _BindingRow(NamedTuple):
 
 
 class ExchangeTraits(NamedTuple):
-    """What only some exchanges are declared with; see `DeclareExchange`. The field order is part of the format."""
+    """The optional attributes of an exchange; see `DeclareExchange`. The field order is part of the format."""
 
     auto_delete: bool = False
     is_internal: bool = False
@@ -308,7 +308,7 @@ class Exchanges:
         return sorted(self._incoming.get((destination, to_exchange), ()))
 
     def has_variant(self, binding: Binding, arguments: bytes) -> bool:
-        """Return whether a binding exists with these arguments. Unknown ones are most likely none."""
+        """Return whether a binding exists with these arguments. Unknown stored arguments are treated as empty."""
         known = self.bindings.get(binding) or ()
         return arguments in known or (not arguments and None in known)
 
@@ -343,7 +343,7 @@ class Exchanges:
         self.clear_cache()
 
     def bind(self, binding: Binding, variants: Variants = UNKNOWN_ARGUMENTS) -> None:
-        """Add a binding that does not exist, between ends that do or are predeclared."""
+        """Add a new binding. Its source and destination must exist or be predeclared."""
         for name in (binding.exchange, binding.destination) if binding.to_exchange else (binding.exchange,):
             if name not in self.named:
                 self.add(Exchange(name, PREDECLARED[name], ""))

@@ -34,7 +34,7 @@ class _Message(NamedTuple):
 
 
 def trace(vhost: Vhost, exchange: str, routing_key: str, headers: bytes = b"") -> tuple[list[Hop], bool]:
-    """Return the hops, depth first, and whether they are all."""
+    """Return the hops, depth first, and whether the list is complete."""
     tracer, hops = _Tracer(vhost), list[Hop]()
     for hop in tracer.publish(Hop(0, "publish", routing_key, exchange), headers):
         if len(hops) == _HOPS_MAX or tracer.steps > _STEPS_MAX:

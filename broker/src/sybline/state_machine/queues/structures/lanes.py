@@ -1,4 +1,4 @@
-"""Parked dead letters that were set aside by route, so that those with other routes can pass them (D-11).
+"""Lanes: per-route FIFOs of parked dead letters, so that a blocked route does not hold up the others (D-11).
 
 A lane holds the ranges of one route in order, and only its first one is ever tried. It is listed under each event that
 could let that one move. Ranges get rising tickets, and the lowest ticket is tried first, so lanes that are released
@@ -22,7 +22,7 @@ _ROWS_PER_PAGE: Final = 256
 
 
 class LaneRoute(NamedTuple):
-    """What the route of a dead letter depends on. The field order is part of the checkpoint format."""
+    """The inputs that determine a dead letter's route. The field order is part of the checkpoint format."""
 
     routing_key: str | None = None  # None if its queue replaces the key.
     headers: bytes | None = None  # None if no exchange reads them, and they have no further keys.
@@ -82,7 +82,7 @@ class Lanes:
 
     @property
     def is_due(self) -> bool:
-        """Return whether an event has left lanes to try."""
+        """Return whether an event has woken lanes that must be retried."""
         return bool(self._sweep_from or self._due)
 
     @property
@@ -115,7 +115,7 @@ class Lanes:
         return None if row is None else self._lanes[row.lane].route
 
     def leading(self) -> Iterator[tuple[LaneRoute, Causes]]:
-        """Yield the lanes that wait behind no other lane for room."""
+        """Yield the lanes that are not queued behind another lane for space in a target."""
         for ticket, end in self._firsts.get(ROUTES, ()):
             lane = self._lanes[self._rows[end].lane]
             if all(cause == ROUTES or self._firsts[cause][0][0] == ticket for cause in lane.causes):
@@ -123,7 +123,7 @@ class Lanes:
 
     # --- ranges ---
     def add(self, route: LaneRoute, end: int, reason: str, causes: Causes) -> None:
-        """Append a range to the lane of its route. Only a new lane takes the causes."""
+        """Append a range to the lane of its route. `causes` is used only if the lane is new."""
         self._owner.changes()
         self._last_ticket += 1
         number = self._numbers.get(route, self._last_ticket)

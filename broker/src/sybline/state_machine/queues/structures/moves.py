@@ -244,7 +244,7 @@ class MoveRecords:
         self._records = self.dead_letters = 0
 
     def keep_only(self, kept: Iterable[tuple[int, int]]) -> None:
-        """Drop all records but those of the (key, count) ranges given, which rise."""
+        """Drop all records but those of the (key, count) ranges given, which must be ascending."""
         if not self._records:
             return
         records = [

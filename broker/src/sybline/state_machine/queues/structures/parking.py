@@ -35,7 +35,10 @@ class ParkingPages(Stored, frozen=True):
 
 
 class Parking:
-    """Parked messages. They join one line, from whose front they move or are set aside in lanes (D-5, D-11)."""
+    """Parked messages.
+
+    They enter one main FIFO, and from its head move to their targets or to per-route lanes (D-5, D-11).
+    """
 
     __slots__ = ("_order", "lanes", "owner", "spans")
 
@@ -53,7 +56,7 @@ class Parking:
 
     @property
     def has_line(self) -> bool:
-        """Return whether a parked message is in no lane."""
+        """Return whether the main FIFO has messages."""
         return len(self._order) > 0
 
     def __iter__(self) -> Iterator[Parked]:
@@ -61,7 +64,7 @@ class Parking:
         yield from self.line()
 
     def line(self) -> Iterator[Parked]:
-        """Yield the ranges that are in no lane, in order."""
+        """Yield the ranges of the main FIFO, in order."""
         return (Parked(self._span(end), reason) for end, reason in self._order.items())
 
     def _span(self, end: int) -> MessageRange:
@@ -70,7 +73,7 @@ class Parking:
         return span
 
     def first(self, route: LaneRoute | None = None) -> Parked | None:
-        """Return the first range of the lane of a route, or without a route that of the line."""
+        """Return the oldest parked range for `route`, or without a route the oldest one in the main FIFO."""
         found = self._order.first() if route is None else None if self.lanes is None else self.lanes.first(route)
         return None if found is None else Parked(self._span(found[0]), found[1])
 
@@ -81,12 +84,12 @@ class Parking:
         return self.lanes.route_of(span.end)
 
     def add(self, parked: Parked) -> None:
-        """Park at the end."""
+        """Append a range to the main FIFO."""
         self.spans.add(parked.span)
         self._order.put(parked.span.end, parked.reason)
 
     def set_aside(self, first: Parked, messages: int, route: LaneRoute, causes: Causes) -> None:
-        """Move leading messages of the line's first range to the lane of their route."""
+        """Move leading messages of the main FIFO's first range to the lane of their route."""
         span = self.take(first.span.key, messages)
         self.spans.add(span)
         self.lanes = self.lanes or Lanes(self.owner)
@@ -122,7 +125,7 @@ class Parking:
             self.lanes = None
 
     def wake(self, cause: int) -> None:
-        """Let the lanes that wait for an event be tried again."""
+        """Schedule a retry of the lanes that wait for this event."""
         if self.lanes is not None:
             self.lanes.wake(cause)
 

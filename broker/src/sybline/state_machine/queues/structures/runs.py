@@ -59,7 +59,7 @@ class _RunChunk(Paged):
         return cls(*map(column_from, codes, parts))
 
     def cut_out(self, at: int, key: int, count: int) -> None:
-        """Remove messages from the run at `at`. If some are left before and behind them, the run becomes two."""
+        """Remove messages from the run at `at`. If some are left before and after them, the run becomes two."""
         first, end = self.keys[at], self.keys[at] + self.counts[at]
         if first < key:
             self.counts[at] = key - first

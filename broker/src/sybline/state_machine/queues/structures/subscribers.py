@@ -8,7 +8,7 @@ PROCESS_BYTES: Final = 8  # A consumer's id ends with this many bytes that ident
 
 
 class Subscriber(Stored, frozen=True):
-    """One consumer's place in line."""
+    """One consumer's subscription to a queue."""
 
     user: str
     name: str
@@ -18,7 +18,7 @@ class Subscriber(Stored, frozen=True):
 
     @property
     def identity(self) -> tuple[str, str] | bytes:
-        """Return what stays the same when another consumer takes it over."""
+        """Return the key that identifies the subscription across takeovers by other consumers."""
         return (self.user, self.name) if self.name else self.consumer
 
 
@@ -46,7 +46,7 @@ class Subscribers:
 
     @property
     def has_sole(self) -> bool:
-        """Return whether a consumer has the queue for itself (F-13)."""
+        """Return whether the queue has an exclusive consumer (F-13)."""
         return len(self.line) == 1 and next(iter(self.line.values())).is_sole
 
     def put(self, subscription: Subscriber) -> Subscriber | None:
