@@ -82,7 +82,7 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
     await page.get_by_role("button", name="Log out").first.click()
     await log_in(page, "ann", "b")
     await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(
-        ["Sybline", "Overview", "Queues", "Dead letters", "Consumers", "Connections", "Users", "Virtual hosts"]
+        ["Sybline", "Overview", "Queues", "Dead letters", "Sessions", "Connections", "Users", "Virtual hosts"]
     )
     await page.goto("/queues?name=orders")
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()
@@ -178,7 +178,7 @@ async def test_a_hanging_consumer_is_distinguished_from_a_busy_one(page: Page, a
         await busy.ack("orders", first)
         await busy.fetch("orders", 1)
         await log_in(page)
-        await page.get_by_role("link", name="Consumers").click()
+        await page.get_by_role("link", name="Sessions").click()
         await expect(page.get_by_role("row", name="hangs")).to_contain_text("1 of orders for 2 min")
         await expect(page.get_by_role("row", name="busy")).not_to_contain_text(" for ")
         await page.get_by_role("row", name="hangs").get_by_role("button", name="End").click()
@@ -200,7 +200,7 @@ async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: 
     await expect(page.get_by_role("row", name="events")).to_contain_text("topic, auto-delete, internal")
     await page.goto("/queues?name=orders")
     await expect(page.locator(".consumers tbody tr")).to_contain_text("AMQP")
-    await page.get_by_role("link", name="Consumers").click()
+    await page.get_by_role("link", name="Sessions").click()
     await expect(page.get_by_role("row", name=f"(AMQP, {info.address})")).to_contain_text("2 of orders")
     await page.get_by_role("link", name="Connections").click()
     row = page.get_by_role("row", name=info.address)

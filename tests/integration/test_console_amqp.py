@@ -109,6 +109,36 @@ async def test_the_console_opens_on_all_virtual_hosts_with_their_problems(page: 
     await fill(page, "Redrive", "1 message moved.")
 
 
+async def test_policies_exchanges_and_users_are_listed_for_all_virtual_hosts(page: Page, amqp: Amqp) -> None:
+    await fill_two_tenants(amqp)
+    await amqp.api.add_user("ann", "PRODUCER")
+    async with administer(amqp.api) as call:
+        for vhost in ("", "us"):
+            policy = vhosts_pb2.Policy(name="cap", pattern="^orders", definition='{"max-length": 9}')
+            await call("Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=policy), vhost=vhost)
+        await call("Accounts.AssignRole", accounts_pb2.AssignRoleRequest(username="ann", role="CONSUMER"), vhost="us")
+    await (await amqp.channel(virtual_host="us")).call("exchange.declare", exchange="events", exchange_type="topic")
+    await log_in(page)
+    await move_to(page, "queues")
+    await expect(page.get_by_role("row", name="orders in us").locator(".label")).to_have_text(["classic", "cap"])
+    await expect(page.get_by_text("dead letters: 1")).to_be_visible()
+    await expect(page.get_by_role("button", name="Dead letters 1")).to_be_visible()
+    await move_to(page, "policies")
+    await page.get_by_role("row", name="cap in us").get_by_role("button", name="Edit").click()
+    await fill(page, "Save", "The policy cap is saved.", pattern="^jobs")
+    await expect(page.locator("tbody tr")).to_contain_text(["^orders", "^jobs"])
+    await page.get_by_role("row", name="cap in us").get_by_role("button", name="Delete").click()
+    await fill(page, "Delete", "The policy cap is deleted.")
+    await expect(page.locator("tbody small.in")).to_have_text(["/"])
+    await move_to(page, "users")
+    await expect(page.get_by_role("row", name="ann").locator("td > div")).to_have_text(["/PRODUCER", "usCONSUMER"])
+    await move_to(page, "exchanges")
+    await page.get_by_role("link", name="events").click()
+    await expect(page.get_by_label("Settings")).to_contain_text("topic")
+    await move_to(page, "consumers")  # A bookmark of release 0.5.0.
+    await expect(page.get_by_role("heading", level=1)).to_have_text("Sessions")
+
+
 async def test_the_traffic_is_the_sum_of_all_virtual_hosts(page: Page, amqp: Amqp) -> None:
     await fill_two_tenants(amqp)
     await page.get_by_label("Password").wait_for()  # This page takes no samples of its own.
@@ -132,7 +162,7 @@ async def test_a_monitor_sees_the_clients_and_members_and_can_change_nothing(pag
         await call("Accounts.SetUserTags", accounts_pb2.SetUserTagsRequest(username="ann", tags=["monitoring"]))
     await log_in(page, "ann", "ann")
     await expect(page.locator("nav li")).to_have_count(9)  # All but the users.
-    for name, text in (("Members", "Log size"), ("Consumers", "1 of orders in us"), ("Connections", "1 channel")):
+    for name, text in (("Members", "Log size"), ("Sessions", "1 of orders in us"), ("Connections", "1 channel")):
         await page.get_by_role("link", name=name, exact=True).click()
         await expect(page.get_by_text(text).first).to_be_visible()
         await expect(page.get_by_role("button", name=re.compile("Close|End|Make leader"))).to_have_count(0)
@@ -327,3 +357,22 @@ async def test_a_stream_is_created_and_browsed_and_its_reader_is_reset(page: Pag
     await fill(page, "Change", "The options were updated.")
     await page.get_by_role("button", name="Trim now").click()
     await fill(page, "Trim", "3 messages deleted.")
+
+
+async def test_a_stream_charts_its_messages_and_the_rates_of_its_readers(page: Page, amqp: Amqp) -> None:
+    channel = await amqp.channel()
+    await channel.call("queue.declare", queue="events", durable=True, arguments={"x-queue-type": "stream"})
+    await channel.call("basic.qos", prefetch_count=100)
+    for arguments in ({}, {"x-stream-reader": "billing"}):
+        await channel.call("basic.consume", queue="events", arguments=arguments)
+    await log_in(page)
+    await move_to(page, "queues?name=events")
+    await expect(page.locator(".legend .key").first).to_have_text("retained 0")
+    for _ in range(6):
+        channel.publish("events", b"x")
+    for _ in range(12):
+        await channel.receive()
+    amqp.api.log.advance(3)
+    await move_to(page, "queues?name=events")
+    await expect(page.locator(".legend .key")).to_have_text(["retained 6", "in 2.0", "out to all readers 4.0"])
+    await expect(page.locator(".readers tbody td").nth(3)).to_have_text("2.0")

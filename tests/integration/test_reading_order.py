@@ -35,7 +35,7 @@ OTHERS: Final = {
 SETUP: Final = ("make run", "export ", "sybline login")  # `Reader` stands in for these.
 # What a command asks a person at a terminal.
 ANSWERS: Final = {
-    r"users (add|set-password)": "--new-password-file password",
+    r"users (create|set-password)": "--new-password-file password",
     r"queues purge|users disable": "--yes",
 }
 PROGRAM: Final = """\

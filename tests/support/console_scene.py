@@ -47,11 +47,12 @@ PAGES = {
     "overview": ("/", "text=Client certificate expires in 9 days"),
     "queues": ("/queues", "tbody tr"),
     "queue": ("/queues?name=orders", "main:has(.consumers td) tbody .body"),
+    "stream": ("/queues?name=ledger", "main:has(.readers td) tbody .body"),
     "exchanges": ("/exchanges", "tbody tr"),
     "exchange": ("/exchanges?name=events", "tbody tr"),
     "policies": ("/policies", "tbody tr"),
     "dead-letters": ("/dead-letters", "td:text('reached max attempts')"),
-    "consumers": ("/consumers", "tbody tr"),
+    "sessions": ("/sessions", "tbody tr"),
     "connections": ("/connections", "tbody tr"),
     "members": ("/members", "text=Peer certificate expires in 9 days"),
     "users": ("/users", "tbody tr"),
@@ -139,7 +140,7 @@ async def open_shop(*, samples: int) -> AsyncIterator[str]:
             await each.start()
         try:
             async with serve_console(api, *(f"127.0.0.1:{each.port}" for each in followers)) as console:
-                await _trade(api, console, samples)
+                await _trade(amqp, console, samples)
                 await _trade_by_amqp(amqp)
                 yield console
         finally:
@@ -177,9 +178,13 @@ def _certificates(*, days: int) -> tuple[CertificateInUse, ...]:
     return tuple(CertificateInUse(usage, days * 86_400.0, ends_soon=days < 14) for usage in ("clients", "peers"))
 
 
-async def _trade(api: Api, console: str, samples: int) -> None:
+async def _trade(amqp: Amqp, console: str, samples: int) -> None:
     """Let programs publish and consume while somebody looks at the console."""
-    chance = random.Random(SEED)
+    api, chance = amqp.api, random.Random(SEED)
+    ledger = await (await amqp.connect(properties={"connection_name": "accounting"})).channel()
+    await ledger.call("queue.declare", queue="ledger", durable=True, arguments={"x-queue-type": "stream"})
+    await ledger.call("basic.qos", prefetch_count=1_000)
+    await ledger.call("basic.consume", queue="ledger", arguments={"x-stream-reader": "accounting"})
     async with contextlib.AsyncExitStack() as stack:
         shop = await stack.enter_async_context(api.client())
         for queue in (*TRAFFIC, "returns"):
@@ -206,7 +211,7 @@ async def _trade(api: Api, console: str, samples: int) -> None:
                 for _ in range(round(come * chance.uniform(0.85, 1.15))):
                     number += 1
                     batch.append((queue, json.dumps({"id": number, "customer": chance.randrange(10**5)}).encode()))
-            await shop.publish_batch(batch)
+            await shop.publish_batch([*batch, *(("ledger", body) for _, body in batch[:6])])
             for queue, (out, consumer) in consumers.items():
                 if held[queue]:
                     await consumer.batch_ack(queue, held[queue])

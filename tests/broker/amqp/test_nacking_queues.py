@@ -5,8 +5,9 @@ import pytest
 from sybline.console.troubles import REJECTED_WITHIN_S, TroubleKind, count_rejected, find_troubles
 from sybline.state_machine.commands import DeclareQueue
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.telemetry.queue_metrics import _fill_samples
+from sybline.telemetry.queue_metrics import QueueTable, _fill_samples
 from tests.support.amqp import Amqp
+from tests.support.api_server import serving_api
 from tests.support.refusals import refused
 from tests.support.tenants import add_vhost, call, confirming, publish, put_policy
 
@@ -57,6 +58,18 @@ async def test_a_queue_is_rejecting_after_its_full_vhost_has_rejected_a_publish(
         queue, other = [(await call(client, "", "GetQueue", name=name)).queue for name in ("q", "other")]
         [trouble] = find_troubles(queue)
         assert (trouble.kind, "virtual host was full" in trouble.text) == (TroubleKind.REJECTING, True)
-        assert (count_rejected(queue), find_troubles(other)) == (0, [])
+        assert (count_rejected(queue), find_troubles(other)) == (1, [])
         amqp.api.log.advance(REJECTED_WITHIN_S + 1)
         assert find_troubles((await call(client, "", "GetQueue", name="q")).queue) == []
+
+
+@pytest.mark.parametrize(("version", "counted"), [(5, 0), (6, 1)])
+async def test_a_full_vhost_raises_the_counter_of_the_alert_from_state_version_6(version: int, counted: int) -> None:
+    async with serving_api(version=version) as api, api.client() as client:
+        add_vhost(api, "", max_bytes=10)
+        await client.create_queue("q")
+        with refused("RESOURCE_EXHAUSTED", "virtual host is full"):
+            await client.publish("q", b"x" * 11)
+        machine = api.log.machine
+        text = QueueTable().write(list(machine.queue_stats()), now_ms=0, deleted={}, vhosts=machine.vhost_names())
+    assert f'sybline_publish_refused_total{{queue="q",reason="vhost_full"}} {counted}\n' in text

@@ -38,7 +38,7 @@ async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> N
     assert "requeued; rejected ones go to orders-dlq" in (await typed("queues set-limits orders --deliveries 0"))[1]
     assert await typed("queues purge orders") == (
         2,
-        "sybline: Messages in the queue: 1, of which 0 are leased. "
+        "sybline: Messages in the queue: 1, of which 0 are unacked. "
         "Delete messages of queue orders? There is no terminal to prompt on; confirm with --yes",
     )
     assert await typed("queues purge orders --yes") == (0, "1 message deleted")

@@ -187,6 +187,6 @@ async def test_a_token_outlives_the_command_and_so_cannot_look_without_taking(ap
             await until_second_fetch(api)
             process.terminate()
             _, told = await asyncio.wait_for(process.communicate(), HANG_S)
-        assert b"stay leased to the session of the token; the next `sybline consume` with it gets them first" in told
+        assert b"stay unacked in the session of the token; the next `sybline consume` with it gets them first" in told
         fetched = await client.fetch("orders", repeated=True)
         assert [body for _, body in fetched] == MESSAGES[1:], "the session is still valid"

@@ -16,7 +16,7 @@ async def test_deleting_a_delayed_or_unacked_message_frees_its_group(api: Api, t
             assert await typed(f"queues purge q --yes --id {delayed.id}") == (0, "1 message deleted")
             command = f"queues purge q --yes --id {(await anext(consumer)).id}"
             status, text = await typed(command)
-            assert (status, "add --leased" in text) == (1, True)
+            assert (status, "add --unacked" in text) == (1, True)
             assert await typed(f"{command} --leased") == (0, "1 message deleted")
             assert (await anext(consumer)).body == b"last"
             assert await typed(command) == (1, "0 messages deleted\n1 message not found in the queue")

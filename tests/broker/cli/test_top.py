@@ -14,6 +14,7 @@ from sybline.cli.main import main
 from sybline.cli.top.figures import QUEUE_COLUMNS
 from sybline.cli.top.screen import lay_out
 from sybline.errors import NoLeader
+from tests.support.admin_cli import Typed
 from tests.support.api_server import Api, serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 
@@ -120,3 +121,18 @@ def test_control_characters_in_a_name_are_shown_as_escapes() -> None:
     with console.capture() as captured:
         console.print(lay_out(QUEUE_COLUMNS, [("a\u202eb\x1b]0;c", *"1234567")], 100))
     assert "a\\u202eb\\x1b]0;c" in captured.get()
+
+
+async def test_all_virtual_hosts_are_shown_unless_one_is_selected(
+    typed: Typed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sybline.cli.top.figures.EVERY_S", 0)
+    await typed("vhosts create shop")
+    await typed("queues create orders --max-messages 1 --vhost shop")
+    await typed("publish orders x --vhost shop")
+    headline, _, *rows = (await typed("top"))[1].splitlines()
+    assert headline.startswith("2 queues, 2 messages in 2 virtual hosts")
+    assert [row.split()[:2] for row in rows[:3]] == [["QUEUE", "VHOST"], ["orders", "shop"], ["orders", "/"]]
+    monkeypatch.setenv("SYB_VHOST", "shop")
+    assert (await typed("top"))[1].startswith("1 queue, 1 message in virtual host shop")
+    assert (await typed("top --all-vhosts"))[1].startswith(headline)

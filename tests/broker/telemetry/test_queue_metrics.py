@@ -122,7 +122,7 @@ def test_vhost_label_distinguishes_queues_and_is_omitted_for_the_default() -> No
     page = scrape(default, shop)
     assert page.items() >= scrape(default).items()
     assert page['sybline_queue_backlog{queue="q",vhost="shop"}'] == 5
-    own = [name.replace(',vhost="shop"', "") for name in page if "vhost" in name]
+    own = [name.replace(',vhost="shop"', "") for name in page if "vhost=" in name]
     assert own == [name for name in scrape(default) if 'queue="q"' in name]
 
 

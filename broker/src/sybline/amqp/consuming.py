@@ -74,8 +74,8 @@ class ChannelConsumers:
         self.active[owner.tag] = owner
         if not owner.no_ack:
             consumer.share_credit(self.shared_prefetch)
-        call, holder = self._client.new_call(), consumer.holder.consumer
-        self._context.directory.stream_opened(call, consumer.key, holder, partial(self._prefetch_of, owner), options)
+        call = self._client.new_call()
+        self._context.directory.stream_opened(call, consumer, partial(self._prefetch_of, owner), options)
 
     def _prefetch_of(self, owner: AmqpConsumer) -> int:
         return min(owner.prefetch, self.shared_prefetch.limit or owner.prefetch)

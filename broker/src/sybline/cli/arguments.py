@@ -118,11 +118,19 @@ def one_of(choices: Sequence[str]) -> dict[str, Any]:
 
 
 def add_command(
-    commands: Any, name: str, text: str, *, description: str = "", examples: str = "", allow_abbrev: bool = False
+    commands: Any,
+    name: str,
+    text: str,
+    *,
+    description: str = "",
+    examples: str = "",
+    aliases: Sequence[str] = (),
+    allow_abbrev: bool = False,
 ) -> Any:
     """Add a command and return its parser. `description` heads the command's own help; it defaults to `text`."""
     return commands.add_parser(
         name,
+        aliases=aliases,
         help=text,
         description=description or f"{text[0].upper()}{text[1:]}.",
         epilog=examples,

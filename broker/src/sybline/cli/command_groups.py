@@ -81,13 +81,14 @@ class CommandGroup:
     def __init__(self, examples: str, *, in_vhost: bool = True) -> None:
         self._examples = examples
         self._in_vhost = in_vhost
-        self._commands: list[tuple[str, str, str, AdminCommand]] = []
+        self._commands: list[tuple[str, Sequence[str], str, str, AdminCommand]] = []
 
     def command(
         self,
         name: str,
         text: str,
         *arguments: AddArguments,
+        aliases: Sequence[str] = (),
         examples: str = "",
         may_watch: bool = False,
         in_vhost: bool | None = None,
@@ -99,7 +100,7 @@ class CommandGroup:
         def declare(work: Work) -> Work:
             has_vhost = self._in_vhost if in_vhost is None else in_vhost
             command = AdminCommand(work, arguments, may_watch or name == "list", has_vhost, confirm, preview)
-            self._commands.append((name, text, examples, command))
+            self._commands.append((name, aliases, text, examples, command))
             return work
 
         return declare
@@ -108,5 +109,5 @@ class CommandGroup:
         """Add the commands to the group's parser."""
         parser.epilog = self._examples
         actions = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
-        for name, text, examples, command in self._commands:
-            command.fill(add_command(actions, name, text, examples=examples))
+        for name, aliases, text, examples, command in self._commands:
+            command.fill(add_command(actions, name, text, examples=examples, aliases=aliases))

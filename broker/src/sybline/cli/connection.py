@@ -169,14 +169,14 @@ def add_server_arguments(parser: argparse.ArgumentParser) -> None:
     add_profile_argument(group)
 
 
-def add_vhost_argument(parser: argparse.ArgumentParser) -> None:
+def add_vhost_argument(parser: Any, *, default: str = "the cluster's default one") -> None:
     """Add --vhost. A command without it concerns the whole cluster, and ignores the virtual host of the environment."""
     parser.add_argument(
         "--vhost",
         dest="in_vhost",
         metavar="NAME",
         help=f"virtual host (default: the path of ${variables.URL_VARIABLE}, ${variables.VHOST_VARIABLE}, that of the "
-        "saved login, or the cluster's default one)",
+        f"saved login, or {default})",
     )
 
 

@@ -60,7 +60,7 @@ _COMMANDS: tuple[Any, ...] = (
     login,
     messages,
     _Deferred("queues", "inspect and manage queues and their messages", "queues"),
-    _Deferred("readers", "list, reset and delete the named readers of a stream", "readers"),
+    _Deferred("readers", "manage the named readers of a stream", "readers"),
     _Deferred("exchanges", "inspect and manage exchanges and their bindings", "exchanges"),
     _Deferred("policies", "manage the policies that set options of queues and exchanges", "policies"),
     _Deferred("vhosts", "manage virtual hosts and their limits", "vhosts"),

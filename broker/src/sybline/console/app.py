@@ -57,7 +57,8 @@ _PAGES: Final = (
     "exchanges",
     "policies",
     "dead-letters",
-    "consumers",
+    "sessions",
+    "consumers",  # The address of the sessions before release 0.6.0.
     "connections",
     "members",
     "users",
@@ -293,7 +294,7 @@ def _summarise(listing: Listing, rows: Sequence[ShownQueue]) -> dict[str, object
         "name": listing.vhost.name,
         "queues": len(rows),
         **{key: sum(row[key] or 0 for row in rows) for key in ("ready", "in", "out")},
-        "troubles": Counter(row["trouble"] for row in rows if row["trouble"]),
+        "troubles": Counter(each["kind"] for row in rows for each in row["troubles"]),
         "limits": describe_vhost_limits(listing.vhost),
     }
 

@@ -16,7 +16,7 @@ EVERY_S: Final = 2.0
 KEPT: Final = 90  # Samples per queue.
 _FORGOTTEN_S: Final = 600.0  # A queue that no page has shown for this long is dropped.
 _TREND: Final = 30  # Samples in a list's sparkline: the last minute.
-Series = tuple[list[float], list[float], list[float]]  # Ready messages and both rates, oldest first.
+Series = tuple[list[float], list[float], list[float]]  # Ready or retained messages and both rates, oldest first.
 ShownQueue = dict[str, Any]  # A queue as the pages receive it in JSON.
 
 
@@ -55,20 +55,20 @@ class History:
         Where samples are missing, the charts get a straight line and the mean rates.
         """
         for queue in queues:
-            totals = queue.totals
+            totals, depth = queue.totals, queue.counts.ready + queue.counts.retained
             published, out = totals.published + totals.moved_in, totals.acked + totals.redriven
             known = self._queues.get(queue.name)
             # A queue is new, was created again, or was last sampled so long ago that a mean rate would mislead.
             if known is None or published < known.published or now_s - known.at_s > _FORGOTTEN_S:
                 known = self._queues[queue.name] = _Queue(now_s, published, out, count_rejected(queue))
-                known.ready.append(queue.counts.ready)  # A rate needs a second sample.
+                known.ready.append(depth)  # A rate needs a second sample.
                 continue
             passed_s = now_s - known.at_s
             if passed_s < EVERY_S * 0.8:
                 continue
             rate_in = round((published - known.published) / passed_s, 1)
             rate_out = round(max(0, out - known.acked) / passed_s, 1)
-            known.add(queue.counts.ready, rate_in, rate_out, samples=min(round(passed_s / EVERY_S), KEPT))
+            known.add(depth, rate_in, rate_out, samples=min(round(passed_s / EVERY_S), KEPT))
             rejected = count_rejected(queue)
             if rejected > known.rejected:
                 known.rejected_at_s = known.at_s  # The earliest possible time, so that an old rejection is not new.
@@ -90,6 +90,8 @@ class History:
             trend = trend[:1]  # Most queues are idle, and pages draw a single sample as a flat line.
         return {
             "name": queue.name,
+            "type": queue.definition.type,
+            "policy": ", ".join(filter(None, (queue.policy, queue.operator_policy))),
             "origin": None if queue.routing_keys else queue.dead_letters_of,  # only dead-letter queues have no key
             "consumers": counts.consumers,
             "ready": counts.ready,

@@ -104,13 +104,12 @@ def _capacity_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
         yield Trouble(TroubleKind.FULL, "Disk space is low, so this stream may not grow. Lower its retention.")
     elif fill >= 1:
         yield Trouble(TroubleKind.FULL, holds)
-    if 0 < queue.counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000 or (trend and trend.has_rejected):
-        total = format_count(count_rejected(queue), "message")
-        text = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min ({total} since it was created)."
-        yield Trouble(TroubleKind.REJECTING, text)
+    rejected = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min"
     if 0 < counts.last_vhost_full_ms_ago <= REJECTED_WITHIN_S * 1000:
-        text = f"It rejected publishes in the last {REJECTED_WITHIN_S // 60} min because its virtual host was full."
-        yield Trouble(TroubleKind.REJECTING, text)
+        yield Trouble(TroubleKind.REJECTING, f"{rejected} because its virtual host was full.")
+    elif 0 < counts.last_rejected_ms_ago <= REJECTED_WITHIN_S * 1000 or (trend and trend.has_rejected):
+        total = format_count(count_rejected(queue), "message")
+        yield Trouble(TroubleKind.REJECTING, f"{rejected} ({total} since it was created).")
     if ALMOST_FULL <= fill < 1:
         yield Trouble(TroubleKind.ALMOST_FULL, holds)
 

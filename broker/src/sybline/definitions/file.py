@@ -41,7 +41,7 @@ from sybline.queue_options import (
 )
 from sybline.queue_options.setting_names import documented_setting, stored_setting
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, QUEUE_TYPES
-from sybline.state_machine.declared.policy_keys import APPLY_TO
+from sybline.state_machine.declared.policy_keys import APPLY_TO, CONSUMER_TIMEOUT, LIMIT_KEYS
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
@@ -53,6 +53,7 @@ _SHOWN_NAME_CHARACTERS_MAX: Final = 60
 _INTEGER: Final = re.compile(r"[-+]?(?:(?P<decimal>[0-9][0-9_]{0,30})|0x[0-9a-fA-F][0-9a-fA-F_]{0,30})")
 _JSON_LITERAL: Final = re.compile(r"true|false|-?(?:0|[1-9][0-9]{0,30})(?:\.[0-9]{1,30}(?:e[-+][0-9]{1,2})?)?")
 _RABBITMQ_KEYS: Final = frozenset({"rabbit_version", "rabbitmq_version"})
+_NUMBER_KEYS: Final = frozenset({*LIMIT_KEYS, CONSUMER_TIMEOUT, "max-priority"})
 _PRIORITY_MAX: Final = (1 << 31) - 1
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
@@ -184,8 +185,7 @@ class _Entry:
         if isinstance(self.value, dict | list):
             return self.error(f"must be {expected}")
         shown = quote_key(str(self.value)) if isinstance(self.value, str) else str(self.value).lower()[:20]
-        quotes = "; remove the quotes" if type(self.value) is str and self.value.isdecimal() else ""
-        return self.error(f"{shown} is not {expected}{quotes}")
+        return self.error(f"{shown} is not {expected}")
 
     def as_entries(self) -> Iterator[tuple[str, "_Entry"]]:
         if not isinstance(self.value, dict | None):
@@ -229,6 +229,14 @@ class _Entry:
         """Return a mapping without a schema. In it, only what JSON reads as a number or a boolean is not text."""
         return {key: entry._as_json() for key, entry in self.as_entries()}
 
+    def as_arguments(self) -> dict[str, Any]:
+        """Like `as_table`, for the arguments of a queue or the keys of a policy, of which some must be numbers."""
+        table = self.as_table()
+        for key, value in table.items():
+            if key.removeprefix("x-") in _NUMBER_KEYS and (number := _parse_integer(value)) is not None:
+                table[key] = number
+        return table
+
     def _as_json(self) -> Any:
         if isinstance(self.value, dict):
             return self.as_table()
@@ -248,8 +256,8 @@ class _Entry:
 
 
 def _parse_integer(value: object) -> int | None:
-    """Return a JSON integer, or an unquoted YAML one. Leading zeros do not make it octal."""
-    if isinstance(value, Unquoted) and (found := _INTEGER.fullmatch(value)):
+    """Return an integer, with or without quotes. Leading zeros do not make it octal."""
+    if isinstance(value, str) and (found := _INTEGER.fullmatch(value)):
         return int(value.replace("_", ""), 10 if found["decimal"] else 16)
     return value if type(value) is int else None
 
@@ -280,7 +288,7 @@ _QUEUE: Final[_Schema] = {
     EXPORTED: _Entry.as_text,
     "type": lambda entry: entry.as_choice(QUEUE_TYPES),
     "durable": _Entry.as_boolean,
-    "arguments": _Entry.as_table,
+    "arguments": _Entry.as_arguments,
     "defaults": lambda entry: _read_fields(entry, {each.name: partial(_read_option, each) for each in LIMITS}),
     "dead_letters": _Entry.as_boolean,
     "producers": _Entry.as_names,
@@ -321,7 +329,7 @@ _POLICY: Final[_Schema] = {
     "pattern": _Entry.as_text,
     "apply_to": lambda entry: entry.as_choice(APPLY_TO),
     "priority": lambda entry: entry.as_number(-_PRIORITY_MAX - 1, _PRIORITY_MAX),
-    "definition": _Entry.as_table,
+    "definition": _Entry.as_arguments,
 }
 _VHOST_LIMITS: Final[_Schema] = {
     **dict.fromkeys(("max_connections", "max_queues"), lambda entry: entry.as_number(0, limits.QUEUE_NUMBER_MAX)),

@@ -50,6 +50,8 @@ class ConsumerInfo(Struct, array_like=True):
     protocol: str = ""  # That of its connection, if it has one (S-13).
     is_subscribed: bool = False  # The state knows it exactly (T-9), so its report, which may be stale, is not counted.
     options: ConsumeOptions | None = None
+    rate: float | None = None  # The messages per second that the reader of a stream receives.
+    reader: str = ""  # The name of a named reader.
 
     @property
     def is_counted(self) -> bool:

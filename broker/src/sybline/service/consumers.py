@@ -15,6 +15,7 @@ from urllib.parse import unquote
 
 from msgspec import structs
 
+from sybline.delivery.consumer import Consumer
 from sybline.delivery.consumer_reports import (
     REPORT_INTERVAL_S,
     ConsumeOptions,
@@ -26,6 +27,7 @@ from sybline.delivery.consumer_reports import (
     read_response,
     report_notes,
 )
+from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
 from sybline.replication.interface import ReplicatedLog
 from sybline.service.call import Call
@@ -42,13 +44,31 @@ _POLLERS_MAX: Final = 5_000  # on this member; those with the oldest fetch are d
 _POLLER_UPDATE_S: Final = 1.0  # A busy poller is recorded only this often, because every fetch would pay for it.
 _NEW_REPORTED_S: Final = 0.5  # New and closed consumers are reported after this time at most.
 _WITHDRAWAL_S: Final = 1.0  # A stopping member tries this long to report that its consumers are closed.
+_RATE_INTERVAL_S: Final = 2.0  # A rate covers at least this long, however often it is read.
 _ADDRESS_CHARACTERS_MAX: Final = 100
 _Key = tuple[QueueKey, bytes]  # queue, consumer id
+
+
+class _ReadMeter:
+    """Measures how many messages per second the reader of a stream receives."""
+
+    def __init__(self, reader: StreamReader, now_s: float) -> None:
+        self._reader = reader
+        self._delivered, self._sampled_s = 0, now_s
+        self._rate: float | None = None
+
+    def rate(self, now_s: float) -> float | None:
+        """Return the rate between the last two samples, or None for a reader that has just started."""
+        if (passed_s := now_s - self._sampled_s) >= _RATE_INTERVAL_S:
+            self._rate = (self._reader.delivered - self._delivered) / passed_s
+            self._delivered, self._sampled_s = self._reader.delivered, now_s
+        return self._rate
 
 
 class _Stream(NamedTuple):
     info: ConsumerInfo
     prefetch: Callable[[], int]
+    meter: _ReadMeter | None
 
 
 class _Poller(NamedTuple):
@@ -75,17 +95,19 @@ class ConsumerDirectory:
     def stream_opened(
         self,
         call: Call,
-        queue: QueueKey,
-        consumer: bytes,
+        consumer: Consumer,
         prefetch: Callable[[], int],
         options: ConsumeOptions | None = None,
     ) -> None:
         """Track a stream until `stream_closed`. `prefetch` returns its current prefetch."""
-        key = (queue, consumer)
+        key = queue, holder = consumer.key, consumer.holder.consumer
         info = self._describe(call, key, is_stream=True, prefetch=0)
         info.options = options
-        info.is_subscribed = consumer in self._machine().subscribed_consumers(queue)
-        self._streams[key] = _Stream(info, prefetch)
+        info.is_subscribed = holder in self._machine().subscribed_consumers(queue)
+        meter = None
+        if isinstance(consumer, StreamReader):
+            info.reader, meter = consumer.name, _ReadMeter(consumer, self._clock.monotonic_s())
+        self._streams[key] = _Stream(info, prefetch, meter)
         self._stream_counts[queue] += 1
         self._unreported.add(key)
 
@@ -138,6 +160,8 @@ class ConsumerDirectory:
         if (stream := self._streams.get(key)) is None:
             return self._pollers[key].info
         stream.info.prefetch = stream.prefetch()
+        if stream.meter is not None:
+            stream.info.rate = stream.meter.rate(self._clock.monotonic_s())
         return stream.info
 
     # --- reporting ---
@@ -303,4 +327,6 @@ def _show(info: ConsumerInfo, member: str) -> pb.Consumer:
         kind=pb.CONSUMER_KIND_STREAM if info.is_stream else pb.CONSUMER_KIND_POLLING,
         prefetch=info.prefetch,
         protocol=info.protocol,
+        rate=info.rate,
+        reader=info.reader,
     )

@@ -22,6 +22,7 @@ from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
 from sybline.state_machine.reads.state import QueueStats
+from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
 from sybline.telemetry.exposition import Family, label_text, write_family
 from sybline.telemetry.vhost_metrics import vhost_label
@@ -55,7 +56,7 @@ _FILL: Final = Family(
     "The label `overflow` marks queues that skip or drop messages when they are full.",
 )
 # `increase()` misses the first value of a new series, which may be the only burst of rejections. So they begin at 0.
-_NO_REJECTIONS: Final = {reason.value: 0 for reason in WITHOUT_ROOM}
+_NO_REJECTIONS: Final = {reason.value: 0 for reason in (*WITHOUT_ROOM, Reason.VHOST_FULL)}
 _NO_SKIPS: Final = {SKIPPED: 0}
 _NO_REMOVALS: Final = dict.fromkeys((EXPIRED, OVERFLOW, DELIVERY_LIMIT, CYCLE, UNROUTABLE, QUEUE_EXPIRED), 0)
 _DELETED_SHOWN_MS: Final = 600_000

@@ -141,7 +141,7 @@ class QueueDefinition(_message.Message):
     def __init__(self, type: _Optional[str] = ..., durable: _Optional[bool] = ..., arguments: _Optional[str] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., defaults: _Optional[_Union[PartialLimits, _Mapping]] = ...) -> None: ...
 
 class Consumer(_message.Message):
-    __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms", "protocol")
+    __slots__ = ("session", "username", "address", "member", "kind", "prefetch", "unacked", "oldest_unacked_ms", "protocol", "rate", "reader")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -151,6 +151,8 @@ class Consumer(_message.Message):
     UNACKED_FIELD_NUMBER: _ClassVar[int]
     OLDEST_UNACKED_MS_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    RATE_FIELD_NUMBER: _ClassVar[int]
+    READER_FIELD_NUMBER: _ClassVar[int]
     session: str
     username: str
     address: str
@@ -160,7 +162,9 @@ class Consumer(_message.Message):
     unacked: int
     oldest_unacked_ms: int
     protocol: str
-    def __init__(self, session: _Optional[str] = ..., username: _Optional[str] = ..., address: _Optional[str] = ..., member: _Optional[str] = ..., kind: _Optional[_Union[ConsumerKind, str]] = ..., prefetch: _Optional[int] = ..., unacked: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., protocol: _Optional[str] = ...) -> None: ...
+    rate: float
+    reader: str
+    def __init__(self, session: _Optional[str] = ..., username: _Optional[str] = ..., address: _Optional[str] = ..., member: _Optional[str] = ..., kind: _Optional[_Union[ConsumerKind, str]] = ..., prefetch: _Optional[int] = ..., unacked: _Optional[int] = ..., oldest_unacked_ms: _Optional[int] = ..., protocol: _Optional[str] = ..., rate: _Optional[float] = ..., reader: _Optional[str] = ...) -> None: ...
 
 class QueueLimits(_message.Message):
     __slots__ = ("messages", "bytes", "deliveries")
@@ -662,14 +666,16 @@ class ListReadersResponse(_message.Message):
     def __init__(self, readers: _Optional[_Iterable[_Union[NamedReader, _Mapping]]] = ...) -> None: ...
 
 class ResetReaderRequest(_message.Message):
-    __slots__ = ("name", "reader", "start")
+    __slots__ = ("name", "reader", "start", "create")
     NAME_FIELD_NUMBER: _ClassVar[int]
     READER_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
+    CREATE_FIELD_NUMBER: _ClassVar[int]
     name: str
     reader: str
     start: str
-    def __init__(self, name: _Optional[str] = ..., reader: _Optional[str] = ..., start: _Optional[str] = ...) -> None: ...
+    create: bool
+    def __init__(self, name: _Optional[str] = ..., reader: _Optional[str] = ..., start: _Optional[str] = ..., create: _Optional[bool] = ...) -> None: ...
 
 class ResetReaderResponse(_message.Message):
     __slots__ = ("offset",)

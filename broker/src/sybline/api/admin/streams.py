@@ -14,7 +14,7 @@ from sybline.service.header_sets import read_header_set
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name, invalid
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.commands import DeleteReader, Replay, ReplayedMessage, ResetReader, TrimStream
+from sybline.state_machine.commands import DeleteReader, OpenReader, Replay, ReplayedMessage, ResetReader, TrimStream
 from sybline.state_machine.declared.stream_starts import Start
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.privileges import See
@@ -133,6 +133,9 @@ class StreamAdministration:
         start = read_start(request.start, "start")
         stream = await self._find(call, request.name, Action.PURGE_QUEUE)
         offset = stream.seek(start, self._now_ms())
+        if request.create and stream.reader(request.reader) is None:
+            opening = OpenReader(call.caller, request.name, stream.number, request.reader, holder=b"", offset=offset)
+            await self._gate.execute(call, opening)
         await self._gate.execute(call, ResetReader(call.caller, request.name, stream.number, request.reader, offset))
         return pb.ResetReaderResponse(offset=offset).SerializeToString()
 

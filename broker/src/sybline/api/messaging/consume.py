@@ -113,7 +113,7 @@ class ConsumeStream:
         closed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         is_broken = is_interrupted = False
         try:
-            self._directory.stream_opened(self._call, consumer.key, consumer.holder.consumer, lambda: self._prefetch)
+            self._directory.stream_opened(self._call, consumer, lambda: self._prefetch)
             await asyncio.create_task(self._deliver())  # Each wakeup would otherwise resume the whole call stack.
             reading.result()
             consumer.may_resume = consumer.is_draining

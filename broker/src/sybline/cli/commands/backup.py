@@ -50,6 +50,16 @@ def _add_backup(commands: Any) -> None:
         description="Take a consistent, incremental backup while the cluster serves. The user needs the role ROOT.",
         examples=_BACKUP_EXAMPLES + _S3,
     )
+    _add_backup_options(parser)
+    actions = parser.add_subparsers(title="commands", metavar="[COMMAND]")
+    create = add_command(actions, "create", "the same as `sybline backup`, with the same options")
+    _add_backup_options(create)
+    for option in create._actions:  # A default would replace an option that is typed before `create`.
+        option.default = option.help = argparse.SUPPRESS
+    _add_actions(actions)
+
+
+def _add_backup_options(parser: Any) -> None:
     _add_store(parser, "--to", "take")
     _add_key(parser)
     _add_policy(parser)
@@ -71,7 +81,6 @@ def _add_backup(commands: Any) -> None:
     _add_result_file(parser)
     add_connection_arguments(parser, has_several_servers=True)
     parser.set_defaults(usage_error=parser.error)
-    _add_actions(parser.add_subparsers(title="commands", metavar="[COMMAND]"))
 
 
 def _add_actions(actions: Any) -> None:
@@ -154,7 +163,7 @@ def _add_store(parser: Any, flag: str, action: str) -> None:
         "--retry-for", type=_parse_period, default=limits.BACKUP_RETRY_S_DEFAULT, metavar="S", help=text
     )
     add_output_arguments(parser, may_watch=False)
-    parser.set_defaults(run=_run, action=action, result_file=None, encryption_key_file=None)
+    parser.set_defaults(run=_run, action=action)
 
 
 def _add_choice(parser: Any, text: str) -> None:

@@ -226,7 +226,7 @@ class _Consumer:
         if self._client.has_own_session:
             await _requeue(self._client)
         else:
-            text = f"{format_count(self._leased, 'unread message')} will stay leased to the session of the token"
+            text = f"{format_count(self._leased, 'unread message')} will stay unacked in the session of the token"
             raise CommandFailed(f"{text}; the next `sybline consume` with it gets them first")
 
     async def _deliver(self, body: bytes) -> None:

@@ -8,7 +8,7 @@ configuration shows whether the change was made.
 import argparse
 import asyncio
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -65,13 +65,19 @@ class _MemberGroup:
         self._commands: list[Callable[[Any], None]] = []
 
     def command(
-        self, name: str, text: str, *arguments: AddArguments, wait_s: float = _WAIT_S, may_watch: bool = False
+        self,
+        name: str,
+        text: str,
+        *arguments: AddArguments,
+        aliases: Sequence[str] = (),
+        wait_s: float = _WAIT_S,
+        may_watch: bool = False,
     ) -> Callable[[_Work], _Work]:
         """Return a decorator that declares a command. `wait_s` is the default of its --timeout."""
 
         def declare(work: _Work) -> _Work:
             def add_to(actions: Any) -> None:
-                parser = add_command(actions, name, text, allow_abbrev=True)
+                parser = add_command(actions, name, text, aliases=aliases, allow_abbrev=True)
                 add_output_arguments(parser, may_watch=may_watch, has_json_flag=True)
                 add_client_arguments(parser, timeout_s=wait_s)
                 parser.set_defaults(run=_run, action=name, work=work)
@@ -227,6 +233,7 @@ async def _may_stop(session: _Command) -> CommandResult:
     argument("--learner", action="store_true", help="add it as a learner, and do not promote it"),
     _VERSION,
     wait_s=_ADD_WAIT_S,
+    aliases=["create"],
 )
 async def _add(session: _Command) -> CommandResult:
     """Add a learner and promote it when it has caught up. An earlier run may have added it already."""
@@ -338,6 +345,7 @@ async def _promote(session: _Command) -> CommandResult:
     argument("--force", action="store_true", help="remove it even if the remaining healthy voters are not a quorum"),
     argument("--yes", action="store_true", help="do not ask for confirmation of --force"),
     _VERSION,
+    aliases=["delete"],
 )
 async def _remove(session: _Command) -> CommandResult:
     arguments = session.arguments

@@ -1,5 +1,6 @@
 """`sybline policies …`: the policies of a virtual host, which set options of its queues and exchanges by name."""
 
+import json
 from argparse import Namespace
 from typing import Final
 
@@ -7,7 +8,7 @@ from sybline.cli.arguments import check_text, one_of, signed_number
 from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.commands.previews import DRY_RUN, dry_run, print_effects
 from sybline.cli.commands.removals import name_vhost, remove
-from sybline.cli.member_client import MemberClient
+from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.state_machine.declared.policy_keys import APPLY_TO
 from sybline.v1 import vhosts_pb2 as pb
@@ -47,9 +48,7 @@ async def _list(client: MemberClient, _: Namespace) -> CommandResult:
     return CommandResult(listed, "\n".join(table) if rows else "no policies")
 
 
-@POLICIES.command(
-    "set",
-    "create or replace a policy; running queues follow it at once",
+_DEFINITION: Final = (
     _NAME,
     argument("pattern", type=check_text, metavar="PATTERN", help="regular expression that is searched in names"),
     argument("definition", metavar="DEFINITION", help="JSON object with RabbitMQ's keys"),
@@ -58,8 +57,10 @@ async def _list(client: MemberClient, _: Namespace) -> CommandResult:
     _OPERATOR,
     DRY_RUN,
 )
-async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
-    policy = pb.Policy(
+
+
+def _read_policy(arguments: Namespace) -> pb.Policy:
+    return pb.Policy(
         name=arguments.name,
         pattern=arguments.pattern,
         apply_to=arguments.apply_to or ("queues" if arguments.operator else "all"),
@@ -67,6 +68,28 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
         definition=arguments.definition,
         operator=arguments.operator,
     )
+
+
+def _settings_of(policy: pb.Policy) -> tuple[object, ...]:
+    try:
+        return policy.pattern, policy.apply_to, policy.priority, json.loads(policy.definition)
+    except (ValueError, RecursionError) as error:
+        raise CommandFailed(f"the definition is not valid JSON: {error}") from error
+
+
+@POLICIES.command("create", "create a policy; succeeds if it exists with the same settings", *_DEFINITION)
+async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
+    wanted = _read_policy(arguments)
+    for each in (await client.call_newer("Vhosts.ListPolicies", pb.ListPoliciesRequest())).policies:
+        if (each.name, each.operator) == (wanted.name, wanted.operator) and _settings_of(each) != _settings_of(wanted):
+            named = f"{_name_kind(is_operator=each.operator)} {each.name}"
+            raise CommandFailed(f"{named} exists with other settings; `sybline policies set` replaces it")
+    return await _set(client, arguments)
+
+
+@POLICIES.command("set", "create or replace a policy; running queues follow it at once", *_DEFINITION)
+async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
+    policy = _read_policy(arguments)
     request = pb.PutPolicyRequest(policy=policy)
     if arguments.dry_run:
         return await dry_run(client, put_policy=request)

@@ -1,6 +1,6 @@
 """The health part of `sybline queues show`: problems, rejected publishes and consumers."""
 
-from sybline.cli.output import format_duration, format_table
+from sybline.cli.output import format_duration, format_table, without_empty_columns
 from sybline.console.troubles import SKIPPED, count_rejected, find_troubles
 from sybline.v1 import queues_pb2 as pb
 
@@ -22,18 +22,20 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
 
 def consumer_lines(queue: pb.Queue) -> list[str]:
     """Return an empty line and the table of the queue's consumers, or nothing if it has none."""
-    rows = [
-        (
-            each.username or "-",
-            each.address or "-",
-            each.member or "-",
-            f"{each.protocol.upper()} {_KINDS.get(each.kind, '')}".strip() or "-",
-            f"{each.prefetch:,}" if each.kind else "-",
-            "-" if queue.HasField("stream") else f"{each.unacked:,}",  # Only its member knows that of a reader.
-            format_duration(each.oldest_unacked_ms) if each.unacked else "-",
-            each.session,
-        )
-        for each in queue.consumers
-    ]
-    columns = ("CONSUMER", "ADDRESS", "MEMBER", "KIND", "PREFETCH", "UNACKED", "OLDEST", "SESSION")
-    return ["", *format_table([columns, *rows])] if rows else []
+    rows = [_consumer_row(each, is_reader=queue.HasField("stream")) for each in queue.consumers]
+    return ["", *format_table(without_empty_columns(rows))] if rows else []
+
+
+def _consumer_row(consumer: pb.Consumer, *, is_reader: bool) -> dict[str, str]:
+    return {
+        "CONSUMER": consumer.username or "-",
+        "ADDRESS": consumer.address or "-",
+        "MEMBER": consumer.member or "-",
+        "KIND": f"{consumer.protocol.upper()} {_KINDS.get(consumer.kind, '')}".strip() or "-",
+        "PREFETCH": f"{consumer.prefetch:,}" if consumer.kind else "-",
+        "UNACKED": "-" if is_reader else f"{consumer.unacked:,}",  # Only its member knows that of a reader.
+        "OLDEST": format_duration(consumer.oldest_unacked_ms) if consumer.unacked else "-",
+        "SESSION": consumer.session,
+        "READER": consumer.reader,
+        "OUT/S": f"{consumer.rate:,.1f}" if consumer.HasField("rate") else "",
+    }

@@ -18,7 +18,8 @@ from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 
 NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
-_NOT_OF_STREAMS: Final = ("failed messages", "ready", "leased", "totals")
+_NOT_OF_STREAMS: Final = ("failed messages", "ready", "unacked", "totals")
+_STATE_LABELS: Final = {"leased": "unacked", "waiting": "parked"}  # Where the API and the manual differ.
 _BODY_CHARACTERS: Final = 60
 
 _Row = dict[str, str]  # cells by column
@@ -41,16 +42,18 @@ def _queue_row(queue: pb.Queue) -> _Row:
     return {
         "QUEUE": queue.name,
         "READY": f"{counts.ready:,}",
-        "LEASED": f"{counts.leased:,}",
-        "WAITING": f"{counts.waiting + counts.delayed:,}",
+        "UNACKED": f"{counts.leased:,}",
+        "DELAYED": f"{counts.delayed:,}",
         "SIZE": format_bytes(counts.bytes),
         "OLDEST": format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
         "CONSUMERS": "-" if queue.HasField("stream") else str(counts.consumers),  # The log has no readers.
         "RETAINED": f"{counts.retained:,}" if queue.HasField("stream") else "",
         "SCHEDULED": _count(counts.scheduled),
         "BLOCKED": _count(counts.blocked),
+        "PARKED": _count(counts.waiting),
         "OPTIONS": _describe_options(QueueOptions.effective_of(queue)),
         "POLICY": ", ".join(filter(None, (queue.policy, queue.operator_policy))),
+        "TYPE": queue.definition.type,
     }
 
 
@@ -58,7 +61,6 @@ def describe_queue(queue: pb.Queue) -> str:
     """Return the text of `sybline queues show`."""
     counts, totals, options = queue.counts, queue.totals, QueueOptions.effective_of(queue)
     blocked = f", of which {counts.blocked:,} wait for an earlier message of their group" if counts.blocked else ""
-    waiting = f"{counts.delayed:,} delayed, {counts.waiting:,} for room in the dead-letter queue"
     # No policy changes the limits of a stream, but its effective ones include the maximum of all streams.
     limited = QueueOptions.from_queue(queue) if queue.HasField("stream") else options
     rows = [
@@ -73,10 +75,11 @@ def describe_queue(queue: pb.Queue) -> str:
         ("failed messages", _describe_failures(queue, options)),
         ("access", describe_access(queue.access)),
         ("ready", f"{counts.ready:,}{blocked}"),
-        ("leased", f"{counts.leased:,} by {format_count(counts.consumers, 'consumer')}"),
+        ("unacked", f"{counts.leased:,} by {format_count(counts.consumers, 'consumer')}"),
         ("scheduled", _count(counts.scheduled)),
         ("dead letters held", _count(counts.dead_letters)),
-        ("waiting", waiting if counts.delayed or counts.waiting else ""),
+        ("delayed", _count(counts.delayed)),
+        ("parked", _count(counts.waiting)),
         ("oldest", format_duration(counts.oldest_ms) if counts.oldest_ms else ""),
         ("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"),
         ("redriven", f"{totals.redriven:,}" if totals.redriven else ""),
@@ -164,10 +167,11 @@ def list_messages_table(queue: str, messages: Sequence[pb.StoredMessage], now_ms
 
 def _message_row(queue: str, message: pb.StoredMessage, now_ms: int) -> _Row:
     letter, destination = message.dead_letter, message.destination
+    state = pb.MessageState.Name(message.state).removeprefix("MESSAGE_STATE_").lower()
     has_own_key = destination.exchange or destination.routing_key not in (queue, letter.queue)
     return {
         "OFFSET" if message.state == pb.MESSAGE_STATE_RETAINED else "ID": str(message.id),
-        "STATE": pb.MessageState.Name(message.state).removeprefix("MESSAGE_STATE_").lower(),
+        "STATE": _STATE_LABELS.get(state, state),
         "AGE": format_duration(message.age_ms),
         "FAILED": str(letter.failures or message.failures),
         "REASON": _describe_deaths(message),

@@ -168,7 +168,7 @@ async def _preview_deletion(client: MemberClient, arguments: Namespace) -> str:
             raise
         return f"There is no queue {arguments.name}. "
     counts = queue.counts
-    return f"Messages in the queue: {count_messages(counts):,}, of which {counts.leased:,} are leased. "
+    return f"Messages in the queue: {count_messages(counts):,}, of which {counts.leased:,} are unacked. "
 
 
 @QUEUES.command(
@@ -241,7 +241,7 @@ async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     "delete the messages of a queue",
     _NAME,
     _IDS,
-    argument("--leased", action="store_true", help="also delete unacked messages"),
+    argument("--unacked", "--leased", dest="leased", action="store_true", help="also delete unacked messages"),
     confirm="Delete messages of queue {name}?",
     preview=_preview_deletion,
 )
@@ -253,7 +253,7 @@ async def _purge(client: MemberClient, arguments: Namespace) -> CommandResult:
         why = (
             "some members are too old to delete it in its state"
             if arguments.leased
-            else "add --leased if it is unacked"
+            else "add --unacked if a consumer has it"
         )
         lines += [f"message {each} is still in the queue: {why}" for each in response.kept_ids]
     if (missing := len(set(arguments.id or ())) - response.purged - len(response.kept_ids)) > 0:

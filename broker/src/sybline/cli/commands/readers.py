@@ -40,6 +40,24 @@ async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 
 @READERS.command(
+    "create",
+    "store the offset of a reader before it first runs; an existing reader keeps its offset",
+    _STREAM,
+    _READER,
+    argument("--from", dest="start", required=True, **place("where it starts")),
+)
+async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
+    listed = await client.call_newer("Queues.ListReaders", pb.ListReadersRequest(name=arguments.name))
+    for each in listed.readers:
+        if each.name == arguments.reader:
+            text = f"reader {each.name} exists, and stays at offset {each.offset}; `sybline readers reset` moves it"
+            return CommandResult(pb.ResetReaderResponse(offset=each.offset), text)
+    request = pb.ResetReaderRequest(name=arguments.name, reader=arguments.reader, start=arguments.start, create=True)
+    response = await client.call_newer("Queues.ResetReader", request)
+    return CommandResult(response, f"reader {request.reader} starts at offset {response.offset}")
+
+
+@READERS.command(
     "reset",
     "move the stored offset of a reader",
     _STREAM,

@@ -18,7 +18,7 @@ ROLES: Final = CommandGroup(
     """\
 examples:
   sybline roles list
-  sybline roles put auditor --allow 'PeekQueue:*' --deny PeekQueue:salaries --allow ListAccounts
+  sybline roles create auditor --allow 'PeekQueue:*' --deny PeekQueue:salaries --allow ListAccounts
   sybline users assign ann auditor
 
 NAME is a queue, an exchange, a routing key or EXCHANGE/KEY; `a*` matches all names that begin with a.
@@ -82,14 +82,33 @@ async def _show_role(client: MemberClient, arguments: Namespace) -> CommandResul
     return CommandResult(role, "\n".join(format_table(rows)))
 
 
-@ROLES.command("put", "create a role, or replace its permissions", _ROLE, _permissions("allow"), _permissions("deny"))
-async def _put_role(client: MemberClient, arguments: Namespace) -> CommandResult:
+def _read_rights(arguments: Namespace) -> list[pb.Right]:
     rights: dict[str, pb.Right] = {}
     for verdict in ("allow", "deny"):
         for action, entity in getattr(arguments, verdict):
             right = rights.setdefault(action, pb.Right(action=action))
             getattr(right, verdict).append(entity)
-    request = pb.PutRoleRequest(name=arguments.name, rights=rights.values())
+    return list(rights.values())
+
+
+def _by_action(rights: Iterable[pb.Right]) -> dict[str, tuple[set[str], set[str]]]:
+    return {each.action: (set(each.allow), set(each.deny)) for each in rights}
+
+
+_DEFINITION: Final = (_ROLE, _permissions("allow"), _permissions("deny"))
+
+
+@ROLES.command("create", "create a role; succeeds if it exists with the same permissions", *_DEFINITION)
+async def _create_role(client: MemberClient, arguments: Namespace) -> CommandResult:
+    role = await find_role(client, arguments.name)
+    if role is not None and _by_action(role.rights) != _by_action(_read_rights(arguments)):
+        raise CommandFailed(f"role {role.name} exists with other permissions; `sybline roles put` replaces them")
+    return await _put_role(client, arguments)
+
+
+@ROLES.command("put", "create a role, or replace its permissions", *_DEFINITION)
+async def _put_role(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.PutRoleRequest(name=arguments.name, rights=_read_rights(arguments))
     response = await client.call_with_retries("Accounts.PutRole", request)
     return CommandResult(response, f"role {arguments.name}: {_describe(request.rights)}")
 
@@ -159,6 +178,7 @@ def _describe_connection(session: pb.Session) -> str:
     "end the sessions of a user",
     argument("name", metavar="USER"),
     argument("--id", default="", help="end only the session with this ID, as `sessions list` shows it"),
+    aliases=["delete"],
     confirm="End sessions of user {name}?",
 )
 async def _end_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:

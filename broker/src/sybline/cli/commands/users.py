@@ -23,11 +23,11 @@ from sybline.v1 import admin_pb2, exchanges_pb2, mq_pb2
 
 USERS: Final = CommandGroup("""\
 examples:
-  sybline users add shop --producer orders --consumer returns    prompts for the password
-  sybline users may shop GetMessages orders                     yes or no, and why
-  sybline users assign shop CONSUMER --vhost eu                  roles count in one virtual host
-  sybline users set-permissions shop '^shop' '^shop' '.*'        RabbitMQ's configure, write and read
-  sybline users remove shop
+  sybline users create shop --producer orders --consumer returns  prompts for the password
+  sybline users may shop GetMessages orders                       yes or no, and why
+  sybline users assign shop CONSUMER --vhost eu                   roles count in one virtual host
+  sybline users set-permissions shop '^shop' '^shop' '.*'         RabbitMQ's configure, write and read
+  sybline users delete shop
 
 Exit status 0: success, or yes; 1: failure, or no; 2: invalid arguments.
 """)
@@ -121,15 +121,16 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
 
 
 @USERS.command(
-    "add",
+    "create",
     "create a user",
     _NAME,
     _add_new_password,
     argument("--without-password", action="store_true", help="it logs in only by a token or a certificate"),
     repeatable("--role", help="role to assign; repeatable"),
     *_PERMISSIONS,
+    aliases=["add"],
 )
-async def _add_user(client: MemberClient, arguments: Namespace) -> CommandResult:
+async def _create_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a user with its roles. The permissions of --producer and --consumer go into a role of its own."""
     own = await _make_own_role(client, arguments) if arguments.publish or arguments.consume else ()
     request = pb.CreateUserRequest(
@@ -203,8 +204,15 @@ async def _allow(client: MemberClient, arguments: Namespace, name: str, role: pb
     await client.call_with_retries("Accounts.PutRole", pb.PutRoleRequest(name=name, rights=rights.values()))
 
 
-@USERS.command("remove", "delete a user and end its sessions", _NAME, in_vhost=False, confirm="Delete user {name}?")
-async def _remove_user(client: MemberClient, arguments: Namespace) -> CommandResult:
+@USERS.command(
+    "delete",
+    "delete a user and end its sessions",
+    _NAME,
+    aliases=["remove"],
+    in_vhost=False,
+    confirm="Delete user {name}?",
+)
+async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Delete a user. Its own roles go with it, unless other users have them."""
     response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
     own = own_role(arguments.name)

@@ -15,8 +15,8 @@ from sybline.v1 import vhosts_pb2 as pb
 VHOSTS: Final = CommandGroup(
     """\
 examples:
-  sybline vhosts create shop --max-queues 100 --max-bytes 1073741824 --max-share 10
-  sybline users add ann --role ADMIN --vhost shop       roles are assigned in one virtual host
+  sybline vhosts create shop --max-queues 100 --max-bytes 1GiB --max-share 10
+  sybline users create ann --role ADMIN --vhost shop    roles are assigned in one virtual host
   sybline queues list --vhost shop                      or SYB_VHOST=shop
   sybline vhosts update shop --no-max-queues
 

@@ -147,7 +147,7 @@ class _Run:
         except GuestError as error:
             if self._with_guest:
                 raise
-            _print_error(f"{error}; run `sybline users remove {GUEST}`, and remove {self._guest_marker}")
+            _print_error(f"{error}; run `sybline users delete {GUEST}`, and remove {self._guest_marker}")
 
     async def _show(self) -> None:
         """Run the demo. The cluster keeps running if it rejects the demo, for example after a password change."""

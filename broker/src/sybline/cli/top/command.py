@@ -3,6 +3,7 @@
 import argparse
 import os
 import sys
+from dataclasses import replace
 from typing import Any, Final
 
 from sybline.cli.arguments import add_command, seconds
@@ -13,13 +14,14 @@ from sybline.client.access import Access
 _EVERY_S: Final = 2.0
 _EXAMPLES: Final = """\
 examples:
-  sybline top                       queues with problems first, then the longest; q or Ctrl-C quits
+  sybline top                       queues with trouble first, then the longest; q or Ctrl-C quits
   sybline top orders                only queues with this prefix
+  sybline top --vhost shop          only this virtual host
   sybline top --server orders-0 --server orders-1      fail over between two members
   sybline top | cat                 one table of all queues, as text
 
-IN/S and OUT/S are the publish and ack rates. LEASED counts unacked messages, and DEAD the messages in the dead-letter
-queue. TROUBLE says why a queue needs attention; `sybline queues show NAME` has the details and the consumers.
+IN/S and OUT/S are the publish and ack rates. DEAD counts the messages in the dead-letter queue.
+TROUBLE says why a queue needs attention; `sybline queues show NAME` has the details and the consumers.
 Members are shown to users with the permission to manage the cluster.
 """
 
@@ -36,7 +38,11 @@ def add_to(commands: Any) -> None:
         help="refresh interval in seconds (default: %(default)g)",
     )
     add_connection_arguments(parser, has_several_servers=True)
-    add_vhost_argument(parser)
+    scope = parser.add_mutually_exclusive_group()
+    add_vhost_argument(scope, default="all that you may see")
+    scope.add_argument(
+        "--all-vhosts", action="store_true", help="show all virtual hosts, even if the environment or login selects one"
+    )
     parser.set_defaults(run=run)
 
 
@@ -49,7 +55,7 @@ def _show(arguments: argparse.Namespace, access: Access) -> int:
     from sybline.cli.signals import Stopped, run_until_stopped
     from sybline.cli.top.figures import Watcher, print_once
 
-    watcher = Watcher(access, arguments.prefix)
+    watcher = Watcher(replace(access, vhost="") if arguments.all_vhosts else access, arguments.prefix)
     if not sys.stdout.isatty() or os.environ.get("TERM") in (None, "dumb"):
         run_until_stopped(print_once(watcher))
         return 0

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from sybline.cli.commands.member_tables import describe_member, role_of, state_of
@@ -12,15 +13,15 @@ from sybline.client.access import Access
 from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
-from sybline.console.history import EVERY_S, History
+from sybline.console.history import EVERY_S, Histories, History
 from sybline.console.troubles import TroubleKind, severity
 from sybline.queue_options import count_messages
-from sybline.util.text import format_count
-from sybline.v1 import admin_pb2, queues_pb2
+from sybline.util.text import escape_controls, format_count
+from sybline.v1 import admin_pb2, queues_pb2, vhosts_pb2
 
 _CALL_S: Final = 3.0  # after this timeout, another member is asked
 _RETRY_S: Final = 1.0  # then the screen says that no member responds, and the next poll tries again
-QUEUE_COLUMNS: Final = ("QUEUE", "READY", "LEASED", "IN/S", "OUT/S", "OLDEST", "DEAD", "TROUBLE")
+QUEUE_COLUMNS: Final = ("QUEUE", "READY", "UNACKED", "IN/S", "OUT/S", "OLDEST", "DEAD", "TROUBLE")
 MEMBER_COLUMNS: Final = ("MEMBER", "ROLE", "LAG", "STATE")
 Rows = Sequence[tuple[str, ...]]
 
@@ -29,20 +30,29 @@ class ClusterFigures(NamedTuple):
     """The result of one poll of the cluster."""
 
     headline: str
-    queues: Rows  # as QUEUE_COLUMNS; those with trouble first, then the fullest
+    queue_columns: tuple[str, ...]  # QUEUE_COLUMNS, with VHOST if there are several virtual hosts
+    queues: Rows  # those with trouble first, then the fullest
     members: Rows  # as MEMBER_COLUMNS; empty if the user lacks the permission
+
+
+class _QueueRow(NamedTuple):
+    rank: tuple[int, int]
+    name: str
+    vhost: str
+    cells: tuple[str, ...]
 
 
 class Watcher:
     """Polls the cluster through any member that responds, and logs in again when its session expires."""
 
     def __init__(self, access: Access, prefix: str) -> None:
-        """Watch the queues whose names begin with `prefix`."""
+        """Watch the queues whose names begin with `prefix`, in the virtual host of `access` or else in all."""
         self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=_CALL_S, is_in_order=True)
         self._keeper = SessionKeeper(access, self._connection.call)
         self._if_session_ended = access.if_session_ended
         self._prefix = prefix
-        self._history = History()
+        self._vhost = access.vhost
+        self._histories = Histories()
         self._may_see_members = True
 
     async def poll(self) -> ClusterFigures:
@@ -55,29 +65,54 @@ class Watcher:
         with suppress(BrokerError):  # the calls below report the error
             await self._keeper.renew()
         try:
-            request = queues_pb2.ListQueuesRequest(prefix=self._prefix)
-            listed = await list_all(
-                self._connection.call, "Queues.ListQueues", request, queues_pb2.ListQueuesResponse()
-            )
-            queues = listed.queues
+            listings = await self._list_by_vhost()
             membership = await self._list_members()
         except UnavailableError:
             raise
         except BrokerError as error:
             raise CommandFailed(self._if_session_ended if error.reason == NO_SESSION else str(error)) from error
-        self._history.take(queues, asyncio.get_running_loop().time())
-        rows = self._queue_rows(queues)
-        messages = sum(count_messages(each.counts) for each in queues)
+        now_s, found = asyncio.get_running_loop().time(), []
+        for vhost, queues in listings.items():
+            history = self._histories.of(vhost, now_s)
+            history.take(queues, now_s)
+            found += _queue_rows(history, vhost, queues)
+        has_several = len(listings) > 1
+        columns = (QUEUE_COLUMNS[0], *["VHOST"] * has_several, *QUEUE_COLUMNS[1:])
+        rows = [(each.name, *[each.vhost] * has_several, *each.cells) for each in sorted(found)]
+        messages = sum(count_messages(each.counts) for queues in listings.values() for each in queues)
         headline = f"{format_count(len(rows), 'queue')}, {format_count(messages, 'message')}"
+        headline += f" in {_describe_vhosts(list(listings))}"
         if troubled := sum(row[-1] != "-" for row in rows):
             headline += f", {troubled:,} with trouble"
         if membership.leader:
             headline += f", leader {membership.leader}"
-        return ClusterFigures(headline, rows, _member_rows(membership))
+        return ClusterFigures(headline, columns, rows, _member_rows(membership))
 
     async def close(self) -> None:
         """End the session and the connection."""
         await self._connection.close()
+
+    async def _list_by_vhost(self) -> dict[str, Sequence[queues_pb2.Queue]]:
+        if self._vhost:
+            return {self._vhost: await self._list_queues(self._vhost)}
+        try:
+            listed = await self._connection.call("Vhosts.ListVhosts", vhosts_pb2.ListVhostsRequest())
+        except BrokerError as error:
+            if error.reason != "UNIMPLEMENTED":  # Members before release 0.4.0 have no virtual hosts.
+                raise
+            return {"": await self._list_queues("")}
+        found = {}
+        for each in listed.vhosts:
+            try:
+                found[each.name] = await self._list_queues("" if each.is_default else each.name) if each.queues else ()
+            except BrokerError as error:
+                if error.reason != "VHOST_NOT_FOUND":  # Otherwise it has just been deleted.
+                    raise
+        return found
+
+    async def _list_queues(self, vhost: str) -> Sequence[queues_pb2.Queue]:
+        call, request = partial(self._connection.call, vhost=vhost), queues_pb2.ListQueuesRequest(prefix=self._prefix)
+        return (await list_all(call, "Queues.ListQueues", request, queues_pb2.ListQueuesResponse())).queues
 
     async def _list_members(self) -> admin_pb2.Membership:
         """Return the leader's view of the members, or an empty one if the user lacks the permission."""
@@ -93,30 +128,44 @@ class Watcher:
                 return membership
         return admin_pb2.Membership()
 
-    def _queue_rows(self, queues: Sequence[queues_pb2.Queue]) -> Rows:
-        """Return a row for each queue. A dead-letter queue is a column, and a row only if it has other trouble."""
-        totals = {queue.name: count_messages(queue.counts) for queue in queues}
-        troubles = {queue.name: [each.kind for each in self._history.troubles(queue)] for queue in queues}
-        for queue in queues:
-            if queue.dead_letters_of in totals and TroubleKind.DEAD_LETTERS in troubles[queue.name]:
-                troubles[queue.name].remove(TroubleKind.DEAD_LETTERS)
-                troubles[queue.dead_letters_of].append(TroubleKind.DEAD_LETTERS)
-        shown = [queue for queue in queues if queue.dead_letters_of not in totals or troubles[queue.name]]
-        shown.sort(key=lambda queue: (severity(troubles[queue.name]), -totals[queue.name], queue.name))
-        return [(*self._row(queue, totals), ", ".join(troubles[queue.name]) or "-") for queue in shown]
 
-    def _row(self, queue: queues_pb2.Queue, totals: dict[str, int]) -> tuple[str, ...]:
-        _, rates_in, rates_out = self._history.rings(queue.name)
-        counts, dead = queue.counts, totals.get(queue.dead_letter_queue)
-        return (
+def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]) -> list[_QueueRow]:
+    """Return a row for each queue. A dead-letter queue is a column, and a row only if it has other trouble."""
+    totals = {queue.name: count_messages(queue.counts) for queue in queues}
+    troubles = {queue.name: [each.kind for each in history.troubles(queue)] for queue in queues}
+    for queue in queues:
+        if queue.dead_letters_of in totals and TroubleKind.DEAD_LETTERS in troubles[queue.name]:
+            troubles[queue.name].remove(TroubleKind.DEAD_LETTERS)
+            troubles[queue.dead_letters_of].append(TroubleKind.DEAD_LETTERS)
+    shown = [queue for queue in queues if queue.dead_letters_of not in totals or troubles[queue.name]]
+    return [
+        _QueueRow(
+            (severity(troubles[queue.name]), -totals[queue.name]),
             queue.name,
-            f"{counts.ready:,}",
-            f"{counts.leased:,}",
-            f"{rates_in[-1]:,.1f}" if rates_in else "-",
-            f"{rates_out[-1]:,.1f}" if rates_out and not queue.HasField("stream") else "-",
-            format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
-            "-" if dead is None else f"{dead:,}",
+            vhost,
+            (*_cells(history, queue, totals), ", ".join(troubles[queue.name]) or "-"),
         )
+        for queue in shown
+    ]
+
+
+def _cells(history: History, queue: queues_pb2.Queue, totals: dict[str, int]) -> tuple[str, ...]:
+    _, rates_in, rates_out = history.rings(queue.name)
+    counts, dead = queue.counts, totals.get(queue.dead_letter_queue)
+    return (
+        f"{counts.ready:,}",
+        f"{counts.leased:,}",
+        f"{rates_in[-1]:,.1f}" if rates_in else "-",
+        f"{rates_out[-1]:,.1f}" if rates_out and not queue.HasField("stream") else "-",
+        format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
+        "-" if dead is None else f"{dead:,}",
+    )
+
+
+def _describe_vhosts(names: Sequence[str]) -> str:
+    if len(names) == 1 and names[0]:
+        return f"virtual host {escape_controls(names[0])}"
+    return format_count(len(names), "virtual host")
 
 
 def _member_rows(membership: admin_pb2.Membership) -> Rows:
@@ -146,6 +195,6 @@ async def print_once(watcher: Watcher) -> None:
     finally:
         await watcher.close()
     print(figures.headline)
-    for columns, rows in ((QUEUE_COLUMNS, figures.queues), (MEMBER_COLUMNS, figures.members)):
+    for columns, rows in ((figures.queue_columns, figures.queues), (MEMBER_COLUMNS, figures.members)):
         if rows:
             print("\n" + "\n".join(format_table([columns, *rows])))

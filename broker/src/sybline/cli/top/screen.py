@@ -17,16 +17,17 @@ from rich.table import Table
 from rich.text import Text
 
 from sybline.cli.signals import finish
-from sybline.cli.top.figures import MEMBER_COLUMNS, QUEUE_COLUMNS, ClusterFigures, Rows, Watcher
+from sybline.cli.top.figures import MEMBER_COLUMNS, ClusterFigures, Rows, Watcher
 from sybline.client.errors import UnavailableError
 from sybline.util.text import escape_controls
 
 _KEYS: Final = 64  # bytes that are read at a time
 _GAP: Final = 2  # spaces between columns
 _NAME_MIN: Final = 12  # cells of the first column; other columns go before it gets narrower
+_VHOST_MAX: Final = 20  # cells
 _TROUBLE_MIN: Final = 12  # cells; enough for any one kind of trouble
 # Left out first where the terminal is narrow.
-_LEAST_NEEDED: Final = ("OLDEST", "LEASED", "ROLE", "DEAD", "LAG", "OUT/S", "IN/S", "TROUBLE")
+_LEAST_NEEDED: Final = ("OLDEST", "UNACKED", "ROLE", "DEAD", "LAG", "OUT/S", "IN/S", "VHOST", "TROUBLE")
 
 
 class Screen:
@@ -51,7 +52,7 @@ class Screen:
         room = max(1, height - taken - 3)  # beside an empty line, the header, and how many queues are not shown
         queues = self.figures.queues
         yield Text()
-        yield lay_out(QUEUE_COLUMNS, queues[:room], width)
+        yield lay_out(self.figures.queue_columns, queues[:room], width)
         if len(queues) > room:
             yield Text(f"and {len(queues) - room:,} more", style="dim")
         if members:
@@ -64,6 +65,8 @@ def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
     rows = [tuple(map(escape_controls, row)) for row in rows]
     widths = [max(map(cell_len, cells)) for cells in zip(columns, *rows, strict=True)]
     shown = list(range(len(columns)))
+    if "VHOST" in columns:
+        widths[1] = min(widths[1], _VHOST_MAX)
     if "TROUBLE" in columns:  # The most severe trouble is first, so the rest may be cut.
         widths[-1] = min(widths[-1], max(_TROUBLE_MIN, width - sum(_GAP + each for each in widths[:-1])))
 
@@ -78,7 +81,7 @@ def lay_out(columns: Sequence[str], rows: Rows, width: int) -> Table:
     widths[0] = max(1, min(widths[0], left_for_names()))
     table = Table(box=None, padding=(0, _GAP, 0, 0), pad_edge=False, header_style="bold")
     for place in shown:
-        is_text = place == 0 or columns[place] in ("ROLE", "STATE", "TROUBLE")
+        is_text = place == 0 or columns[place] in ("VHOST", "ROLE", "STATE", "TROUBLE")
         table.add_column(columns[place], justify="left" if is_text else "right", no_wrap=True, width=widths[place])
     for row in rows:
         table.add_row(*(Text(row[place]) for place in shown))

@@ -230,7 +230,7 @@ export function actionsOf(name, state, done) {
         fields: [{ name: "leased", label: "Also delete unacked messages", type: "checkbox" }],
         action: "Delete the messages",
         danger: true,
-        shown: ({ leased }) => command("queues purge", name, ["--leased", leased]),
+        shown: ({ leased }) => command("queues purge", name, ["--unacked", leased]),
         async run({ leased }) {
           const { purged } = await call("Queues/PurgeQueue", { name, leased, all: true });
           return `${messages(purged)} deleted.`;

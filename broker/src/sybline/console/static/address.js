@@ -5,8 +5,8 @@ export const BASE = new URL("..", import.meta.url).href;
 
 const parameter = (name) => new URLSearchParams(location.search).get(name);
 
-/** Return the page that the address bar names, such as "queues"; "" for the first page. */
-export const namedPage = () => location.pathname.split("/").at(-1);
+/** Return the page that the address bar names, such as "queues"; "" for the first page. Old bookmarks still work. */
+export const namedPage = () => location.pathname.split("/").at(-1).replace(/^consumers$/, "sessions");
 
 /** Return the queue or exchange that the address bar names, if any. */
 export const namedObject = () => parameter("name");
@@ -24,7 +24,7 @@ export function link(path, parameters) {
 export const pathOf = (queue, vhost) => link("queues", { name: queue, vhost });
 
 /** Return the address of an exchange's page. */
-export const pathOfExchange = (exchange) => link("exchanges", { name: exchange });
+export const pathOfExchange = (exchange, vhost) => link("exchanges", { name: exchange, vhost });
 
 /** Return the address of a page in a virtual host, given as in ListVhosts; without one, in all. */
 export const pathIn = (vhost, path) => link(path || "./", { vhost: vhost?.name ?? "" });

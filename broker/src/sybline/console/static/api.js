@@ -1,11 +1,11 @@
 // Calls to the console's API, and the user's permissions.
-import { BASE, link, namedObject, namedPage, namedVhost } from "./address.js";
+import { BASE, link, namedObject, namedVhost } from "./address.js";
 
 const TIMEOUT_MS = 8000; // Timeout of a page's poll.
 
 const NOBODY = { username: "", denied: [], cluster: "", problem: "", vhost: "", vhosts: [] };
 const ME = `me ${BASE}`; // Consoles under different paths of one host share their storage.
-const PAGES_OF_ALL = ["", "overview", "queues", "dead-letters", "consumers", "connections", "members", "vhosts"];
+const LISTED_AT_ONCE = 4; // Virtual hosts. A browser opens only six connections to a host.
 const CHECKS_MAX = 100; // In one call.
 let user = NOBODY;
 let verdicts = new Map();
@@ -119,16 +119,32 @@ export const knownVhosts = () => user.vhosts;
 /** Return the name of the virtual host that the pages show; "" at members of release 0.3.0. */
 export const vhostName = () => user.vhost;
 
-/** Return whether the page of the address bar can show several virtual hosts together. */
-export const canShowAll = () => user.vhosts.length > 1 && PAGES_OF_ALL.includes(namedPage());
+/** Return whether there are several virtual hosts to show together. */
+export const canShowAll = () => user.vhosts.length > 1;
 
-/** Return whether it does. */
+/** Return whether the page shows them all. */
 export const showsAll = () => canShowAll() && !namedVhost() && !namedObject();
 
 /** Fetch a listing of the virtual hosts that the page shows. */
 export const fetchListing = (what) => fetchData(what, { all: showsAll() });
 
-/** Return the name of a listed queue's virtual host if the page shows several, and otherwise "". */
+/**
+ * Call `list(vhost)` for each virtual host that the page shows, and return all entries, each with its `vhost`. One that
+ * has just been deleted, or in which the user may not list these objects, is left out.
+ */
+export async function listInVhosts(list) {
+  const listIn = async (vhost) => (await list(vhost)).map((entry) => ({ ...entry, vhost }));
+  if (!showsAll()) return listIn(namedVhost());
+  const open = user.vhosts.map((each) => (each.is_default ? "" : each.name)),
+    results = [];
+  while (open.length) results.push(...(await Promise.allSettled(open.splice(0, LISTED_AT_ONCE).map(listIn))));
+  const errors = results.flatMap(({ reason }) => reason ?? []),
+    unexpected = errors.find(({ status }) => status !== 403 && status !== 404);
+  if (unexpected || errors.length === results.length) throw unexpected ?? errors[0];
+  return results.flatMap(({ value }) => value ?? []);
+}
+
+/** Return the name of a listed object's virtual host if the page shows several, and otherwise "". */
 export const vhostOf = ({ vhost }) => (showsAll() ? vhost || user.vhost : "");
 
 /** Return whether the user may use the virtual host of the address bar. */

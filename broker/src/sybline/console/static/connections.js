@@ -1,7 +1,7 @@
 // The connections page: all AMQP connections with their channels, whether they publish, consume or idle.
 import { vhostOf } from "./api.js";
 import { button, count, h, put, setText, table } from "./dom.js";
-import { describeUnacked, endButton, watchSessions } from "./sessions.js";
+import { describeUnacked, endButton, watchSessions } from "./session_list.js";
 
 const COLUMNS = { User: "", Client: "wide", Address: "", Member: "wide", Channels: "", Unacked: "", "": "" };
 const CHANNEL_COLUMNS = { Channel: "n", Prefetch: "", Mode: "", Consumers: "n", Unacked: "n" };

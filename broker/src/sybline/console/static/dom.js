@@ -79,10 +79,11 @@ export const messages = (n) => `${count(n)} ${Number(n) === 1 ? "message" : "mes
 export const short = (n) => (n < 10000 ? whole.format(Math.round(n)) : compact.format(n));
 export const rate = (n) => (n === null ? "–" : n === 0 ? "0" : n < 10 ? n.toFixed(1) : short(n));
 
+/** Format a size as the command line does. */
 export function bytes(n) {
-  if (n > 1e9) return `${(n / 1e9).toFixed(0)} GB`;
-  if (n > 1e6) return `${(n / 1e6).toFixed(0)} MB`;
-  return n > 1e3 ? `${(n / 1e3).toFixed(0)} kB` : `${n} B`;
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"],
+    power = units.findLastIndex((_, at) => n >= 1024 ** at);
+  return power > 0 ? `${(n / 1024 ** power).toFixed(1)} ${units[power]}` : `${n} B`;
 }
 
 export function age(seconds) {
@@ -99,7 +100,7 @@ const ICONS = {
   "dead-letters": "M9 14l-4-4 4-4M5 10h9a5 5 0 0 1 0 10h-3",
   members: "M4 5h16v5H4zM4 14h16v5H4zM8 7.5h.01M8 16.5h.01",
   users: "M12 11a4 4 0 1 0 0-8 4 4 0 0 0 0 8zM4 21a8 8 0 0 1 16 0",
-  consumers: "M12 5v10M8 11l4 4 4-4M5 19h14",
+  sessions: "M12 5v10M8 11l4 4 4-4M5 19h14",
   connections: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
   policies: "M4 7h9M17 7h3M15 5v4M4 17h3M11 17h9M9 15v4",
   vhosts: "M12 3l9 5-9 5-9-5zM3 13l9 5 9-5",

@@ -2,7 +2,7 @@
 import { go, link } from "./address.js";
 import { call, can, canAny, encodeBody } from "./api.js";
 import { bind, bindingTable } from "./bindings.js";
-import { routingChart } from "./chart.js";
+import { polledChart } from "./chart.js";
 import { ask, command, listed } from "./dialog.js";
 import { button, count, h, icon, pairs, put } from "./dom.js";
 import { describeKind } from "./exchanges.js";
@@ -69,7 +69,7 @@ const describe = (exchange) => [
 export function exchangePage(main, name) {
   const actions = h("div.actions"),
     settings = h("dl.card.pairs", { "aria-label": "Settings" }),
-    rates = routingChart(),
+    rates = polledChart("Published per second", "routed", "unroutable"),
     bindings = bindingTable({ exchange: name }, BINDINGS_SHOWN, "There are no bindings.");
   let exchange;
   main.append(

@@ -1,11 +1,12 @@
 // The exchanges page: all exchanges with their rates.
 import { pathOfExchange } from "./address.js";
-import { call, canAny } from "./api.js";
+import { call, canAny, listInVhosts, vhostOf } from "./api.js";
 import { kindOf } from "./bindings.js";
 import { ask, command } from "./dialog.js";
 import { button, count, h, put, rate, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 import { traceForm } from "./trace.js";
+import { defaultVhostNote } from "./vhosts.js";
 
 const KINDS = ["direct", "fanout", "topic", "headers", "consistent_hash"];
 const HASH_PROPERTIES = ["message_id", "correlation_id", "timestamp"];
@@ -54,12 +55,26 @@ function create() {
 const drawRow = (exchange) =>
   h(
     "tr",
-    h("td.name", h("a", { href: pathOfExchange(exchange.name), title: exchange.name }, exchange.name)),
+    h(
+      "td.name",
+      h("a", { href: pathOfExchange(exchange.name, exchange.vhost), title: exchange.name }, exchange.name),
+      h("small.in", vhostOf(exchange)),
+    ),
     h("td", describeKind(exchange)),
     h("td.n.wide", count(exchange.bindings)),
     h("td.n", rate(exchange.rates?.routed ?? null)),
     h("td.n.wide", h(exchange.rates?.unroutable ? "span.warn" : "span", rate(exchange.rates?.unroutable ?? null))),
   );
+
+async function listExchanges(prefix) {
+  let matching = 0;
+  const found = await listInVhosts(async (vhost) => {
+    const page = await call("Exchanges/ListExchanges", { prefix, page_size: SHOWN_MAX, with_rates: true }, vhost);
+    matching += page.total;
+    return page.exchanges;
+  });
+  return { exchanges: found.slice(0, SHOWN_MAX), matching, total: found.length };
+}
 
 export function exchangesPage(main) {
   const rows = h("tbody"),
@@ -72,13 +87,14 @@ export function exchangesPage(main) {
   });
   main.append(
     h("header.head", h("h1", "Exchanges"), canAny(["CreateQueue"]) && button("New exchange", create, "primary")),
+    defaultVhostNote("New exchanges and traces use"),
     traceForm(""),
     h("div.tools", h("label.search", filter, h("kbd", "/"))),
     h("section.card.table", table(COLUMNS, rows), rest),
   );
   return watch(
-    () => call("Exchanges/ListExchanges", { prefix: filter.value, page_size: SHOWN_MAX, with_rates: true }),
-    ({ exchanges, total }) => {
+    () => listExchanges(filter.value),
+    ({ exchanges, matching: total }) => {
       put(rows, exchanges.map(drawRow));
       const part = `Showing ${count(SHOWN_MAX)} of ${count(total)}. Use the filter to find others.`;
       const none = filter.value

@@ -6,7 +6,8 @@ const EVERY_MS = 2000;
 const LISTED = 1000; // Page size of members' lists. Longer lists are polled proportionally less often.
 const VHOST_WEIGHT = 20; // Each virtual host takes a call, which counts as this many rows.
 
-const weigh = (data) => (data?.total ? data.total + (showsAll() ? knownVhosts().length * VHOST_WEIGHT : 0) : 0);
+const weigh = (data) =>
+  data?.total === undefined ? 0 : data.total + (showsAll() ? knownVhosts().length * VHOST_WEIGHT : 0);
 const problem = document.getElementById("problem");
 const showError = (text) => setText(problem, text);
 

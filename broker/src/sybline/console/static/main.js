@@ -14,7 +14,6 @@ import {
   send,
 } from "./api.js";
 import { connectionsPage } from "./connections.js";
-import { consumersPage } from "./consumers.js";
 import { deadLettersPage } from "./dead_letters.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
 import { exchangePage } from "./exchange.js";
@@ -25,6 +24,7 @@ import { overviewPage } from "./overview.js";
 import { policiesPage } from "./policies.js";
 import { queuePage } from "./queue.js";
 import { queuesPage } from "./queues.js";
+import { sessionsPage } from "./sessions.js";
 import { usersPage } from "./users.js";
 import { vhostSelector, vhostsPage } from "./vhosts.js";
 
@@ -35,7 +35,7 @@ const PAGES = [
   ["exchanges", "Exchanges", exchangesPage, ["CreateQueue", "DeleteQueue", "AddRoutingKey", "ListEverything"]],
   ["policies", "Policies", policiesPage, ["CreateQueue", "DeleteQueue", "ChangePolicies", "ListEverything"]],
   ["dead-letters", "Dead letters", deadLettersPage, ["PeekQueue", "RedriveQueue", "ListEverything"]],
-  ["consumers", "Consumers", consumersPage, ["SeeClients"]],
+  ["sessions", "Sessions", sessionsPage, ["SeeClients"]],
   ["connections", "Connections", connectionsPage, ["SeeClients"]],
   ["members", "Members", membersPage, ["SeeCluster"]],
   ["users", "Users", usersPage, ["ListAccounts"]],
@@ -118,7 +118,7 @@ function setTitle(...parts) {
 function missingVhostPage() {
   main.append(
     h("header.head", h("h1", `No virtual host ${namedVhost()}`)),
-    h("p.soft", "It does not exist, or you have no role in it."),
+    h("p.soft", "It does not exist, or you have no permissions in it."),
     h("p", h("a.up", { href: "./" }, icon("back"), "Overview")),
   );
   return () => {};

@@ -16,7 +16,8 @@ function moment(ms) {
   return new Date(Number(ms)).toLocaleString() + (aheadS >= 1 ? ` (in ${age(aheadS)})` : "");
 }
 
-const stateOf = (message) => message.state.replace("MESSAGE_STATE_", "").toLowerCase();
+const STATE_LABELS = { MESSAGE_STATE_LEASED: "unacked", MESSAGE_STATE_WAITING: "parked" }; // as in the manual
+const stateOf = ({ state }) => STATE_LABELS[state] ?? state.replace("MESSAGE_STATE_", "").toLowerCase();
 
 const isRetained = (message) => stateOf(message) === "retained";
 

@@ -6,9 +6,9 @@ const sentences = (items) => items.map(({ text }) => `${text[0].toUpperCase()}${
 const LOSSES_SHOWN = 5;
 
 /** Return `{note, loss}` for the `preview` of a dialog. `change` is the message TopologyChange. */
-export async function previewChange(change) {
+export async function previewChange(change, vhost) {
   // A member of an earlier release cannot count, and the change itself reports any other error.
-  const found = await call("Vhosts/ApplyChanges", { changes: [change], dry_run: true }).catch(() => null);
+  const found = await call("Vhosts/ApplyChanges", { changes: [change], dry_run: true }, vhost).catch(() => null);
   if (!found) return {};
   const total = found.losses.length > LOSSES_SHOWN ? ` In all queues: ${messages(Number(found.lost_messages))}.` : "";
   return { note: sentences(found.policies), loss: sentences(found.losses.slice(0, LOSSES_SHOWN)) + total };

@@ -1,11 +1,13 @@
 // The table of a queue's consumers. Those with the oldest unacked messages are first.
-import { age, count, h, setText, table } from "./dom.js";
+import { age, count, h, rate, setText, table } from "./dom.js";
 
 const COLUMNS = { User: "", Address: "", Member: "wide", Kind: "wider", Prefetch: "n", Unacked: "n", Oldest: "n wide" };
+const READER_TITLES = ["Out / s", "Reader"]; // They replace the last two, which members do not track for a stream.
 const KINDS = { CONSUMER_KIND_STREAM: "push", CONSUMER_KIND_POLLING: "polling" };
 const ROWS_MAX = 100;
 
-function drawRow({ username, address, member, kind, protocol, prefetch, unacked, oldest_unacked_ms: ms, session }) {
+function drawRow(consumer, isReader) {
+  const { username, address, member, kind, protocol, prefetch, unacked, oldest_unacked_ms: ms, session } = consumer;
   return h(
     "tr",
     h("td", { title: `Session ${session}` }, username || "–"),
@@ -13,15 +15,14 @@ function drawRow({ username, address, member, kind, protocol, prefetch, unacked,
     h("td.wide", member || "–"),
     h("td.wider", [protocol?.toUpperCase(), KINDS[kind]].filter(Boolean).join(" ") || "–"),
     h("td.n", kind in KINDS ? count(prefetch) : "–"),
-    h("td.n", count(Number(unacked))),
-    h("td.n.wide", age(Number(ms) / 1000)),
+    h("td.n", isReader ? rate(consumer.rate ?? null) : count(Number(unacked))),
+    h("td.n.wide", isReader ? consumer.reader || "–" : age(Number(ms) / 1000)),
   );
 }
 
 function explain({ consumers, counts }) {
   if (!consumers.length && Number(counts.leased)) return "This member is too old to list consumers.";
   if (!consumers.length) return "No consumer is connected.";
-  if ("retained" in counts) return "The unacked messages of a stream's readers are not counted.";
   if (consumers.length > ROWS_MAX) return `The ${ROWS_MAX} with the oldest unacked messages.`;
   if (consumers.some((each) => !each.username)) return "To see other users, you need the permission ListAccounts.";
   return "";
@@ -38,8 +39,9 @@ export function consumerTable() {
     section: h("section.card.table", h("header.head", h("div", h("h2", "Consumers"), note)), list),
     draw(queue) {
       setText(note, explain(queue));
+      if (queue.stream) [...list.rows[0].cells].slice(-2).forEach((head, at) => setText(head, READER_TITLES[at]));
       list.hidden = !queue.consumers.length;
-      const drawn = queue.consumers.slice(0, ROWS_MAX).map(drawRow),
+      const drawn = queue.consumers.slice(0, ROWS_MAX).map((each) => drawRow(each, queue.stream)),
         text = JSON.stringify(drawn.map((row) => [...row.cells].map((cell) => cell.textContent)));
       if (text !== before) rows.replaceChildren(...drawn); // New rows would drop a selected address.
       before = text;

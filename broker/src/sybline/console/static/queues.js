@@ -17,7 +17,10 @@ const COLUMNS = [
   ["leased", "Unacked", "n wider"],
   ["consumers", "Consumers", "n wider"],
   ["oldest_s", "Oldest", "n wide"],
+  ["type", "Type", "label wider"],
+  ["policy", "Policy", "label wider"],
 ];
+const TEXT_COLUMNS = ["name", "type", "policy"];
 const has =
   (...kinds) =>
   (q) =>
@@ -25,12 +28,12 @@ const has =
 const VIEWS = [
   ["All", () => true],
   ["Need attention", (q) => q.trouble],
-  ["Full", has("full", "rejecting", "almost full")],
+  ["Full or almost", has("full", "rejecting", "almost full")],
   ["Old unacked", has("old unacked")],
   ["No consumer", has("no consumer")],
   ["Growing", has("growing")],
   ["Busy", (q) => q.in + q.out > 100],
-  ["Dead letters", (q) => q.origin !== null || q.dead_letters],
+  ["Dead letters", has("dead letters")],
   ["Empty", (q) => q.ready + q.leased + q.delayed + q.scheduled === 0 && !q.retained],
 ];
 
@@ -86,7 +89,7 @@ export function queuesPage(main) {
             {
               type: "button",
               onclick: () => {
-                down = sort === key ? !down : key !== "name";
+                down = sort === key ? !down : !TEXT_COLUMNS.includes(key);
                 sort = key;
                 arrange();
               },
@@ -145,6 +148,8 @@ export function queuesPage(main) {
     setText(cells.leased, count(q.leased));
     setText(cells.consumers, q.origin === null && !("retained" in q) ? String(q.consumers) : "–");
     setText(cells.oldest_s, age(q.oldest_s));
+    setText(cells.type, q.type || "–");
+    setText(cells.policy, q.policy || "–");
     setText(note, q.troubles.map(({ kind }) => kind).join(", "));
     setText(moves, q.trouble ? "" : `${rate(q.in)} in · ${rate(q.out)} out`);
     row.classList.toggle("calm", !q.ready && !q.leased && !q.in);
@@ -165,19 +170,19 @@ export function queuesPage(main) {
     // Reading removes nothing from a stream, so its publishes are no backlog.
     const drained = all.filter((q) => !("retained" in q));
     const sum = (key) => drained.reduce((total, q) => total + q[key], 0);
-    const grown = all.reduce((total, q) => total + q.ready - q.trend[0], 0),
+    const grown = drained.reduce((total, q) => total + q.ready - q.trend[0], 0),
       net = sum("in") - sum("out"),
       hasRates = all.some((q) => q.in !== null);
     const why = Map.groupBy(
-      all.filter((q) => q.trouble),
-      (q) => q.trouble,
+      all.flatMap((q) => q.troubles),
+      ({ kind }) => kind,
     );
     [
       [count(sum("ready")), `${signed(grown)} in the last minute`],
       hasRates ? [short(sum("in")), `to ${count(drained.filter((q) => q.in).length)} queues`] : ["–", ""],
       hasRates ? [short(sum("out")), net > sum("in") / 20 ? "consumers fall behind" : "consumers keep up"] : ["–", ""],
       [
-        count([...why.values()].flat().length),
+        count(all.filter((q) => q.trouble).length),
         [...why].map(([what, some]) => `${what}: ${some.length}`).join(" · ") || "none",
       ],
     ].forEach(([value, more], i) => {
@@ -191,7 +196,8 @@ export function queuesPage(main) {
   function arrange() {
     const words = filter.value.toLowerCase();
     matching = [...queues.values()].filter((q) => VIEWS[view][1](q) && q.name.toLowerCase().includes(words));
-    if (sort !== "name") matching.sort((a, b) => (down ? b[sort] - a[sort] : a[sort] - b[sort]));
+    const compare = TEXT_COLUMNS.includes(sort) ? (a, b) => a.localeCompare(b) : (a, b) => a - b;
+    if (sort !== "name") matching.sort((a, b) => compare(a[sort], b[sort]) * (down ? -1 : 1));
     else if (down) matching.reverse();
     chips.forEach((chip, i) => chip.setAttribute("aria-pressed", String(i === view)));
     heads.forEach((head, i) =>

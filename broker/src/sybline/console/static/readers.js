@@ -1,10 +1,21 @@
-// The table of a stream's named readers, with their lag and their actions.
+// The table of a stream's named readers, with their lag, their rates and their actions.
 import { call, can } from "./api.js";
 import { ask, command } from "./dialog.js";
-import { button, count, h, setText, table } from "./dom.js";
+import { button, count, h, rate, setText, table } from "./dom.js";
 
 export const PLACES = "first, last, next, an offset, an age such as 1h, or a time such as 2030-01-31T08:00:00Z";
-const COLUMNS = { Reader: "", Offset: "n wide", Lag: "n", Missed: "n wide", "Retention used": "n wide", Actions: "" };
+const COLUMNS = {
+  Reader: "",
+  Offset: "n wide",
+  Lag: "n",
+  "Out / s": "n",
+  Missed: "n wide",
+  "Retention used": "n wide",
+  Actions: "",
+};
+
+/** Return how many messages per second these consumers of a stream receive together. */
+export const sumRates = (consumers) => consumers.reduce((sum, each) => sum + (each.rate ?? 0), 0);
 
 const reset = (name, reader) =>
   ask({
@@ -32,7 +43,7 @@ const remove = (name, reader) =>
     },
   });
 
-/** Return the section, and `draw(readers)`, which takes them as ListReaders returns them. */
+/** Return the section, and `draw(readers, consumers)`, which takes the results of ListReaders and GetQueue. */
 export function readerTable(name) {
   const rows = h("tbody"),
     note = h("p"),
@@ -42,6 +53,7 @@ export function readerTable(name) {
       "tr",
       h("td", reader),
       h("td.n.wide"),
+      h("td.n"),
       h("td.n"),
       h("td.n.wide"),
       h("td.n.wide"),
@@ -58,17 +70,19 @@ export function readerTable(name) {
   let before;
   return {
     section: h("section.card.table", h("header.head", h("div", h("h2", "Named readers"), note)), list),
-    draw(readers) {
+    draw(readers, consumers) {
       setText(note, readers.length ? "" : "No reader has stored an offset.");
       list.hidden = !readers.length;
       const names = JSON.stringify(readers.map((each) => each.name));
       if (names !== before) rows.replaceChildren(...readers.map(drawRow)); // New rows would drop the focus.
       before = names;
-      readers.forEach(({ offset, lag, missed, retention_percent: used }, at) =>
-        [offset, count(Number(lag)), count(Number(missed)), `${used}%`].forEach((text, column) =>
+      const running = Map.groupBy(consumers, (each) => each.reader);
+      readers.forEach(({ name: reader, offset, lag, missed, retention_percent: used }, at) => {
+        const out = rate(running.has(reader) ? sumRates(running.get(reader)) : null);
+        [offset, count(Number(lag)), out, count(Number(missed)), `${used}%`].forEach((text, column) =>
           setText(rows.rows[at].cells[column + 1], text),
-        ),
-      );
+        );
+      });
     },
   };
 }

@@ -1,9 +1,11 @@
 // The users page: users, roles and their permissions, and an access check.
-import { call, can, isCurrentVhost, knownVhosts, listAll, me, vhostName } from "./api.js";
+import { link } from "./address.js";
+import { call, can, isCurrentVhost, knownVhosts, listAll, listInVhosts, me, showsAll, vhostName, vhostOf } from "./api.js";
 import { ask, clusterCommand, command, compare, listed } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
 import { watch } from "./live.js";
 import { changePermissions, changeTags, changeTopic, showPermissions, showTags } from "./permissions.js";
+import { defaultVhostNote } from "./vhosts.js";
 
 const QUESTIONS = [
   ["publish to", "SubmitMessage"],
@@ -13,7 +15,7 @@ const QUESTIONS = [
   ["redrive", "RedriveQueue"],
 ];
 
-const ownRole = (username) => `user.${username}`; // as `sybline users add` names it
+const ownRole = (username) => `user.${username}`; // as `sybline users create` names it
 const BUILT_IN = { ROOT: "everything", DENY: "nothing" }; // what these allow, whatever actions there are
 const ROLES_NAMED = 12; // in a hint
 
@@ -57,17 +59,36 @@ function describe(rights) {
   );
 }
 
-/** Return the users, each with the roles that it has here because it has them in the default virtual host. */
+/**
+ * Return the users. `inherited` has the roles that apply here because a user has them in the default virtual host.
+ * `places` has its entry in each virtual host that the page shows.
+ */
 async function listUsers() {
   const home = knownVhosts().find((vhost) => vhost.is_default);
   const [here, there] = await Promise.all([
-    listAll("Accounts/ListUsers", "users"),
+    listInVhosts((vhost) => listAll("Accounts/ListUsers", "users", {}, vhost)),
     home && !isCurrentVhost(home) ? listAll("Accounts/ListUsers", "users", {}, "") : [],
   ]);
   const everywhere = (roles) =>
     roles.filter((role) => Object.hasOwn(BUILT_IN, role)).map((role) => `${role} (in all virtual hosts)`);
   const inherited = new Map(there.map(({ name, roles }) => [name, everywhere(roles)]));
-  return here.map((one) => ({ ...one, inherited: inherited.get(one.name) ?? [] }));
+  return [...Map.groupBy(here, ({ name }) => name)].map(([name, places]) => ({
+    ...(places.find(({ vhost }) => !vhost) ?? places[0]),
+    inherited: inherited.get(name) ?? [],
+    places,
+  }));
+}
+
+/** Return what a user may do in each virtual host in which it has a role or permissions. */
+function showAccess({ places, inherited }, known, mayPermit) {
+  const lines = places.flatMap((place) => {
+    const { vhost } = place,
+      roles = [...place.roles, ...inherited].join(", "),
+      permissions = showPermissions(place, known, mayPermit && !(showsAll() && vhost)),
+      where = showsAll() && h("a.place-of", { href: link("users", { vhost: vhostOf(place) }) }, vhostOf(place));
+    return roles || permissions.length ? [h("div", where, roles, permissions)] : [];
+  });
+  return lines.length ? lines : "none";
 }
 
 export function usersPage(main) {
@@ -92,8 +113,7 @@ export function usersPage(main) {
       h("td.name", one.name, one.owner && h("div.soft", `managed by ${one.owner.name}`)),
       h(
         "td",
-        [...one.roles, ...one.inherited].join(", ") || (one.permissions ? "" : "none"),
-        showPermissions(one, known, mayPermit),
+        showAccess(one, known, mayPermit),
         one.tags?.length > 0 && h("div.soft", `tags: ${showTags(one)}`),
         one.identities?.length > 0 &&
           h("div.soft", `identities: ${one.identities.map((each) => each.subject).join(", ")}`),
@@ -141,7 +161,7 @@ export function usersPage(main) {
       action: "Create",
       shown: (given) =>
         command(
-          "users add",
+          "users create",
           given.username || "NAME",
           ...listed(given.publish).map((key) => ["--producer", key]),
           ...listed(given.consume).map((queue) => ["--consumer", queue]),
@@ -271,7 +291,7 @@ export function usersPage(main) {
       typed: one.name,
       action: "Delete",
       danger: true,
-      shown: () => clusterCommand("users remove", one.name),
+      shown: () => clusterCommand("users delete", one.name),
       async run() {
         await call("Accounts/DeleteUser", { username: one.name });
         const { roles: known } = await call("Accounts/ListRoles", { prefix: ownRole(one.name) });
@@ -308,7 +328,9 @@ export function usersPage(main) {
   );
   main.append(
     h("header.head", h("h1", "Users"), can("CreateUser") && button("New user", add, "primary")),
-    h("p.soft", { hidden: knownVhosts().length < 2 }, `Users have these roles in the virtual host ${vhostName()}.`),
+    showsAll()
+      ? defaultVhostNote("Changes of roles and permissions, and the check, apply to")
+      : h("p.soft", { hidden: knownVhosts().length < 2 }, `Users have these roles in the virtual host ${vhostName()}.`),
     h(
       "form.card.question",
       { onsubmit: question },
@@ -325,7 +347,7 @@ export function usersPage(main) {
   return watch(
     async () => {
       const [accounts, known] = await Promise.all([listUsers(), listAll("Accounts/ListRoles", "roles")]);
-      return { accounts, known, total: accounts.length + known.length };
+      return { accounts, known, total: accounts.flatMap(({ places }) => places).length + known.length };
     },
     ({ accounts, known }) => {
       users.replaceChildren(...accounts.map((one) => userRow(one, known)));

@@ -1,6 +1,6 @@
 // The selector of the virtual host, and the page of all virtual hosts with their usage and limits.
 import { go, link, namedPage, namedVhost, pathIn } from "./address.js";
-import { call, can, canShowAll, fetchData, isCurrentVhost, knownVhosts, showsAll } from "./api.js";
+import { call, can, canShowAll, fetchData, isCurrentVhost, knownVhosts, showsAll, vhostName } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { button, bytes, count, h, isUsed, put, rate, table } from "./dom.js";
 import { watch } from "./live.js";
@@ -13,7 +13,7 @@ const LIMITS = [
   ["max_share", "share", "Share in percent", (percent) => `${percent}%`],
 ];
 const COLUMNS = { "Virtual host": "", Description: "wide", Connections: "n", Queues: "n", Size: "n", Share: "n", "": "" };
-const SUMMARY = { "Virtual host": "", Problems: "", Queues: "n wide", Ready: "n", "In / s": "n wide", "Out / s": "n wide" };
+const SUMMARY = { "Virtual host": "", Trouble: "", Queues: "n wide", Ready: "n", "In / s": "n wide", "Out / s": "n wide" };
 const SUMMARY_ROWS = 10;
 const ALMOST_FULL = 0.9; // as in troubles.py
 
@@ -34,6 +34,10 @@ export function vhostSelector() {
     ),
   );
 }
+
+/** Return a note on where the forms of a page act while it shows all virtual hosts. */
+export const defaultVhostNote = (what) =>
+  h("p.soft", { hidden: !showsAll() }, `${what} the virtual host ${vhostName()}, unless you select another one.`);
 
 const describeProblems = ({ limits, troubles }) =>
   [...limits, ...Object.entries(troubles).map(([kind, queues]) => `${kind}: ${count(queues)}`)].join(" · ");

@@ -140,7 +140,7 @@ class RabbitAccounts:
         notes = [note for key, note in earlier.items() if key not in permissions]
         is_global = (self._has_tags and MONITORING in tags) or (self._evaluates and ADMINISTRATOR in tags)
         if not (permissions or topics or is_global or self._with_all):
-            advice = notes[0] if notes else "if it needs any, use `sybline users add`"
+            advice = notes[0] if notes else "if it needs any, use `sybline users create`"
             raise InvalidDefinitions(f"it has no permissions in an imported virtual host; {advice}")
         self._check_user(name, has, tags)
         self.users[name] = _find_access(self._current, name)

@@ -55,6 +55,8 @@ class StreamReader(Consumer):
         self.start_offset = start.offset
         self.read_offset = start.offset  # Behind the messages that the adapter has got, or that were filtered out.
         self.has_filter = bool(start.options.filters)
+        self.name = start.options.name
+        self.delivered = 0
         self.missed = 0  # The messages that retention deleted, or that were lost, before it had read them.
         self.is_catching_up = False
         self._least_lag = inf  # Since it left the tail.
@@ -162,6 +164,7 @@ class StreamReader(Consumer):
             self._count_missed(end - start - read.messages)
         self.read_offset = end
         kept = apply_filter(read, self._options)
+        self.delivered += kept.messages
         self._turns.delivered[self.number] += kept.messages
         return kept
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
+from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueuePart
 from sybline.state_machine.meta import Decision, Effect, Meta
 from sybline.state_machine.metadata.header_values import read_copies
@@ -78,7 +79,7 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
             return _count_rejection(state, queue, load, rejected)
     rejected = _check_quota(vhost, sum([load.body_bytes for load in loads.values()]))
     if rejected is not None:
-        return partial(_note_full_vhost, state, loads, rejected)
+        return partial(_count_full_vhost, state, {queue: load.messages for queue, load in loads.items()}, rejected)
     return lambda: _store(state, meta, command)
 
 
@@ -217,13 +218,16 @@ def _count_full_queues(
             queue = state.vhost_of(command.caller).queues[rejected.subject]
             queue.count_rejected(rejected.reason.value, messages[number] - key.stored, state.now_ms)
         elif rejected.reason is Reason.VHOST_FULL:
-            _note_full_vhost(state, state.vhost_of(command.caller).route(*destinations.of(number)) or (), rejected)
+            queues = state.vhost_of(command.caller).route(*destinations.of(number)) or ()
+            _count_full_vhost(state, dict.fromkeys(queues, messages[number]), rejected)
 
 
-def _note_full_vhost(state: State, queues: Iterable[Queue], rejected: Rejected) -> Rejected:
-    """Note only the time of the rejection, because earlier releases do not count it and all members must agree."""
-    for queue in queues:
+def _count_full_vhost(state: State, messages: Mapping[Queue, int], rejected: Rejected) -> Rejected:
+    """Count rejected messages in each queue that they would have entered."""
+    for queue, number in messages.items():
         queue.last_vhost_full_ms = state.now_ms
+        if state.version >= versions.COUNTED_VHOST_FULL:
+            queue.count_rejected(rejected.reason.value, number, state.now_ms)
     return rejected
 
 

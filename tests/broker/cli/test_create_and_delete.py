@@ -1,0 +1,62 @@
+"""`create` and `delete` work for every kind of object, and `create` never replaces one."""
+
+import pytest
+
+from sybline.cli.main import build_parser
+from tests.support.admin_cli import Typed
+from tests.support.api_server import Api
+from tests.support.python_client import connect
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "other_options", "confirmation"),
+    [
+        ("queues", "--max-messages 1", "--max-messages 2", "--yes"),
+        ("exchanges", "--kind topic", "--kind direct", "--yes"),
+        ("vhosts", "--max-queues 1", "--max-queues 2", "--yes"),
+        ("roles", "--allow Ack:b --allow Ack:a", "--allow Ack", ""),
+        ("policies", '^a {"max-length":1}', '^a {"max-length":2}', ""),
+    ],
+)
+async def test_create_is_repeatable_but_replaces_nothing(
+    typed: Typed, kind: str, options: str, other_options: str, confirmation: str
+) -> None:
+    assert [(await typed(f"{kind} create thing {each}"))[0] for each in (options, other_options, options)] == [0, 1, 0]
+    assert "thing " in (await typed(f"{kind} list"))[1]
+    assert (await typed(f"{kind} delete thing {confirmation}"))[0] == 0
+    assert "\nthing " not in (await typed(f"{kind} list"))[1]
+
+
+async def test_a_user_is_created_and_deleted(typed: Typed) -> None:
+    await typed("users create ann --without-password")
+    assert "ann" in (await typed("users list"))[1]
+    assert await typed("sessions delete ann --yes") == (0, "0 sessions ended")
+    await typed("users delete ann --yes")
+    assert "ann" not in (await typed("users list"))[1]
+
+
+async def test_a_created_reader_gets_the_messages_from_before_its_first_run(api: Api, typed: Typed) -> None:
+    await typed("queues create s --type stream")
+    async with connect(api) as broker:
+        await broker.publish("s", b"before")
+        assert await typed("readers create s r --from next") == (0, "reader r starts at offset 1")
+        await broker.publish("s", b"after")
+        assert "stays at offset 1" in (await typed("readers create s r --from first"))[1]
+        async with broker.consume("s", reader="r") as reader:
+            assert (await anext(reader)).body == b"after"
+
+
+@pytest.mark.parametrize(
+    ("line", "released"),
+    [
+        ("members create a:2222", "members add a:2222"),
+        ("members delete 2", "members remove 2"),
+        ("backup --encryption-key-file key create --to d --pin", "backup --encryption-key-file key --to d --pin"),
+    ],
+)
+def test_create_and_delete_equal_the_released_commands(line: str, released: str) -> None:
+    parser = build_parser()
+    new, old = (vars(parser.parse_args(each.split())) | {"usage_error": None} for each in (line, released))
+    assert new == old
