@@ -3,6 +3,11 @@
 import subprocess
 import sys
 
+import pytest
+from structlog.testing import capture_logs
+
+from sybline.app import process
+
 PROGRAM = """
 import errno
 import resource
@@ -29,3 +34,11 @@ def test_open_file_limit_is_raised_and_exhaustion_is_detected() -> None:
         [sys.executable, "-W", "ignore", "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize(("allowed", "events"), [(4_095, ["few_open_files_allowed"]), (4_096, [])])
+def test_member_warns_below_4096_open_files(allowed: int, events: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "raise_open_files_limit", lambda: allowed)
+    with capture_logs() as logged:
+        process._allow_open_files()
+    assert [each["event"] for each in logged] == events

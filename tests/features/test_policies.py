@@ -267,3 +267,27 @@ async def test_a_new_definition_keeps_the_messages_and_the_declarations_of_runni
     for arguments in ({}, {"x-queue-type": "quorum"}):
         await channel.call("queue.declare", queue="q", durable=True, arguments=arguments)
     assert await drain(channel, "q") == [b"1"]
+
+
+DROP, REJECT = {"x-max-length": 5, "x-overflow": "drop-head"}, {"overflow": "reject-publish"}
+
+
+@pytest.mark.parametrize(
+    ("queue_type", "name", "option", "arguments", "policy", "expected"),
+    [
+        ("quorum", "max_messages", 7, {"x-max-length": 5}, {"max-length": 9}, 7),
+        ("quorum", "max_messages", 7, {"x-max-length": 5}, {"max-length": 6}, 6),
+        ("quorum", "overflow", "reject", DROP, REJECT, "reject"),
+        ("classic", "overflow", None, DROP, REJECT, "drop_oldest"),
+        ("quorum", "overflow", None, DROP, REJECT, "skip"),
+        ("classic", "overflow", "drop_oldest", {"x-max-length": 5}, REJECT, "skip"),
+        ("quorum", "dead_letter_exchange", "a", {"x-dead-letter-exchange": "b"}, {"dead-letter-exchange": "c"}, "a"),
+        ("quorum", "dead_letter_exchange", None, {"x-dead-letter-exchange": "b"}, {"dead-letter-exchange": "c"}, "b"),
+        ("stream", "retention_ms", 2_000, {"x-max-age": "1s"}, {"max-age": "3s"}, 3_000),
+    ],
+)
+async def test_values_follow_the_table_of_precedence(amqp, queue_type, name, option, arguments, policy, expected):
+    put_policy(amqp.api, policy, "^q$")
+    async with connect(amqp.api) as broker:
+        await broker.create_queue("q", queue_type=queue_type, arguments=arguments, **{name: option})
+    assert (getattr((await show(amqp)).effective_options, name) or "reject") == expected
