@@ -34,7 +34,7 @@ def test_no_init_file_shadows_the_standard_library() -> None:
 
 
 @pytest.mark.slow
-def test_every_module_says_what_it_owns() -> None:
+def test_every_module_has_a_docstring() -> None:
     silent = []
     for path in own_modules():
         tree = ast.parse(path.read_text(encoding="utf-8"))
@@ -43,8 +43,8 @@ def test_every_module_says_what_it_owns() -> None:
     assert silent == []
 
 
-def test_no_two_classes_of_a_member_share_a_name() -> None:
-    """The client is a package for programs, with names of its own."""
+def test_broker_class_names_are_unique() -> None:
+    """The client package is exempt, because it has its own public namespace."""
     places: dict[str, list[str]] = {}
     for path in tracked("broker/src/sybline/*.py"):
         if path.parent.name not in ("v1", "client"):
@@ -62,7 +62,7 @@ def class_scopes(table: symtable.SymbolTable) -> Iterator[symtable.SymbolTable]:
 
 
 @pytest.mark.slow
-def test_no_field_or_method_hides_a_type_that_its_class_annotates_with() -> None:
+def test_no_class_attribute_shadows_a_type_in_its_annotations() -> None:
     """From Python 3.14 on, annotations are evaluated later, and find the class's own names first."""
     hidden = []
     for path in tracked("broker/src/*.py", "operator/src/*.py"):
@@ -78,7 +78,7 @@ def test_no_field_or_method_hides_a_type_that_its_class_annotates_with() -> None
     assert hidden == []
 
 
-def test_every_cited_decision_exists() -> None:
+def test_every_cited_adr_exists() -> None:
     numbers = {p.name[:4] for p in (ROOT / "docs/adr").glob("*.md")}
     missing = [
         (str(path.relative_to(ROOT)), number)
@@ -90,7 +90,7 @@ def test_every_cited_decision_exists() -> None:
 
 
 @pytest.mark.slow
-def test_every_cited_rule_is_written_down() -> None:
+def test_every_cited_rule_is_documented() -> None:
     rules = (ROOT / "docs/internals/rules.md").read_text(encoding="utf-8")
     wire = (ROOT / "docs/internals/wire.md").read_text(encoding="utf-8")
     missing = {
@@ -108,7 +108,7 @@ def test_every_cited_rule_is_written_down() -> None:
 
 
 @pytest.mark.slow
-def test_no_rule_is_cited_by_a_number_that_no_page_explains() -> None:
+def test_no_undocumented_rule_codes_are_cited() -> None:
     """Rules are cited as in C-8 (docs/internals/rules.md). Numbers of other lists mean nothing to a reader."""
     number = re.compile(r"\bREG-[A-Z]|[(,] ?[A-Z]\d{1,2}[a-z]?(?=[,;)])")
     found = [
@@ -133,7 +133,7 @@ def test_every_document_is_linked_from_another() -> None:
     assert orphans == []
 
 
-def test_every_link_between_documents_leads_somewhere() -> None:
+def test_documents_have_no_broken_links() -> None:
     broken = []
     for path in tracked("*.md"):
         text = re.sub(r"^```.*?^```", "", path.read_text(encoding="utf-8"), flags=re.DOTALL | re.MULTILINE)
@@ -144,7 +144,7 @@ def test_every_link_between_documents_leads_somewhere() -> None:
 
 
 @pytest.mark.slow
-def test_unfinished_work_is_not_left_in_the_code() -> None:
+def test_code_has_no_todo_markers_or_skipped_tests() -> None:
     words = re.compile(r"\b(TODO|FIXME|XXX)\b|pytest\.(skip|xfail)|mark\.(skip|xfail)\b|NotImplementedError")
     # What a machine lacks is told in one place, where CI makes it a failure.
     support = ROOT / "tests/support"
@@ -161,7 +161,7 @@ def test_unfinished_work_is_not_left_in_the_code() -> None:
 
 
 @pytest.mark.slow
-def test_broad_excepts_stand_only_at_the_named_edges() -> None:
+def test_broad_excepts_appear_only_in_listed_modules() -> None:
     edges = {
         "broker/src/sybline/api/dispatch.py",
         *(
@@ -189,7 +189,7 @@ def test_broad_excepts_stand_only_at_the_named_edges() -> None:
     assert found == []
 
 
-def test_the_pinned_library_is_the_one_the_overrides_were_checked_against() -> None:
+def test_pysyncobj_is_pinned_to_the_reviewed_version() -> None:
     pin = re.search(r"pysyncobj==([\d.]+)", (ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     quirks = (ROOT / "broker/src/sybline/replication/raft/quirks.py").read_text(encoding="utf-8")
     assert pin is not None
@@ -197,7 +197,7 @@ def test_the_pinned_library_is_the_one_the_overrides_were_checked_against() -> N
 
 
 @pytest.mark.parametrize("lock", ["broker", "operator", "dev", "build"])
-def test_locks_have_hashes_and_no_addresses(lock: str) -> None:
+def test_lock_files_have_hashes_and_no_urls(lock: str) -> None:
     text = (ROOT / f"requirements/{lock}.txt").read_text(encoding="utf-8")
     assert "--hash=sha256:" in text
     assert "://" not in text

@@ -19,7 +19,7 @@ async def show(amqp, name="q"):
         return (await call(client, "", "GetQueue", name=name)).queue
 
 
-async def test_a_policy_changes_running_and_later_queues_that_match(amqp):
+async def test_policy_applies_to_existing_and_future_matching_queues(amqp):
     channel = await confirming(amqp, "jobs.old", "other")
     put_policy(amqp.api, {"max-length": 1}, r"^jobs\.")
     await channel.call("queue.declare", queue="jobs.new")
@@ -53,7 +53,7 @@ async def test_only_the_policy_with_the_highest_priority_applies(amqp):
     assert (shown.policy, dict(shown.option_sources)) == ("high", {"message_ttl_ms": "policy"})
 
 
-async def test_the_lowest_of_the_own_limit_the_policy_and_the_operator_policy_applies(amqp):
+async def test_lowest_of_queue_policy_and_operator_policy_limits_applies(amqp):
     channel = await confirming(amqp)
     await channel.call("queue.declare", queue="q", arguments={"x-max-length": 1, "x-message-ttl": 9_000})
     put_policy(amqp.api, {"max-length": 2, "message-ttl": 8_000, "expires": 60_000})
@@ -68,7 +68,7 @@ async def test_the_lowest_of_the_own_limit_the_policy_and_the_operator_policy_ap
 @pytest.mark.parametrize(
     ("arguments", "target"), [({}, "of-policy"), ({"x-dead-letter-exchange": "amq.fanout"}, "own")]
 )
-async def test_the_own_dead_letter_exchange_overrides_that_of_a_policy(amqp, arguments, target):
+async def test_queue_dead_letter_exchange_overrides_the_policy(amqp, arguments, target):
     channel = await confirming(amqp, "own", "of-policy")
     await channel.call("queue.bind", queue="own", exchange="amq.fanout")
     await channel.call("queue.bind", queue="of-policy", exchange="amq.direct", routing_key="dead")
@@ -99,7 +99,7 @@ async def test_a_built_in_dead_letter_queue_follows_no_policy(amqp):
     assert [(await show(amqp, name)).policy for name in ("q", "q-dlq")] == ["p", ""]
 
 
-async def test_a_policy_with_a_key_of_quorum_queues_does_not_match_a_classic_one(amqp):
+async def test_policy_with_a_quorum_only_key_does_not_match_a_classic_queue(amqp):
     channel = await confirming(amqp, "classic")
     await channel.call("queue.declare", queue="quorum", durable=True, arguments={"x-queue-type": "quorum"})
     put_policy(amqp.api, {"delivery-limit": 2})
@@ -153,7 +153,7 @@ async def test_an_invalid_policy_is_rejected_with_the_cause(amqp, fields, text):
         assert not (await call(client, "", "ListPolicies")).policies
 
 
-async def test_a_policy_needs_the_permissions_to_create_and_delete_every_queue(amqp):
+async def test_setting_a_policy_needs_create_and_delete_permission_on_all_queues(amqp):
     policy = {"name": "p", "definition": '{"max-length": 1}'}
     await amqp.api.add_user("ann")
     async with amqp.api.client() as admin, amqp.api.client("ann") as client:
@@ -168,7 +168,7 @@ async def test_a_policy_needs_the_permissions_to_create_and_delete_every_queue(a
             await call(client, "", "PutPolicy", policy=policy | {"operator": True})
 
 
-async def test_expires_neither_cancels_a_running_consumer_nor_deletes_its_queue(amqp):
+async def test_expires_policy_spares_a_queue_with_a_running_consumer(amqp):
     channel, consuming = await confirming(amqp, "q"), await amqp.channel()
     await consuming.call("basic.consume", queue="q", no_ack=True)
     put_policy(amqp.api, {"expires": 1_000})
@@ -179,7 +179,7 @@ async def test_expires_neither_cancels_a_running_consumer_nor_deletes_its_queue(
     assert (await consuming.receive()).name == "basic.deliver"
 
 
-async def test_costly_patterns_do_not_stall_a_member_that_lists_exchanges(amqp, monkeypatch):
+async def test_expensive_patterns_do_not_stall_a_member_that_lists_exchanges(amqp, monkeypatch):
     log, admin, match = amqp.api.log, amqp.api.admin, VhostReads.exchange_policy
     for number in range(20):
         put_policy(amqp.api, {"alternate-exchange": "x"}, "a.{250}c", name=str(number))
@@ -196,7 +196,7 @@ async def test_costly_patterns_do_not_stall_a_member_that_lists_exchanges(amqp, 
 
 
 @pytest.mark.parametrize(("key", "reason"), [("ha-mode", "UNROUTABLE"), ("alternate-exchange", "ROUTE_TOO_COMPLEX")])
-async def test_the_patterns_that_decide_about_an_alternate_count_toward_the_steps_of_a_route(amqp, key, reason):
+async def test_alternate_exchange_policy_patterns_count_toward_the_routing_budget(amqp, key, reason):
     for number in range(20):
         put_policy(amqp.api, {key: "all"}, "a.{250}c", name=str(number))
     amqp.api.log.apply(DeclareExchange(amqp.api.admin, "a" * 250, "direct"))
@@ -204,7 +204,7 @@ async def test_the_patterns_that_decide_about_an_alternate_count_toward_the_step
     assert reply.keys[0].refused.reason.name == reason
 
 
-async def test_a_policy_of_a_higher_priority_hides_the_alternate_of_another(amqp):
+async def test_higher_priority_policy_overrides_the_alternate_exchange(amqp):
     channel = await confirming(amqp, "rest")
     await channel.call("queue.bind", queue="rest", exchange="amq.fanout")
     put_policy(amqp.api, {"alternate-exchange": "amq.fanout"})
@@ -236,7 +236,7 @@ async def test_a_policy_replaces_defaults_but_not_explicit_values(amqp, options,
         assert (effective.max_messages, effective.overflow) == expected
 
 
-async def test_a_redeclaration_with_reject_protects_a_queue_that_had_it_only_by_default(amqp):
+async def test_redeclaring_with_explicit_reject_protects_against_a_policy(amqp):
     put_policy(amqp.api, {"max-length": 1, "overflow": "drop-head"})
     async with amqp.api.client() as client:
         await call(client, "", "DeclareQueue", name="q")
@@ -257,7 +257,7 @@ async def test_a_policy_raises_the_defaults_of_the_python_client(amqp):
         assert (await broker.queue_info("q")).max_messages == 5
 
 
-async def test_a_new_definition_keeps_the_messages_and_the_declarations_of_running_programs(amqp):
+async def test_redefining_a_queue_keeps_its_messages_and_earlier_declarations_valid(amqp):
     channel = await confirming(amqp, "q")
     await publish(channel, "q", b"1")
     put_policy(amqp.api, {"max-length": 5}, apply_to="quorum_queues")

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.integration, IN_ONE_BROWSER]
 TENANT = f"{HOSTILE}/ä&b=%41"
 
 
-async def test_the_selector_keeps_every_page_and_action_in_its_virtual_host(page: Page, amqp: Amqp) -> None:
+async def test_vhost_selector_scopes_every_page_and_action(page: Page, amqp: Amqp) -> None:
     await log_in(page)
     selector = page.get_by_role("navigation").get_by_label("Virtual host")
     await expect(selector).to_have_count(0)
@@ -183,7 +183,7 @@ async def test_a_tenant_starts_in_its_virtual_host_and_sees_no_other(page: Page,
     await expect(page.get_by_role("heading", level=1)).to_have_text("No virtual host eu")
 
 
-async def test_a_queue_says_which_policy_has_set_each_option(page: Page, amqp: Amqp) -> None:
+async def test_a_queue_reports_which_policy_has_set_each_option(page: Page, amqp: Amqp) -> None:
     channel = await amqp.channel()
     await channel.call("queue.declare", queue="orders", durable=True, arguments={"x-max-length": 500})
     await log_in(page)
@@ -220,7 +220,7 @@ async def test_a_queue_says_which_policy_has_set_each_option(page: Page, amqp: A
     await expect(options).to_be_hidden()
 
 
-async def test_a_length_limit_of_0_is_a_limit(page: Page, amqp: Amqp) -> None:
+async def test_length_limit_of_0_is_shown_as_a_limit(page: Page, amqp: Amqp) -> None:
     await (await amqp.channel()).call("queue.declare", queue="orders", durable=True, arguments={"x-max-length": 0})
     await log_in(page)
     await move_to(page, "queues?name=orders")

@@ -1,4 +1,4 @@
-"""`sybline dev`: it reports members that die, ends cleanly, leaves nothing behind, and its show works twice."""
+"""`sybline dev`: reporting dead members, clean shutdown, and the demo."""
 
 import asyncio
 import http.client
@@ -128,7 +128,7 @@ async def wait_gone(*pids: int) -> None:
     await wait_for(lambda: not any(lives(pid) for pid in pids), what="the members' ends", deadline_s=STOP_S)
 
 
-async def test_a_dead_member_is_reported_and_started_again_and_the_others_go_on(
+async def test_a_dead_member_is_reported_and_started_again_and_the_others_continue(
     dev: Callable[..., Dev], tmp_path: Path
 ) -> None:
     password_file = tmp_path / "password"
@@ -177,7 +177,7 @@ def use_amqp(url: str, ca: Path | None = None) -> None:
         assert connection.channel().is_open
 
 
-async def test_guest_logs_in_only_in_a_run_that_asks_for_it(dev: Callable[..., Dev], tmp_path: Path) -> None:
+async def test_guest_login_is_opt_in_per_run(dev: Callable[..., Dev], tmp_path: Path) -> None:
     running = dev("--members=1", "--output=json", "--guest")
     await asyncio.to_thread(use_amqp, f"amqp://guest:guest@{(await running.members())[1]['amqp']}")
     assert (tmp_path / "data/has-guest").exists()
@@ -194,9 +194,7 @@ async def serves(address: str) -> bool:
     return status == 200
 
 
-async def test_the_commands_and_the_program_it_ends_with_work_as_they_stand(
-    dev: Callable[..., Dev], tmp_path: Path
-) -> None:
+async def test_printed_commands_and_example_program_work_verbatim(dev: Callable[..., Dev], tmp_path: Path) -> None:
     port = free_port()
     settings = {"SYBLINE_ADMIN_PASSWORD": "p@ss/word", "SYBLINE_AMQP__VIRTUAL_HOST": "shop"}
     running = dev("--members=1", f"--amqp-port={port}", **settings)
@@ -215,7 +213,7 @@ async def test_the_commands_and_the_program_it_ends_with_work_as_they_stand(
     assert (out, err) == (b"published: 1\nhello\nb'hello'\n", b"")
 
 
-async def test_without_a_member_left_dev_ends_with_status_1(dev: Callable[..., Dev]) -> None:
+async def test_dev_exits_with_status_1_when_no_member_is_left(dev: Callable[..., Dev]) -> None:
     running = dev("--members=1", "--output=json")
     members = await running.members()
     os.kill(members[1]["pid"], signal.SIGKILL)
@@ -223,7 +221,7 @@ async def test_without_a_member_left_dev_ends_with_status_1(dev: Callable[..., D
     assert running.err.endswith("sybline dev: no member is left\n")
 
 
-async def test_a_member_that_cannot_start_ends_dev_with_its_reason(dev: Callable[..., Dev], tmp_path: Path) -> None:
+async def test_dev_exits_with_the_reason_if_a_member_cannot_start(dev: Callable[..., Dev], tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "member-1").write_text("in the way")
     running = dev("--members=1")
@@ -233,7 +231,7 @@ async def test_a_member_that_cannot_start_ends_dev_with_its_reason(dev: Callable
     assert running.out == ""
 
 
-async def test_a_member_that_gets_nowhere_is_named_with_what_it_said_last(tmp_path: Path) -> None:
+async def test_stuck_member_is_reported_with_its_last_log_line(tmp_path: Path) -> None:
     first = free_port(block=30)
     options = DevOptions(
         members=3,
@@ -270,9 +268,7 @@ async def test_members_do_not_outlive_a_killed_dev(dev: Callable[..., Dev]) -> N
     await wait_gone(*(member["pid"] for member in members.values()))
 
 
-async def test_a_cluster_that_does_not_let_the_show_begin_serves_all_the_same(
-    dev: Callable[..., Dev], tmp_path: Path
-) -> None:
+async def test_cluster_keeps_running_if_the_demo_cannot_start(dev: Callable[..., Dev], tmp_path: Path) -> None:
     running = dev("--members=1", "--output=json")
     members = await running.members()
     password_file = tmp_path / "data" / "admin-password"
@@ -288,9 +284,7 @@ async def test_a_cluster_that_does_not_let_the_show_begin_serves_all_the_same(
     assert "no demo: the cluster rejected a request: " in running.err  # a slow machine may give up the login before
 
 
-async def test_members_that_came_and_went_by_hand_keep_the_next_run_from_nothing_but_the_show(
-    dev: Callable[..., Dev], tmp_path: Path
-) -> None:
+async def test_manual_membership_changes_disable_only_the_demo(dev: Callable[..., Dev], tmp_path: Path) -> None:
     running = dev("--members=3", "--output=json")
     members = await running.members()
     data, ports = tmp_path / "data", free_port(block=3)
@@ -326,7 +320,7 @@ async def test_members_that_came_and_went_by_hand_keep_the_next_run_from_nothing
     assert "no demo: the cluster has members that were not started here" in running.err
 
 
-async def test_the_show_loses_nothing_and_the_next_run_finds_its_message_over_tls_with_nothing_in_plain_text(
+async def test_demo_loses_nothing_and_its_message_survives_a_restart_with_tls(
     dev: Callable[..., Dev], tmp_path: Path
 ) -> None:
     running = dev("--members=3", "--demo")

@@ -1,4 +1,4 @@
-"""`spec.sessions`: what members get of it, what is refused, and that no member restarts with Secrets it cannot use."""
+"""`spec.sessions`: the rendered settings, validation, and no restart with unusable Secrets."""
 
 import base64
 from typing import Any
@@ -27,7 +27,7 @@ VALUES = {"password": b"of redis\n", "ca.crt": AUTHORITY.pem, "tls.crt": PAIR.ce
 
 
 def sessions(**redis: Any) -> Json:
-    """Return a store that asks for everything; `redis`: other fields."""
+    """Return a session store with every option set. `redis` overrides fields."""
     return {
         "store": "Redis",
         "realm": "shop",
@@ -47,7 +47,7 @@ def add_secret(kube: Kube, values: dict[str, bytes]) -> None:
     kube.objects[SECRET] = {"metadata": {"name": "redis", "uid": "s", "resourceVersion": "1"}, "data": data}
 
 
-def test_members_find_every_file_that_their_settings_name() -> None:
+def test_every_file_in_the_settings_is_mounted() -> None:
     desired = wanted(sessions=sessions(), config={"sessions": {"outage_s": 60}})
     tree = yaml.safe_load(settings_file(desired, starting_with=None, present=""))
     assert tree["sessions"] == {"store": "redis", "realm": "shop", "outage_s": 60}
@@ -63,7 +63,7 @@ def test_members_find_every_file_that_their_settings_name() -> None:
     assert named == {"password_file": "password", "ca_file": "ca.crt", "cert_file": "tls.crt", "key_file": "tls.key"}
 
 
-def test_sentinels_and_a_redis_cluster_are_reached_as_the_spec_says() -> None:
+def test_sentinel_and_redis_cluster_settings_follow_the_spec() -> None:
     addresses = ["sentinel-0", "sentinel-1:26380"]
     asked = {"store": "Redis", "realm": "shop", "redis": {"addresses": addresses}}
     for mode, more in (("Sentinel", {"masterName": "main", "sentinelUsername": "watcher"}), ("Cluster", {})):
@@ -94,12 +94,12 @@ def test_sentinels_and_a_redis_cluster_are_reached_as_the_spec_says() -> None:
         ),
     ],
 )
-def test_a_store_that_members_would_refuse_is_refused_with_the_field(spec: Json, words: str) -> None:
+def test_invalid_session_store_error_names_the_field(spec: Json, words: str) -> None:
     with pytest.raises(SpecError, match=words):
         parse_spec(spec)
 
 
-def test_a_user_of_an_earlier_operator_keeps_a_volume_named_redis() -> None:
+def test_existing_user_volume_named_redis_is_kept() -> None:
     assert parse_spec({"podTemplate": {"volumes": [{"name": "redis", "emptyDir": {}}]}})
 
 
@@ -109,7 +109,7 @@ def test_redis_never_gets_a_secret_of_the_operator() -> None:
         check_references(spec, NAMES)
 
 
-def test_a_change_of_the_store_is_a_change_of_the_spec_and_says_what_changes() -> None:
+def test_session_store_change_is_reported_as_a_spec_change() -> None:
     before, after = (made_of(each, restart_settings(each)) for each in (wanted(), wanted(sessions=sessions())))
     assert before.spec != after.spec
     assert {"config: sessions.store", "config: redis.addresses"} <= set(describe_changes(before, after))
@@ -160,7 +160,7 @@ def test_no_member_restarts_with_a_secret_that_it_could_not_use(
 
 
 @pytest.mark.slow
-def test_a_pepper_that_does_not_exist_is_named_before_a_member_restarts_without_it(kube: Kube) -> None:
+def test_a_pepper_that_does_not_exist_is_reported_before_a_member_restarts_without_it(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"pepperSecretRef": {"name": "redis"}}
     settle(kube)
     phase = kube.objects[CLUSTER]["status"]["phase"]

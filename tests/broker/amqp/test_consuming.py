@@ -40,7 +40,7 @@ async def consuming(member: Amqp, *bodies: bytes, **declared: object) -> Channel
     return channel
 
 
-async def test_ack_nack_and_reject_remove_requeue_and_dead_letter(member: Amqp) -> None:
+async def test_ack_removes_nack_requeues_and_reject_dead_letters(member: Amqp) -> None:
     dead = await with_queue(member, queue="dead")
     arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
     channel = await consuming(member, *THREE, b"4", arguments=arguments)
@@ -53,7 +53,7 @@ async def test_ack_nack_and_reject_remove_requeue_and_dead_letter(member: Amqp) 
     assert (letter.body, letter.properties["headers"]["x-first-death-reason"]) == (b"4", "rejected")
 
 
-async def test_a_second_ack_closes_the_channel_and_the_first_holds(member: Amqp) -> None:
+async def test_double_ack_closes_the_channel_and_keeps_the_first_ack(member: Amqp) -> None:
     channel = await consuming(member, *THREE)
     for _ in range(2):
         channel.send("basic.ack", delivery_tag=1)
@@ -97,7 +97,7 @@ async def sharing(member: Amqp, queues: str, prefetch: int) -> Channel:
     return channel
 
 
-async def test_a_shared_prefetch_leases_no_more_than_it_delivers_and_serves_queues_in_turn(member: Amqp) -> None:
+async def test_shared_prefetch_does_not_overlease_and_serves_queues_round_robin(member: Amqp) -> None:
     channel, served = await sharing(member, "abc", 1), ""
     for tag in range(1, 10):
         served += (await channel.receive())["consumer_tag"]
@@ -117,7 +117,7 @@ async def test_a_queue_that_gets_a_message_in_every_commit_does_not_starve_the_o
     assert served == "ababab"
 
 
-async def test_a_shared_prefetch_that_a_lease_did_not_use_goes_to_the_other_consumers(member: Amqp) -> None:
+async def test_unused_shared_prefetch_goes_to_the_other_consumers(member: Amqp) -> None:
     channel = await member.channel()
     await channel.call("basic.qos", prefetch_count=1, global_=True)
     await fill(channel, "b")
@@ -168,7 +168,7 @@ async def test_a_cancelled_consumer_keeps_its_unacked_messages(member: Amqp) -> 
     assert counts(member) == (1, 0)
 
 
-async def test_a_lease_in_flight_at_a_cancel_is_requeued_without_an_attempt(member: Amqp) -> None:
+async def test_cancel_requeues_a_pending_lease_without_counting_an_attempt(member: Amqp) -> None:
     channel = await consuming(member, arguments=ONE_ATTEMPT)
     other = await member.channel()
     member.api.log.released.clear()
@@ -250,7 +250,7 @@ async def test_get_works_on_a_recreated_queue(member: Amqp) -> None:
     assert counts(member) == (0, 0)
 
 
-async def test_a_channel_that_gets_from_many_queues_keeps_few_sessions(member: Amqp) -> None:
+async def test_basic_get_on_many_queues_uses_a_bounded_number_of_sessions(member: Amqp) -> None:
     channel = await with_queue(member, b"held")
     await channel.call("basic.get", queue="q")
     for number in range(20):
@@ -260,7 +260,7 @@ async def test_a_channel_that_gets_from_many_queues_keeps_few_sessions(member: A
     assert counts(member) == (0, 1)
 
 
-async def test_gets_of_many_channels_write_only_while_the_socket_has_room(member: Amqp) -> None:
+async def test_basic_get_on_many_channels_respects_socket_backpressure(member: Amqp) -> None:
     client = (await with_queue(member, *THREE)).client
     channels, wire = [await client.channel() for _ in THREE], member.connection_of(client).wire
     member.api.log.released.clear()
@@ -276,7 +276,7 @@ async def test_gets_of_many_channels_write_only_while_the_socket_has_room(member
     assert sorted([(await each.receive()).body for each in channels]) == list(THREE)
 
 
-async def test_empty_gets_redeclarations_channels_and_idle_consumers_write_nothing(member: Amqp) -> None:
+async def test_read_only_operations_write_no_log_entries(member: Amqp) -> None:
     async def start(channel: Channel) -> None:
         await channel.call("exchange.declare", exchange="x", exchange_type="topic")
         await channel.call("queue.declare", queue="q", arguments={"x-message-ttl": 1000})
@@ -372,7 +372,7 @@ async def test_an_ack_after_a_lost_lease_closes_the_channel(member: Amqp) -> Non
     assert "after its lease had expired" in close["reply_text"]
 
 
-async def test_a_consumer_lives_longer_than_the_session_of_a_stream(member: Amqp) -> None:
+async def test_consumer_outlives_the_streaming_session_timeout(member: Amqp) -> None:
     channel, session_s = await consuming(member, b"1"), limits.STREAM_SESSION_MS / 1000
     channel.send("basic.ack", delivery_tag=1)
     await settle(channel)

@@ -20,7 +20,7 @@ from tests.support.tenants import add_vhost, call, confirming, publish, put_poli
         ({"x-queue-type": "quorum"}, {"max-length": 1, "overflow": "reject-publish"}, "queue_full"),
     ],
 )
-async def test_a_reject_publish_queue_is_full_and_rejecting(amqp: Amqp, arguments, policy, reason: str) -> None:
+async def test_full_reject_publish_queue_is_reported_as_rejecting(amqp: Amqp, arguments, policy, reason: str) -> None:
     if policy:
         put_policy(amqp.api, policy)
     channel = await confirming(amqp)
@@ -34,7 +34,7 @@ async def test_a_reject_publish_queue_is_full_and_rejecting(amqp: Amqp, argument
     assert [ratio for labels, ratio in samples if ratio >= 1 and "overflow" not in labels] == [1]
 
 
-async def test_a_skipping_queue_is_rejecting_once_it_has_nacked(amqp: Amqp) -> None:
+async def test_queue_with_overflow_skip_is_reported_as_rejecting_after_a_nack(amqp: Amqp) -> None:
     amqp.api.log.apply(DeclareQueue(amqp.api.admin, "q", "q", 1, -1, False, features=QueueFeatures(overflow="skip")))
     async with amqp.api.client() as client:
         for _ in range(2):
@@ -46,7 +46,7 @@ async def test_a_skipping_queue_is_rejecting_once_it_has_nacked(amqp: Amqp) -> N
 
 
 @pytest.mark.parametrize("protocol", ["amqp", "original"])
-async def test_a_queue_is_rejecting_after_its_full_vhost_has_rejected_a_publish(amqp: Amqp, protocol: str) -> None:
+async def test_queue_is_reported_as_rejecting_when_its_vhost_is_full(amqp: Amqp, protocol: str) -> None:
     add_vhost(amqp.api, "", max_bytes=10)
     channel = await confirming(amqp, "q", "other")
     async with amqp.api.client() as client:

@@ -1,4 +1,4 @@
-"""Framing: bytes in any portions, and bytes that are no frames."""
+"""AMQP framing: arbitrary read boundaries and malformed frames."""
 
 import asyncio
 import struct
@@ -33,7 +33,7 @@ class Recorder:
         self.heard.append("lost")
 
 
-def test_frames_are_the_same_wherever_the_reads_end() -> None:
+def test_frame_parsing_is_independent_of_read_boundaries() -> None:
     sent = [(METHOD, 1, b"abc"), (8, 0, b""), (BODY, 65_535, b"\xce" * 9)]
     data = PROTOCOL_HEADER + b"".join(frame(*each) for each in sent)
     for first in range(len(data)):
@@ -57,7 +57,7 @@ async def test_a_message_of_several_frames_arrives_whole(amqp: Amqp) -> None:
 
 
 @pytest.mark.parametrize("greeting", [b"AMQP\0\1\0\0", b"AMQP\1\1\x08\0", b"GET / HTTP/1.1\r\n\r\n", b"\x16\3\1" * 99])
-async def test_another_protocol_gets_the_supported_header_and_a_close(amqp: Amqp, greeting: bytes) -> None:
+async def test_wrong_protocol_header_gets_the_supported_header_and_a_close(amqp: Amqp, greeting: bytes) -> None:
     client = await amqp.dial()
     client.write(greeting)
     assert await asyncio.wait_for(client.reader.read(), HANG_S) == PROTOCOL_HEADER

@@ -1,4 +1,4 @@
-"""Streams that consume, through the real gRPC server: credit, answers, and how they end."""
+"""The Consume RPC on a real gRPC server: credit, acks, nacks and shutdown."""
 
 import asyncio
 
@@ -39,7 +39,7 @@ async def test_headers_are_delivered_and_malformed_ones_fail_no_other_message(cl
     assert [body for _, body in await client.fetch("q")] == [b"0", b"1", b"3", b"1"]
 
 
-async def test_a_member_asks_to_hear_of_commits_at_once_also_while_its_stream_has_no_credit(
+async def test_member_requests_prompt_commit_notifications_even_without_consumer_credit(
     api: Api, client: Client
 ) -> None:
     await client.publish("q", b"first")
@@ -52,7 +52,7 @@ async def test_a_member_asks_to_hear_of_commits_at_once_also_while_its_stream_ha
     assert not api.log.is_awaited
 
 
-async def test_long_headers_travel_in_responses_that_a_client_can_take(client: Client) -> None:
+async def test_long_headers_keep_responses_within_the_client_size_limit(client: Client) -> None:
     async with stream(client, "Publish") as publish, stream(client, "Consume") as consume:
         sets = [pb.Headers(texts={"trace": f"{n}".ljust(60_000)}) for n in range(60)]
         for first in (1, 61):
@@ -67,9 +67,7 @@ async def test_long_headers_travel_in_responses_that_a_client_can_take(client: C
         assert found == sets * 2
 
 
-async def test_a_member_that_stops_confirms_what_it_took_and_ends_streams_without_an_error(
-    api: Api, client: Client
-) -> None:
+async def test_stopping_member_confirms_accepted_messages_and_ends_streams_cleanly(api: Api, client: Client) -> None:
     async with stream(client, "Publish") as publish, stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=1))
         await publish.write(frame(1, b"x"))
@@ -87,7 +85,7 @@ async def test_a_member_that_stops_confirms_what_it_took_and_ends_streams_withou
         await stopping
 
 
-async def test_messages_come_as_they_are_published_and_never_more_than_there_is_credit_for(client: Client) -> None:
+async def test_messages_are_pushed_up_to_the_granted_credit(client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=2))
         await client.publish_batch([("q", b"1"), ("q", b"22"), ("q", b"3")])
@@ -99,7 +97,7 @@ async def test_messages_come_as_they_are_published_and_never_more_than_there_is_
         assert (await receive(consume, 1))[1] == [b"3"]
 
 
-async def test_a_stream_waits_for_credit_for_bytes(api: Api, client: Client) -> None:
+async def test_delivery_waits_for_byte_credit(api: Api, client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await client.publish_batch([("q", b"x" * size) for size in (60, 60, 7)])
         await consume.write(pb.ConsumeRequest(queue="q", credit=10, credit_bytes=100))
@@ -126,7 +124,7 @@ async def test_two_streams_of_one_session_share_the_queue(client: Client) -> Non
         assert sorted(found) == [b"1", b"2"]
 
 
-async def test_a_publish_takes_the_lease_of_one_waiting_consumer_along_into_the_log(api: Api, client: Client) -> None:
+async def test_publish_commits_together_with_the_lease_of_one_waiting_consumer(api: Api, client: Client) -> None:
     async with stream(client, "Consume") as one, stream(client, "Consume") as other:
         for consume in (one, other):
             await consume.write(pb.ConsumeRequest(queue="q", credit=5))
@@ -160,10 +158,10 @@ async def test_a_closed_stream_requeues_unacked_messages_without_a_failed_attemp
         assert (bodies_of(response), list(response.failures)) == ([b"2"], [])
 
 
-async def test_a_stream_ends_although_no_majority_stores_the_end_of_its_session(
+async def test_stream_closes_even_if_its_session_end_cannot_be_committed(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise the last of several members that stop together waits for its consumers until it cuts them off."""
+    """Otherwise the last member of a stopping cluster would wait for its consumers until the drain timeout."""
     monkeypatch.setattr(consume_stream, "_CLOSE_S", 0.05)
     await client.publish("q", b"1")
     async with stream(client, "Consume") as consume:
@@ -184,8 +182,8 @@ async def test_a_broken_stream_requeues_its_messages(api: Api, client: Client) -
 
 
 @pytest.mark.slow
-async def test_each_break_of_a_stream_is_a_failed_attempt_for_its_only_message(client: Client) -> None:
-    """gRPC tells of a break in two steps, and not always in the same order."""
+async def test_broken_stream_counts_a_failed_attempt_for_its_only_message(client: Client) -> None:
+    """gRPC reports a broken stream in two steps, whose order varies."""
     await client.publish("q", b"1")
     for number in range(200):
         async with stream(client, "Consume") as consume:
@@ -194,7 +192,7 @@ async def test_each_break_of_a_stream_is_a_failed_attempt_for_its_only_message(c
             assert list(response.failures) == ([number] if number else [])
 
 
-async def test_returned_messages_count_as_failed_and_rejected_ones_never_come_again(client: Client) -> None:
+async def test_nacked_messages_count_as_failed_and_rejected_ones_are_not_redelivered(client: Client) -> None:
     await client.publish_batch([("q", b"1"), ("q", b"2")])
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=2))
@@ -239,7 +237,7 @@ async def test_returned_messages_count_as_failed_and_rejected_ones_never_come_ag
         ),
     ],
 )
-async def test_a_wrong_request_of_a_consumer_ends_its_stream_with_what_is_wrong(
+async def test_invalid_consume_request_ends_the_stream_with_its_cause(
     client: Client, request_: pb.ConsumeRequest, code: grpc.StatusCode, text: str
 ) -> None:
     async with stream(client, "Consume") as consume:
@@ -249,21 +247,21 @@ async def test_a_wrong_request_of_a_consumer_ends_its_stream_with_what_is_wrong(
 
 # --- how streams end ---
 async def read_until_ending(consume: Stream) -> pb.ConsumeResponse:
-    """Return the response that says that no further message comes."""
+    """Read until the shutdown notice, and return that response."""
     while not (response := await consume.read()).ending:
         pass
     return response
 
 
 async def until_leasing(api: Api) -> None:
-    """Let a message come while the consumer waits, and hold back the answer to the lease that it proposes."""
+    """Publish while the consumer waits, and delay the reply to its lease command."""
     await wait_for(lambda: api.waiting("q"), what="the consumer waits", deadline_s=READ_S)
     api.log.released.clear()
     api.log.apply(Enqueue(api.admin, ("q",), (EnqueueRun(0, 1, 1),), memoryview(b"x")))
     await wait_for(lambda: has_proposed(api, LeaseMessages), what="a lease is under way", deadline_s=READ_S)
 
 
-async def test_no_message_comes_after_a_stream_said_that_it_is_ending(api: Api, client: Client) -> None:
+async def test_no_message_is_delivered_after_the_shutdown_notice(api: Api, client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", credit=5))
         await until_leasing(api)
@@ -276,10 +274,10 @@ async def test_no_message_comes_after_a_stream_said_that_it_is_ending(api: Api, 
         assert not response.ids
 
 
-async def test_a_consumer_hears_of_the_end_although_another_one_got_the_message(
+async def test_consumer_gets_the_shutdown_notice_even_if_another_got_the_message(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise a member that stops waits for this consumer until it cuts it off."""
+    """Otherwise a stopping member would wait for this consumer until the drain timeout."""
     propose = api.log.propose
 
     async def propose_second(command: AnyCommand, *, deadline_s: float) -> AnyReply:
@@ -301,7 +299,7 @@ def has_proposed(api: Api, kind: type) -> bool:
     return any(isinstance(command, kind) for command in api.log.proposed)
 
 
-async def test_a_member_that_stops_takes_no_new_stream(api: Api, client: Client) -> None:
+async def test_stopping_member_accepts_no_new_stream(api: Api, client: Client) -> None:
     api.server.services.long_calls.end()
     async with stream(client, "Consume") as consume:
         code, text = await consume.fails_with()
@@ -328,7 +326,7 @@ async def test_a_stream_whose_session_has_ended_delivers_nothing_but_accepts_ack
     assert [body for _, body in await client.fetch("q")] == [b"2"]
 
 
-async def test_a_consumer_of_a_member_without_a_leader_is_sent_away(
+async def test_member_without_a_leader_disconnects_its_consumers(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consumers, "RENEW_S", 0.02)
@@ -338,7 +336,7 @@ async def test_a_consumer_of_a_member_without_a_leader_is_sent_away(
         await read_until_ending(consume)
 
 
-async def test_a_consumer_gets_no_messages_from_a_disk_that_hangs_and_others_get_them(
+async def test_messages_go_to_other_consumers_when_a_disk_read_hangs(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consume_stream, "DISK_S", 0.05)
@@ -353,7 +351,7 @@ async def test_a_consumer_gets_no_messages_from_a_disk_that_hangs_and_others_get
     assert [body for _, body in await client.fetch("q")] == [b"1"]
 
 
-async def test_an_ending_stream_does_not_take_the_news_of_a_message_from_another(api: Api, client: Client) -> None:
+async def test_closing_stream_does_not_swallow_the_wakeup_of_another_consumer(api: Api, client: Client) -> None:
     async with stream(client, "Consume") as first:
         await first.write(pb.ConsumeRequest(queue="q", credit=1))
         await wait_for(lambda: api.waiting("q") == 1, what="the first consumer waits", deadline_s=READ_S)
@@ -396,7 +394,7 @@ async def test_a_consumer_may_send_many_requests_while_acks_are_slow(api: Api, c
         assert (await receive(consume, 1))[1] == [b"y"]
 
 
-async def test_a_consumer_that_reads_late_may_send_many_requests_before(client: Client) -> None:
+async def test_consumer_may_send_many_requests_before_it_starts_reading(client: Client) -> None:
     large = b"x" * 4_000_000  # more than gRPC takes before the client reads
     for _ in range(5):
         await client.publish("q", large)
@@ -407,9 +405,7 @@ async def test_a_consumer_that_reads_late_may_send_many_requests_before(client: 
         assert (await receive(consume, 5))[1] == [large] * 5
 
 
-async def test_a_consumer_that_leaves_while_messages_are_on_their_way_is_no_bug_of_the_member(
-    api: Api, client: Client
-) -> None:
+async def test_consumer_disconnect_during_delivery_is_not_an_internal_error(api: Api, client: Client) -> None:
     for _ in range(3):
         await client.publish("q", b"x" * 4_000_000)  # more than gRPC takes before the client reads
     async with stream(client, "Consume") as consume:
@@ -420,7 +416,7 @@ async def test_a_consumer_that_leaves_while_messages_are_on_their_way_is_no_bug_
     assert (api.metrics.handled[ended], api.metrics.panics) == (1, 0)
 
 
-async def test_a_message_whose_body_is_gone_takes_no_credit(api: Api, client: Client) -> None:
+async def test_message_with_a_missing_body_uses_no_credit(api: Api, client: Client) -> None:
     async with stream(client, "Consume") as consume:
         api.log.disk_answers.clear()
         await client.publish("q", b"1")
@@ -456,7 +452,7 @@ async def test_a_consumer_cannot_ack_or_nack_more_messages_than_it_can_hold(
         assert await consume.fails_with() == (grpc.StatusCode.INVALID_ARGUMENT, text)
 
 
-async def test_an_ack_of_the_largest_id_counts_as_too_late(client: Client) -> None:
+async def test_ack_of_the_largest_possible_id_is_reported_as_late(client: Client) -> None:
     async with stream(client, "Consume") as consume:
         await consume.write(pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=[2**64 - 1])))
         assert (await consume.read()).answered_too_late == 1
@@ -478,7 +474,7 @@ async def test_a_keepalive_gets_a_response_and_an_empty_request_does_not(client:
 @pytest.mark.parametrize(
     ("fields", "is_held"), [({"credit": 1}, True), ({}, False), ({"credit": 1, "awaits_answer": True}, False)]
 )
-async def test_a_busy_member_confirms_an_ack_with_the_next_delivery_unless_the_client_waits(
+async def test_busy_member_piggybacks_ack_confirms_unless_the_client_waits(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch, fields: dict[str, int], is_held: bool
 ) -> None:
     monkeypatch.setattr(Multiplexer, "is_busy", True)

@@ -39,7 +39,7 @@ def large_proposals(api: Api) -> int:
 
 
 # --- the semaphore ---
-async def test_sessions_take_turns() -> None:
+async def test_sessions_are_served_round_robin() -> None:
     semaphore, order = ByteSemaphore("test", 10, per_session=10), []
 
     async def take(session: bytes) -> None:
@@ -57,7 +57,7 @@ async def test_sessions_take_turns() -> None:
 
 
 @pytest.mark.parametrize("is_granted", [False, True])
-async def test_a_cancelled_waiter_keeps_nothing(is_granted: bool) -> None:
+async def test_cancelled_waiter_holds_no_reservation(is_granted: bool) -> None:
     semaphore = ByteSemaphore("test", 10, per_session=10)
     held = await semaphore.reserve(Holder(b"a"), 99, within_s=0)
     waiter = asyncio.create_task(semaphore.reserve(Holder(b"b"), 5, within_s=HANG_S))
@@ -87,7 +87,7 @@ async def test_waiting_is_bounded_in_time_and_in_bytes() -> None:
 # --- the adapters ---
 @pytest.mark.slow
 @pytest.mark.usefixtures("queue")
-async def test_large_calls_and_frames_wait_for_each_other_and_small_ones_pass(api: Api, client: Client) -> None:
+async def test_large_requests_wait_for_memory_and_small_ones_do_not(api: Api, client: Client) -> None:
     api.log.released.clear()
     first = asyncio.create_task(client.publish("q", BODY))
     await wait_for(lambda: large_proposals(api), what="the first is proposed")
@@ -147,7 +147,7 @@ async def test_clients_that_read_no_responses_hold_only_their_share(api: Api, cl
     await wait_for(lambda: not sending._held, what="all is released")
 
 
-def test_a_member_with_1_gib_has_the_full_buffers() -> None:
+def test_member_with_1_gib_gets_the_maximum_buffer_sizes() -> None:
     budget = MemoryBudget()
     assert budget.pending_proposal_bytes == limits.PENDING_PROPOSAL_BYTES_MAX
     assert budget.recent_entries_bytes == limits.RECENT_ENTRIES_BYTES_MAX
@@ -156,7 +156,7 @@ def test_a_member_with_1_gib_has_the_full_buffers() -> None:
 
 @pytest.mark.parametrize("spare_mib", [0, 46, 150, 763, 100_000])
 @pytest.mark.parametrize("request_bytes", [limits.MESSAGE_BYTES_MAX, limits.REFUSED_REQUEST_BYTES_MAX])
-def test_every_budget_has_room_for_the_largest_request(spare_mib: int, request_bytes: int) -> None:
+def test_every_memory_budget_fits_the_largest_request(spare_mib: int, request_bytes: int) -> None:
     budget = MemoryBudget(spare_mib * limits.MIB, request_bytes)
     assert budget.pending_proposal_bytes > request_bytes + limits.MIB
     assert budget.waiting_bytes >= request_bytes

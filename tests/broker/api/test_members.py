@@ -1,4 +1,4 @@
-"""sybline.v1.Admin: who may call, what is refused in which words, and what comes back."""
+"""The service sybline.v1.Admin: permissions, errors and responses."""
 
 import math
 from collections.abc import Callable
@@ -74,7 +74,7 @@ def reason_of(error: grpc.aio.AioRpcError) -> str:
 
 
 # --- who may ---
-def test_these_are_all_methods() -> None:
+def test_test_requests_cover_every_method() -> None:
     [service] = pb.DESCRIPTOR.services_by_name.values()
     # The first has rights of its own, see test_accounts.py, and any session may see the settings.
     others = {"SetPassword", "ListSettings"}
@@ -100,13 +100,13 @@ async def test_a_user_who_may_not_manage_the_cluster_is_denied_every_call(api: A
     assert api.log.changes == api.log.transfers == []
 
 
-async def test_an_administrator_other_than_the_first_may(api: Api) -> None:
+async def test_any_administrator_may_manage_the_cluster(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
         assert (await call_as(ann, "MayStop", REQUESTS["MayStop"])).allowed
 
 
-async def test_a_right_that_was_taken_elsewhere_is_known_before_anything_changes(api: Api) -> None:
+async def test_permission_revoked_at_another_member_blocks_membership_changes(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     async with api.client("ann") as ann:
         api.log.commit_elsewhere(UnassignRole(api.admin, "ann", "ADMIN"))
@@ -142,7 +142,7 @@ async def test_a_right_that_was_taken_elsewhere_is_known_before_anything_changes
         ("MayStop", pb.MayStopRequest(), "id", "more than 0"),
     ],
 )
-async def test_a_field_that_cannot_be_is_named(
+async def test_error_names_the_invalid_field(
     api: Api, call: Call, method: str, request_: Any, field: str, text: str
 ) -> None:
     with refused("INVALID_ARGUMENT", text) as info:
@@ -152,7 +152,7 @@ async def test_a_field_that_cannot_be_is_named(
     assert api.log.changes == api.log.transfers == []
 
 
-async def test_version_0_may_be_expected(api: Api, call: Call) -> None:
+async def test_expected_version_0_is_accepted(api: Api, call: Call) -> None:
     with refused("ABORTED"):
         await call("RemoveMember", pb.RemoveMemberRequest(id=3, expected_version=0))
 
@@ -184,7 +184,7 @@ async def test_a_followers_own_view_leaves_out_what_only_a_leader_knows(api: Api
     assert not any(each.healthy or each.caught_up for each in view.members)
 
 
-async def test_without_a_leader_only_the_own_view_is_to_be_had(api: Api, call: Call) -> None:
+async def test_only_the_local_view_is_available_without_a_leader(api: Api, call: Call) -> None:
     api.log.leading = None
     with refused("UNAVAILABLE", NO_LEADER):
         await call("ListMembers", pb.ListMembersRequest())
@@ -192,7 +192,7 @@ async def test_without_a_leader_only_the_own_view_is_to_be_had(api: Api, call: C
     assert (view.leader, len(view.members)) == (0, 3)
 
 
-async def test_the_status_says_what_the_member_is(api: Api, call: Call) -> None:
+async def test_status_describes_the_member(api: Api, call: Call) -> None:
     status = await call("MemberStatus", pb.MemberStatusRequest())
     assert (status.member.id, status.member.role) == (1, pb.MEMBER_ROLE_VOTER)
     assert (status.ready, status.not_ready_because, status.removed) == (True, "", False)
@@ -204,7 +204,7 @@ async def test_the_status_says_what_the_member_is(api: Api, call: Call) -> None:
     assert status.publishes_refused_because == ""
 
 
-async def test_the_status_reports_what_is_wrong(api: Api, call: Call) -> None:
+async def test_status_reports_problems(api: Api, call: Call) -> None:
     certificates = (
         CertificateInUse("clients", 86_400.0, ends_soon=True),
         CertificateInUse("peers", -1.5, ends_soon=True),
@@ -226,7 +226,7 @@ async def test_the_status_reports_what_is_wrong(api: Api, call: Call) -> None:
 
 
 # --- the verdict ---
-async def test_a_stop_is_judged_on_the_leaders_view(api: Api, call: Call) -> None:
+async def test_stop_check_uses_the_leaders_view(api: Api, call: Call) -> None:
     verdict = await call("MayStop", pb.MayStopRequest(id=2))
     assert (verdict.allowed, verdict.reason) == (True, pb.STOP_REASON_ALLOWED)
     assert list(verdict.evidence.fit_without_it) == [1, 3]
@@ -242,20 +242,20 @@ async def test_a_leader_must_transfer_leadership_before_it_stops(api: Api, call:
     assert verdict.evidence.hand_over_to in (2, 3)
 
 
-async def test_without_a_leader_nobody_may_be_stopped(api: Api, call: Call) -> None:
+async def test_stop_check_fails_without_a_leader(api: Api, call: Call) -> None:
     api.log.leading = None
     verdict = await call("MayStop", pb.MayStopRequest(id=2))
     assert (verdict.allowed, verdict.reason) == (False, pb.STOP_REASON_VIEW_UNCONFIRMED)
     assert len(verdict.evidence.membership.members) == 3
 
 
-def test_every_reason_of_a_verdict_has_its_value() -> None:
+def test_every_stop_reason_has_a_proto_value() -> None:
     names = {f"STOP_REASON_{reason.name}" for reason in StopReason}
     assert names == set(pb.StopReason.keys()) - {"STOP_REASON_UNSPECIFIED"}
 
 
 # --- changing ---
-async def test_a_member_is_added_under_the_id_that_it_says(api: Api, call: Call) -> None:
+async def test_member_is_added_with_the_id_that_it_reports(api: Api, call: Call) -> None:
     answer = await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
     assert api.log.changes == [(AddLearner(JOINER, "nine", NEW), False)]
     assert (answer.id, answer.configuration.version) == (JOINER, 5)
@@ -268,7 +268,7 @@ async def test_a_member_is_added_under_the_name_that_it_is_given(api: Api, call:
     assert (await call("AddMember", request)).configuration.members[-1].name == "rack 7"
 
 
-async def test_nobody_is_added_who_does_not_say_who_it_is(api: Api, call: Call) -> None:
+async def test_unidentified_member_is_not_added(api: Api, call: Call) -> None:
     with refused("FAILED_PRECONDITION", "no member responds at 'host-8:1111'") as info:
         await call("AddMember", pb.AddMemberRequest(address="host-8:1111", expected_version=4))
     assert reason_of(info.value) == "UNREACHABLE"
@@ -293,7 +293,7 @@ async def test_a_member_of_another_cluster_is_not_added(api: Api, call: Call) ->
     await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
 
 
-async def test_a_member_with_a_program_that_is_too_old_for_the_state_is_not_added(api: Api, call: Call) -> None:
+async def test_member_too_old_for_the_state_version_is_not_added(api: Api, call: Call) -> None:
     api.log.listeners[NEW] = MemberIdentity(JOINER, "nine", 0, known_state_version=1)
     with refused("FAILED_PRECONDITION", f"too old for this cluster, whose state version is {versions.KNOWN}") as info:
         await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
@@ -301,7 +301,7 @@ async def test_a_member_with_a_program_that_is_too_old_for_the_state_is_not_adde
     assert api.log.changes == []
 
 
-async def test_each_change_reaches_the_leader_as_it_was_asked_for(api: Api, call: Call) -> None:
+async def test_membership_changes_reach_the_leader_unmodified(api: Api, call: Call) -> None:
     await call("AddMember", pb.AddMemberRequest(address=NEW, expected_version=4))
     await call("PromoteMember", pb.PromoteMemberRequest(id=JOINER, expected_version=5))
     await call("UpdateMember", pb.UpdateMemberRequest(id=3, address="h:3", expected_version=6))
@@ -329,7 +329,9 @@ CODES = {
 
 
 @pytest.mark.parametrize("reason", ChangeReason)
-async def test_a_rejected_change_says_why_in_code_text_and_details(api: Api, call: Call, reason: ChangeReason) -> None:
+async def test_a_rejected_change_reports_why_in_code_text_and_details(
+    api: Api, call: Call, reason: ChangeReason
+) -> None:
     api.log.change_error = ChangeRejected(reason, "because of the moon")
     with refused(CODES[reason], "because of the moon") as info:
         await call("RemoveMember", pb.RemoveMemberRequest(id=3, expected_version=4))
@@ -372,7 +374,7 @@ async def test_a_change_that_was_applied_without_a_reply_is_not_applied_twice(ap
 
 # --- leadership ---
 @pytest.mark.parametrize("target", [0, 3])
-async def test_leadership_moves_to_who_is_named_or_to_the_fittest(api: Api, call: Call, target: int) -> None:
+async def test_leadership_transfers_to_the_named_or_the_best_voter(api: Api, call: Call, target: int) -> None:
     answer = await call("TransferLeadership", pb.TransferLeadershipRequest(target=target))
     assert answer.leader == (target or 2)
     assert api.log.transfers == [target or None]
@@ -396,7 +398,7 @@ async def test_a_leadership_transfer_that_no_member_accepts_fails(api: Api, call
     assert reason_of(info.value) == "NOT_TRANSFERRED"
 
 
-async def test_a_limit_of_queues_is_set_by_either_of_its_names(call: Call) -> None:
+async def test_queue_limit_is_set_by_its_old_or_new_name(call: Call) -> None:
     for name, value in ("queues.max_attempts", "4"), ("queues.deliveries", "5"):
         updated = await call("UpdateSettings", pb.UpdateSettingsRequest(values={name: value}))
         assert {each.name: each.value for each in updated.settings}["queues.deliveries"] == value

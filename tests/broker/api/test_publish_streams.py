@@ -1,4 +1,4 @@
-"""Streams that publish, through the real gRPC server: confirms, refusals, and how they end."""
+"""The Publish RPC on a real gRPC server: confirms, rejections and shutdown."""
 
 import asyncio
 import tracemalloc
@@ -22,7 +22,7 @@ from tests.support.waiting import wait_for
 pytestmark = pytest.mark.usefixtures("queue")
 
 
-async def test_frames_are_confirmed_by_the_number_of_their_last_message(client: Client) -> None:
+async def test_confirm_carries_the_last_sequence_number_of_the_frame(client: Client) -> None:
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, b"one", b"two"))
         await publish.write(frame(3, b"three"))
@@ -74,7 +74,7 @@ async def test_a_rejected_message_fails_no_other(client: Client) -> None:
     assert [body for _, body in await client.fetch("q")] == [b"a", b"d"]
 
 
-async def test_what_was_not_confirmed_is_stored_once_when_it_is_sent_again(client: Client) -> None:
+async def test_resent_frame_is_stored_once(client: Client) -> None:
     for _ in range(2):
         async with stream(client, "Publish") as publish:
             await publish.write(frame(1, b"one"))
@@ -102,7 +102,7 @@ async def test_what_was_not_confirmed_is_stored_once_when_it_is_sent_again(clien
         ),
     ],
 )
-async def test_a_malformed_frame_ends_the_stream_with_what_is_wrong(
+async def test_malformed_frame_ends_the_stream_with_its_cause(
     client: Client, request_: pb.PublishRequest, text: str
 ) -> None:
     async with stream(client, "Publish") as publish:
@@ -111,7 +111,7 @@ async def test_a_malformed_frame_ends_the_stream_with_what_is_wrong(
     assert await client.fetch("q") == []
 
 
-async def test_a_stream_waits_for_room_on_the_disks_by_ending_with_a_reason(api: Api, client: Client) -> None:
+async def test_disk_alarm_ends_the_stream_with_its_reason(api: Api, client: Client) -> None:
     api.log.short = ResourceAlarm(2, Resource.DISK)
     async with stream(client, "Publish") as publish:
         await publish.write(frame(1, b"x"))
@@ -145,7 +145,7 @@ async def test_a_user_has_a_bounded_number_of_streams(
         assert (await publish.read()).confirmed == 2
 
 
-async def test_a_publisher_of_large_messages_waits_before_it_fills_the_member(api: Api, client: Client) -> None:
+async def test_publisher_of_large_messages_gets_backpressure(api: Api, client: Client) -> None:
     large = b"x" * 4_000_000
     frames = 10
     async with stream(client, "Publish") as publish:
@@ -163,7 +163,7 @@ async def test_a_publisher_of_large_messages_waits_before_it_fills_the_member(ap
 
 
 @pytest.mark.slow
-async def test_a_member_keeps_little_that_it_has_not_read(api: Api, client: Client) -> None:
+async def test_unread_stream_data_is_bounded(api: Api, client: Client) -> None:
     body, sent = b"x" * 500_000, 0
     async with stream(client, "Publish") as publish:
         for number in range(1, 100):  # gRPC learns how much the connection carries
@@ -189,7 +189,7 @@ def taken_frames(api: Api) -> list[EnqueueFrame]:
     return [command for command in api.log.proposed if isinstance(command, EnqueueFrame)]
 
 
-async def test_a_stream_that_waits_keeps_no_frame(client: Client) -> None:
+async def test_idle_stream_retains_no_frame(client: Client) -> None:
     unnamed = pb.Headers(texts={"": "x"})  # so the message does not come into the log, which would keep it
     async with AsyncExitStack() as stack:
         tracemalloc.start()
@@ -202,7 +202,7 @@ async def test_a_stream_that_waits_keeps_no_frame(client: Client) -> None:
 
 
 async def test_a_frame_that_arrives_after_the_end_of_its_stream_is_read_and_not_stored(api: Api) -> None:
-    """Otherwise it would never leave the memory of gRPC."""
+    """Otherwise gRPC would never free it."""
     is_reading, arrives, is_read = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
     async def read() -> bytes:

@@ -32,7 +32,7 @@ async def queue(client: Client) -> str:
     return "q"
 
 
-async def test_a_message_is_one_command_with_its_body(api: Api, client: Client, queue: str) -> None:
+async def test_publish_proposes_one_command_with_the_body(api: Api, client: Client, queue: str) -> None:
     await client.publish(queue, b"abc")
     [command] = published(api)
     assert (command.routing_keys, command.runs, command.bodies, command.batch) == (
@@ -56,13 +56,13 @@ async def test_an_empty_batch_is_ok_and_writes_nothing(api: Api, client: Client)
     assert len(api.log.proposed) == before
 
 
-async def test_the_largest_body_passes_there_and_back(client: Client, queue: str) -> None:
+async def test_largest_body_round_trips(client: Client, queue: str) -> None:
     body = b"x" * BODY_MAX
     await client.publish(queue, body)
     assert await client.drain(queue) == [body]
 
 
-async def test_a_body_above_the_limit_is_named_and_the_connection_goes_on(client: Client, queue: str) -> None:
+async def test_oversized_body_is_rejected_and_the_connection_stays_open(client: Client, queue: str) -> None:
     text = f"message of {BODY_MAX + 1} bytes exceeds the limit of {BODY_MAX} bytes"
     with refused("INVALID_ARGUMENT", text):
         await client.publish(queue, bytes(BODY_MAX + 1))
@@ -71,7 +71,7 @@ async def test_a_body_above_the_limit_is_named_and_the_connection_goes_on(client
     assert await client.fetch(queue) == []
 
 
-async def test_permission_comes_before_existence_and_the_whole_batch_is_denied(
+async def test_permission_is_checked_before_existence_and_denies_the_whole_batch(
     api: Api, client: Client, queue: str
 ) -> None:
     await api.add_user("ann", "CONSUMER")
@@ -100,8 +100,8 @@ async def test_a_batch_that_no_queue_could_take_is_rejected_before_it_is_replica
     await client.publish_batch(mixed[:2])
 
 
-async def test_other_calls_go_on_while_a_large_batch_is_read(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its last message is malformed: all of this comes before the question who may publish."""
+async def test_other_calls_continue_while_a_large_batch_is_read(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The last message is malformed. Parsing happens before the permission check."""
     monkeypatch.setattr(limits, "MESSAGES_READ_AT_ONCE", 2)
     messages = [mq_pb2.MessageInfo(routingKey="q", data=b"a")] * 8 + [mq_pb2.MessageInfo()]
     turns = 0
@@ -121,14 +121,14 @@ async def test_other_calls_go_on_while_a_large_batch_is_read(api: Api, monkeypat
     assert turns == 4
 
 
-async def test_shape_comes_before_permission(api: Api) -> None:
+async def test_validation_precedes_the_permission_check(api: Api) -> None:
     await api.add_user("ann")
     async with api.client("ann") as ann:
         with refused("INVALID_ARGUMENT", "data must contain some information"):
             await ann.publish("q", b"")
 
 
-async def test_a_right_granted_elsewhere_a_moment_ago_counts_here(api: Api, client: Client, queue: str) -> None:
+async def test_permission_granted_at_another_member_applies_immediately(api: Api, client: Client, queue: str) -> None:
     await api.add_user("ann")
     async with api.client("ann") as ann:
         with refused("PERMISSION_DENIED"):
@@ -137,7 +137,7 @@ async def test_a_right_granted_elsewhere_a_moment_ago_counts_here(api: Api, clie
         await ann.publish(queue, b"a")
 
 
-async def test_an_unknown_key_fails_the_batch_and_up_to_ten_are_named(client: Client, queue: str) -> None:
+async def test_unknown_routing_keys_fail_the_batch_and_up_to_ten_are_listed(client: Client, queue: str) -> None:
     with refused("NOT_FOUND", "routing key does not exist: 'k0', 'k1'") as info:
         await client.publish_batch([(queue, b"a"), *((f"k{n}", b"b") for n in range(12))])
     assert "'k9'" in (info.value.details() or "")
@@ -146,20 +146,20 @@ async def test_an_unknown_key_fails_the_batch_and_up_to_ten_are_named(client: Cl
 
 
 # --- idempotency keys ---
-async def test_a_retry_with_the_same_key_is_stored_once(client: Client, queue: str) -> None:
+async def test_retry_with_the_same_idempotency_key_is_stored_once(client: Client, queue: str) -> None:
     for _ in range(3):
         await client.publish(queue, b"a", idempotency_key="one")
     await client.publish(queue, b"a", idempotency_key="two")
     assert await client.drain(queue) == [b"a", b"a"]
 
 
-async def test_a_key_with_other_content_is_rejected(client: Client, queue: str) -> None:
+async def test_idempotency_key_reused_with_other_content_is_rejected(client: Client, queue: str) -> None:
     await client.publish(queue, b"a", idempotency_key="one")
     with refused("ALREADY_EXISTS", "idempotency key 'one' was used for other content"):
         await client.publish(queue, b"b", idempotency_key="one")
 
 
-async def test_a_batch_takes_a_key_too(client: Client, queue: str) -> None:
+async def test_batch_accepts_an_idempotency_key(client: Client, queue: str) -> None:
     batch = mq_pb2.BatchMessages(messages=[mq_pb2.MessageInfo(routingKey=queue, data=b"a")] * 2)
     client.metadata = (*client.metadata, ("syb-idempotency-key", "one"))
     for _ in range(2):
@@ -168,7 +168,7 @@ async def test_a_batch_takes_a_key_too(client: Client, queue: str) -> None:
 
 
 @pytest.mark.parametrize("key", ["", "a b", "k" * 129])
-async def test_a_malformed_key_is_rejected(client: Client, queue: str, key: str) -> None:
+async def test_malformed_idempotency_key_is_rejected(client: Client, queue: str, key: str) -> None:
     client.metadata = (*client.metadata, ("syb-idempotency-key", key))
     with refused("INVALID_ARGUMENT", "syb-idempotency-key must be 1 to 128 bytes"):
         await client.publish(queue, b"a")
@@ -179,7 +179,7 @@ async def test_a_malformed_key_is_rejected(client: Client, queue: str, key: str)
     ("resource", "text"),
     [(Resource.DISK, "disk is almost full on member 2"), (Resource.MEMORY, "memory is almost full on member 2")],
 )
-async def test_z5_a_resource_alarm_blocks_only_publishes(
+async def test_a_resource_alarm_blocks_only_publishes(
     api: Api, client: Client, queue: str, resource: Resource, text: str
 ) -> None:
     await client.publish(queue, b"a")
@@ -209,7 +209,7 @@ async def test_during_a_resource_alarm_a_duplicate_succeeds_and_writes_nothing(
     assert len(api.log.proposed) == before
 
 
-async def test_a_user_who_may_not_publish_learns_nothing_of_resource_alarms(api: Api, queue: str) -> None:
+async def test_denied_publish_does_not_reveal_resource_alarms(api: Api, queue: str) -> None:
     await api.add_user("ann")
     api.log.short = ResourceAlarm(2, Resource.DISK)
     async with api.client("ann") as ann:
@@ -217,9 +217,7 @@ async def test_a_user_who_may_not_publish_learns_nothing_of_resource_alarms(api:
             await ann.publish(queue, b"a")
 
 
-async def test_a_new_cluster_takes_no_message_before_enough_members_vote_and_all_else_goes_on(
-    api: Api, client: Client
-) -> None:
+async def test_new_cluster_rejects_only_publishes_until_it_has_enough_voters(api: Api, client: Client) -> None:
     whole = api.log.configuration
     api.log.configuration = structs.replace(whole, voters_awaited=4)
     await client.create_queue("q")

@@ -47,7 +47,7 @@ WRONG = "invalid login details"
 
 @pytest.fixture
 async def stranger(api: Api) -> AsyncIterator[Client]:
-    """Somebody who has not logged in."""
+    """An unauthenticated client."""
     async with Client(api.address) as client:
         yield client
 
@@ -59,17 +59,17 @@ async def test_a_login_response_has_exactly_two_metadata_keys(stranger: Client) 
     assert not await call.trailing_metadata()
 
 
-async def test_a_login_asks_the_leader_what_the_password_is_now(api: Api, stranger: Client) -> None:
-    """Here another member created the user, and this one has not heard of it yet."""
+async def test_login_checks_the_current_password_with_the_leader(api: Api, stranger: Client) -> None:
+    """Another member created the user, and this member has not applied that entry yet."""
     password = await api.hasher.hash("secret", deadline_s=HANG_S)
     api.log.commit_elsewhere(CreateUser(api.admin, "new", password))
     await stranger.login("new", "secret")
 
 
-async def test_before_there_is_an_administrator_no_password_is_called_wrong(
+async def test_login_before_bootstrap_is_not_reported_as_a_wrong_password(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As in the first moments of a cluster, when clients are there already."""
+    """Clients may connect before a new cluster has created its administrator."""
     monkeypatch.setattr(StateMachine, "is_bootstrapped", False)
     with refused("UNAVAILABLE", "the first administrator is not created yet, nothing was done"):
         await stranger.login(ADMIN, ADMIN_PASSWORD)
@@ -79,7 +79,7 @@ async def test_before_there_is_an_administrator_no_password_is_called_wrong(
 async def test_unknown_users_and_wrong_passwords_are_indistinguishable(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By text, by code, and by time: each costs one hash (U-5)."""
+    """Text, status code and timing are equal, because each case costs one hash (U-5)."""
     texts, hashed, scrypt = [], [], passwords._scrypt
 
     def hash_noted(password: bytes, like: PasswordHash) -> bytes:
@@ -97,7 +97,7 @@ async def test_unknown_users_and_wrong_passwords_are_indistinguishable(
     assert not any(isinstance(command, OpenSession) for command in api.log.proposed)
 
 
-async def test_guessing_is_slowed_down_for_known_and_unknown_users_alike(api: Api, stranger: Client) -> None:
+async def test_guessing_is_throttled_for_known_and_unknown_users_alike(api: Api, stranger: Client) -> None:
     for name in (ADMIN, "nobody"):
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
             with refused("UNAUTHENTICATED", WRONG):
@@ -108,10 +108,10 @@ async def test_guessing_is_slowed_down_for_known_and_unknown_users_alike(api: Ap
     await stranger.login(ADMIN, ADMIN_PASSWORD)
 
 
-async def test_a_program_that_goes_on_with_an_old_password_does_not_keep_the_right_one_out(
+async def test_retries_with_a_stale_password_do_not_lock_out_the_correct_one(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nor does it take the processor: what was wrong a moment ago is not hashed again."""
+    """The retries also cost no CPU time, because a recently rejected password is not hashed again."""
     verify, tries = mock.AsyncMock(wraps=api.hasher.verify), limits.FAILED_LOGINS_PER_MINUTE * 2
     monkeypatch.setattr(api.hasher, "verify", verify)
     for _ in range(tries):
@@ -125,7 +125,7 @@ async def test_a_program_that_goes_on_with_an_old_password_does_not_keep_the_rig
     await stranger.login(ADMIN, "old")
 
 
-async def test_guesses_that_come_together_are_slowed_down_like_those_in_turn(stranger: Client) -> None:
+async def test_concurrent_guesses_are_throttled_like_sequential_ones(stranger: Client) -> None:
     guesses = (f"wrong {number}" for number in range(limits.FAILED_LOGINS_PER_MINUTE * 3))
     logins = (stranger.login(ADMIN, guess) for guess in guesses)
     errors = await asyncio.gather(*logins, return_exceptions=True)
@@ -135,13 +135,13 @@ async def test_guesses_that_come_together_are_slowed_down_like_those_in_turn(str
     }
 
 
-async def test_a_right_guess_among_too_many_wrong_ones_is_indistinguishable(
+async def test_throttled_login_does_not_reveal_a_correct_password(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify = api.hasher.verify
 
     async def verify_slowly(*arguments: Any, **named: Any) -> bool:
-        """Others fail meanwhile, from the same address."""
+        """Record other failed logins from the same address during the check."""
         monkeypatch.setattr(api.hasher, "verify", verify)
         for number in range(limits.FAILED_LOGINS_PER_MINUTE):
             with refused("UNAUTHENTICATED", WRONG):
@@ -153,7 +153,7 @@ async def test_a_right_guess_among_too_many_wrong_ones_is_indistinguishable(
         await stranger.login()
 
 
-async def test_a_right_password_forgets_earlier_failures(stranger: Client) -> None:
+async def test_successful_login_resets_the_failure_count(stranger: Client) -> None:
     for _ in range(2):
         for number in range(limits.FAILED_LOGINS_PER_MINUTE - 1):
             with refused("UNAUTHENTICATED", WRONG):
@@ -162,7 +162,7 @@ async def test_a_right_password_forgets_earlier_failures(stranger: Client) -> No
 
 
 @pytest.mark.parametrize("changed_to", ["another", ADMIN_PASSWORD])
-async def test_a_password_changed_during_the_login_is_looked_at_again(
+async def test_password_changed_during_login_is_rechecked(
     api: Api, stranger: Client, monkeypatch: pytest.MonkeyPatch, changed_to: str
 ) -> None:
     old = api.log.machine.credential(ADMIN)
@@ -202,7 +202,7 @@ def _admin(api: Api) -> Credential:
     return found
 
 
-async def test_a_login_renews_an_old_hash_in_the_background_once_all_members_know_how(
+async def test_login_rehashes_an_outdated_hash_once_all_members_are_upgraded(
     api: Api, client: Client, old_hash: PasswordHash, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     may_hash, make_hash, renewals = asyncio.Event(), api.hasher.hash, 0
@@ -231,14 +231,14 @@ async def test_a_login_renews_an_old_hash_in_the_background_once_all_members_kno
 
 
 @pytest.mark.usefixtures("old_hash")
-async def test_white_space_around_a_login_opens_a_session_and_gets_into_no_hash(api: Api, client: Client) -> None:
+async def test_whitespace_around_credentials_is_accepted_and_never_hashed(api: Api, client: Client) -> None:
     await client.login(f"{ADMIN}\r\n", f" {ADMIN_PASSWORD}\r\n")
     await wait_for(lambda: _admin(api).password.cost_p > 1, what="renewed")
     await client.login(ADMIN, ADMIN_PASSWORD)
 
 
 async def test_a_renewed_hash_keeps_its_pepper(api: Api) -> None:
-    """The first release took a line break behind the pepper for a part of it, and other hashes have that one, too."""
+    """Release 0.1.0 kept a trailing line break in the pepper, and the other stored hashes depend on it."""
     earlier = PasswordHasher(pepper=b"pepper\n", cost_n=CHEAP_COST_N)
     today = PasswordHasher(pepper=b"pepper", earlier_peppers=[b"pepper\n"], cost_n=CHEAP_COST_N * 2)
     stored = await earlier.hash(ADMIN_PASSWORD, deadline_s=HANG_S)
@@ -251,7 +251,7 @@ async def test_a_renewed_hash_keeps_its_pepper(api: Api) -> None:
     today.close()
 
 
-async def test_a_hash_that_cannot_be_renewed_stays_good(
+async def test_old_hash_stays_valid_if_rehashing_fails(
     api: Api, client: Client, old_hash: PasswordHash, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make_hash = api.hasher.hash
@@ -279,7 +279,7 @@ async def test_each_login_is_a_session_of_its_own(client: Client, other: Client)
 
 
 # --- resume ---
-async def test_a_login_with_the_older_pair_goes_on_with_its_leases(client: Client) -> None:
+async def test_login_with_the_previous_token_resumes_its_leases(client: Client) -> None:
     await client.create_queue("q")
     await client.publish("q", b"a")
     held = await client.fetch("q")
@@ -291,7 +291,7 @@ async def test_a_login_with_the_older_pair_goes_on_with_its_leases(client: Clien
     await client.ack("q", held[0][0])
 
 
-async def test_an_expired_token_still_speaks_after_a_resume(api: Api, client: Client) -> None:
+async def test_expired_token_works_again_after_a_resume(api: Api, client: Client) -> None:
     await client.create_queue("q", retry_limit=9)
     await client.publish_batch([("q", b"a"), ("q", b"b")])
     api.log.advance(TOKEN_S - LEASE_S / 2)
@@ -307,7 +307,7 @@ async def test_an_expired_token_still_speaks_after_a_resume(api: Api, client: Cl
     await client.call("DeleteQueue", mq_pb2.DeleteQueueInfo(queueName="q"))
 
 
-async def test_a_pair_of_another_user_resumes_nothing(api: Api, client: Client) -> None:
+async def test_token_of_another_user_resumes_no_session(api: Api, client: Client) -> None:
     await api.add_user("ann", "CONSUMER")
     await client.create_queue("q")
     await client.publish("q", b"a")
@@ -321,7 +321,7 @@ async def test_a_pair_of_another_user_resumes_nothing(api: Api, client: Client) 
         assert await ann.fetch("q") == []
 
 
-async def test_a_pair_that_does_not_belong_together_resumes_nothing(client: Client) -> None:
+async def test_mismatched_username_and_token_resume_no_session(client: Client) -> None:
     await client.create_queue("q")
     await client.publish("q", b"a")
     await client.fetch("q")
@@ -341,7 +341,7 @@ async def test_a_logout_ends_this_session_and_no_other(client: Client, other: Cl
     assert [body for _, body in await other.fetch("q")] == [b"a"]
 
 
-async def test_a_logout_from_another_member_counts_here_at_once(api: Api, client: Client, other: Client) -> None:
+async def test_logout_at_another_member_applies_immediately(api: Api, client: Client, other: Client) -> None:
     await client.create_queue("q")
     consumer = api.log.proposed[-1].caller.consumer
     api.log.commit_elsewhere(CloseSession(Caller(ADMIN, consumer)))
@@ -351,7 +351,7 @@ async def test_a_logout_from_another_member_counts_here_at_once(api: Api, client
 
 
 # --- who leads ---
-async def test_the_leader_says_so_only_while_a_quorum_does(api: Api, stranger: Client) -> None:
+async def test_leader_check_is_true_only_with_a_quorum(api: Api, stranger: Client) -> None:
     assert await stranger.is_leader()
     api.log.quorum_confirmed = False
     assert not await stranger.is_leader()
@@ -378,8 +378,8 @@ async def test_without_a_leader_the_leader_check_succeeds_with_false(
     assert asked_s[1] < 29.0, "answers before its caller gives up"
 
 
-async def test_a_member_that_is_elected_while_it_is_asked_says_yes(api: Api, stranger: Client) -> None:
-    """The leader it knew has died: a no would leave the caller without any member."""
+async def test_leader_check_is_true_for_a_member_elected_during_the_call(api: Api, stranger: Client) -> None:
+    """The previous leader has died, so returning false would leave the client without a member."""
 
     async def elected(*, deadline_s: float, note: bytes = b"") -> bytes:
         api.log.is_leader = True
@@ -390,7 +390,7 @@ async def test_a_member_that_is_elected_while_it_is_asked_says_yes(api: Api, str
     assert await stranger.is_leader()
 
 
-async def test_behind_a_shared_address_each_member_is_one_to_stay_with(api: Api, stranger: Client) -> None:
+async def test_leader_check_is_true_on_every_member_behind_a_shared_address(api: Api, stranger: Client) -> None:
     api.has_shared_address = True
     api.log.is_leader = False
     assert await stranger.is_leader()
@@ -419,7 +419,7 @@ async def test_old_clients_connect_through_one_address_for_all_members(*, is_sha
 
 
 # --- overload ---
-async def test_more_logins_than_can_be_hashed_are_rejected_at_once(
+async def test_logins_above_the_hashing_capacity_are_rejected_immediately(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PASSWORD_HASH_QUEUE_MAX", 0)

@@ -1,4 +1,4 @@
-"""Password hashing: what is stored, what it costs, and that the loop goes on meanwhile (U-4, U-5)."""
+"""Password hashing: stored format, cost, and responsiveness of the event loop (U-4, U-5)."""
 
 import asyncio
 import hashlib
@@ -30,7 +30,7 @@ def hasher() -> Iterator[PasswordHasher]:
 
 
 class HashGate:
-    """Holds hashing threads back until it is opened, and counts how many are inside."""
+    """Blocks hashing threads until it is opened, and counts them."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.opened = threading.Event()
@@ -66,7 +66,7 @@ async def test_a_hash_verifies_its_own_password_only(hasher: PasswordHasher) -> 
 
 
 @pytest.mark.slow
-async def test_what_is_stored_is_scrypt_with_a_random_salt_of_its_own(hasher: PasswordHasher) -> None:
+async def test_stored_hash_is_scrypt_with_a_random_salt(hasher: PasswordHasher) -> None:
     first = await hasher.hash("pässword", deadline_s=DEADLINE_S)
     second = await hasher.hash("pässword", deadline_s=DEADLINE_S)
     assert (first.scheme, first.cost_n, first.cost_r, first.cost_p) == ("scrypt", CHEAP_N, 8, 3)
@@ -86,7 +86,7 @@ async def test_a_stored_hash_is_verified_at_the_cost_it_was_made_with(hasher: Pa
     assert await hasher.verify("secret", stored, deadline_s=DEADLINE_S)
 
 
-async def test_a_hash_of_the_first_release_goes_on_and_counts_as_outdated(hasher: PasswordHasher) -> None:
+async def test_hash_of_release_0_1_verifies_and_is_marked_outdated(hasher: PasswordHasher) -> None:
     salt = b"s" * 16
     digest = hashlib.scrypt(b"secret", salt=salt, n=CHEAP_N, r=8, p=1, dklen=32)
     stored = PasswordHash("scrypt", salt, CHEAP_N, 8, 1, digest)
@@ -97,7 +97,7 @@ async def test_a_hash_of_the_first_release_goes_on_and_counts_as_outdated(hasher
     assert not hasher.is_outdated(replace(stored, cost_n=CHEAP_N * 8)), "what costs more stays"
 
 
-async def test_the_pepper_keys_the_hash_and_is_identified_but_not_told(hasher: PasswordHasher) -> None:
+async def test_pepper_keys_the_hash_and_only_its_fingerprint_is_stored(hasher: PasswordHasher) -> None:
     pepper = b"only on the members"
     peppered = PasswordHasher(pepper=pepper, cost_n=CHEAP_N)
     stored = await peppered.hash("secret", deadline_s=DEADLINE_S)
@@ -112,10 +112,10 @@ async def test_the_pepper_keys_the_hash_and_is_identified_but_not_told(hasher: P
     peppered.close()
 
 
-async def test_an_unknown_user_is_hashed_for_like_any_other(
+async def test_unknown_user_costs_a_hash_like_any_other(
     hasher: PasswordHasher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """U-5: the same work, hence the same time; also for a user with a hash of the first release."""
+    """Equal work prevents a timing attack, also on users with a hash of release 0.1.0 (U-5)."""
     stored = await hasher.hash("secret", deadline_s=DEADLINE_S)
     work: list[int] = []
 
@@ -130,9 +130,7 @@ async def test_an_unknown_user_is_hashed_for_like_any_other(
     assert work[0] == work[1] == work[2] > 0
 
 
-async def test_no_password_is_right_for_an_unknown_user(
-    hasher: PasswordHasher, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_unknown_user_never_verifies(hasher: PasswordHasher, monkeypatch: pytest.MonkeyPatch) -> None:
     assert not await hasher.verify("", None, deadline_s=DEADLINE_S)
     assert not await hasher.verify("sybline", None, deadline_s=DEADLINE_S)
 
@@ -143,7 +141,7 @@ async def test_a_scheme_of_a_later_version_is_an_error_and_not_a_wrong_password(
         await hasher.verify("secret", stored, deadline_s=DEADLINE_S)
 
 
-async def test_two_run_at_once_sixty_four_wait_and_the_next_is_refused(hasher: PasswordHasher, gate: HashGate) -> None:
+async def test_hasher_runs_two_queues_sixty_four_and_rejects_the_rest(hasher: PasswordHasher, gate: HashGate) -> None:
     most = limits.PASSWORD_HASHES_AT_ONCE + limits.PASSWORD_HASH_QUEUE_MAX
     calls = [asyncio.create_task(hasher.hash("p", deadline_s=DEADLINE_S)) for _ in range(most)]
     await wait_for(lambda: gate.inside == 2, what="two hashes run", deadline_s=DEADLINE_S)
@@ -157,7 +155,7 @@ async def test_two_run_at_once_sixty_four_wait_and_the_next_is_refused(hasher: P
     await hasher.hash("there is room again", deadline_s=DEADLINE_S)
 
 
-async def test_a_password_that_waits_past_the_deadline_leaves_the_queue(hasher: PasswordHasher, gate: HashGate) -> None:
+async def test_queued_hash_is_dropped_at_its_deadline(hasher: PasswordHasher, gate: HashGate) -> None:
     running = [asyncio.create_task(hasher.hash("p", deadline_s=DEADLINE_S)) for _ in range(2)]
     await wait_for(lambda: gate.inside == 2, what="two hashes run", deadline_s=DEADLINE_S)
     with pytest.raises(NotProposed):
@@ -182,7 +180,7 @@ async def test_a_cancelled_caller_leaves_the_queue(hasher: PasswordHasher, gate:
     assert gate.hashed == [b"p", b"p", b"after"]
 
 
-async def test_closing_drops_what_waits_and_takes_nothing_more(hasher: PasswordHasher, gate: HashGate) -> None:
+async def test_closing_cancels_queued_hashes_and_rejects_new_ones(hasher: PasswordHasher, gate: HashGate) -> None:
     running = [asyncio.create_task(hasher.hash("p", deadline_s=DEADLINE_S)) for _ in range(2)]
     await wait_for(lambda: gate.inside == 2, what="two hashes run", deadline_s=DEADLINE_S)
     waiting = asyncio.create_task(hasher.hash("waits", deadline_s=DEADLINE_S))
@@ -196,9 +194,7 @@ async def test_closing_drops_what_waits_and_takes_nothing_more(hasher: PasswordH
     await asyncio.gather(*running)
 
 
-async def test_a_right_password_is_hashed_once_also_if_its_caller_did_not_wait(
-    hasher: PasswordHasher, gate: HashGate
-) -> None:
+async def test_correct_password_is_cached_even_if_its_caller_cancels(hasher: PasswordHasher, gate: HashGate) -> None:
     stored = PasswordHash("scrypt", b"salt", CHEAP_N, 8, 3, b"digest")
     leaving = asyncio.create_task(hasher.verify("right", stored, deadline_s=DEADLINE_S))
     await wait_for(lambda: gate.inside == 1, what="the hash runs", deadline_s=DEADLINE_S)
@@ -221,7 +217,7 @@ async def test_a_wrong_password_is_hashed_each_time(hasher: PasswordHasher, gate
     assert len(gate.hashed) == 3
 
 
-async def test_the_loop_goes_on_while_a_hundred_logins_are_checked() -> None:
+async def test_event_loop_stays_responsive_during_a_hundred_logins() -> None:
     """Publishes are not stalled by key derivation."""
     hasher = PasswordHasher()
     gaps_s: list[float] = []
@@ -239,7 +235,7 @@ async def test_the_loop_goes_on_while_a_hundred_logins_are_checked() -> None:
     assert gaps_s[len(gaps_s) // 2] < 0.01  # one hash takes about 0.3 s
 
 
-async def test_a_hash_as_text_is_the_same_hash_and_none_costs_more_than_todays() -> None:
+async def test_hash_round_trips_as_text_and_its_cost_is_capped() -> None:
     hasher = PasswordHasher(pepper=b"pepper")
     stored = replace(hasher._dummy, digest=bytes(range(32)))
     hasher.close()

@@ -1,4 +1,4 @@
-"""Role documents: the syntax of wire contract §9, and the texts of §6 for what is refused."""
+"""Role documents: syntax (wire contract §9) and error texts (§6)."""
 
 import json
 
@@ -29,7 +29,7 @@ def refusal(raw: str) -> str:
     return build_text(refused.value.template, *refused.value.values)
 
 
-def test_an_entity_action_takes_a_list_of_verdicts() -> None:
+def test_entity_action_takes_a_list_of_allow_and_deny_entries() -> None:
     parsed = parse_role_document(document({"GetMessages": "deny:q1,allow:*", "Ack": "allow:q2"}))
     assert parsed == RoleDocument(
         "narrow", (Permission("GetMessages", ("*",), ("q1",)), Permission("Ack", ("q2",), ()))
@@ -46,13 +46,13 @@ def test_entries_are_trimmed_and_split_at_the_first_colon() -> None:
     assert parsed.permissions == (Permission("SubmitMessage", ("a:b/c",), ("d",)),)
 
 
-def test_other_keys_at_the_top_are_ignored() -> None:
+def test_unknown_top_level_keys_are_ignored() -> None:
     raw = '{"role": "ab", "note": [1, {"x": null}], "actions": {"Ack": "allow:q"}}'
     assert parse_role_document(raw).name == "ab"
 
 
-def test_an_action_that_is_given_more_than_once_has_all_its_entries() -> None:
-    """The README of the original has such a document. A deny outweighs an allow, in any order."""
+def test_entries_of_a_duplicate_action_are_merged() -> None:
+    """The original Sybline's README has such a document. A deny overrides an allow in any order."""
     raw = (
         '{"role": "ab", "actions": {"CreateRole": "allow", "Ack": "allow:q1,deny:q2", "CreateRole": "allow", '
         '"Ack": "allow:q2,allow:q3"}, "role": "ab", "actions": {"DeleteRole": "deny", "DeleteRole": "allow"}}'
@@ -64,7 +64,7 @@ def test_an_action_that_is_given_more_than_once_has_all_its_entries() -> None:
     assert show_permission(ack) == "deny:q2,allow:q1,allow:q2,allow:q3"
 
 
-def test_a_byte_order_mark_is_no_part_of_a_document() -> None:
+def test_byte_order_mark_is_ignored() -> None:
     raw = document({"Ack": "allow:q"})
     assert parse_role_document("\ufeff" + raw) == parse_role_document(raw)
 
@@ -77,7 +77,7 @@ def test_a_star_at_the_end_makes_a_pattern(entity: str) -> None:
 
 
 @pytest.mark.parametrize("entity", ["*", "c#", "a+b", "why?", "a.b>c", "price$", "a[1]", "(x)"])
-def test_a_name_with_unusual_characters_is_a_name(entity: str) -> None:
+def test_names_may_have_unusual_characters(entity: str) -> None:
     parsed = parse_role_document(document({"SubmitMessage": f"deny:{entity}"}))
     assert parsed.permissions == (Permission("SubmitMessage", (), (entity,)),)
     assert not parsed.has_patterns
@@ -101,13 +101,13 @@ def test_a_name_with_unusual_characters_is_a_name(entity: str) -> None:
     ],
 )
 @pytest.mark.parametrize("verdict", ["allow", "deny"])
-def test_a_pattern_of_another_kind_is_rejected_and_not_taken_for_a_name(entity: str, verdict: str) -> None:
+def test_unsupported_pattern_is_rejected(entity: str, verdict: str) -> None:
     told = refusal(document({"SubmitMessage": f"{verdict}:{entity}"}))
     assert told.startswith("invalid entity: ")
     assert told.endswith("is not understood; write a name, or a prefix followed by '*'")
 
 
-def test_every_action_is_known() -> None:
+def test_every_action_is_accepted() -> None:
     actions = {action.value: "allow" if action in ADMIN_ACTIONS else "allow:*" for action in Action}
     parsed = parse_role_document(document(actions))
     assert [permission.action for permission in parsed.permissions] == list(actions)
@@ -150,7 +150,7 @@ def test_every_action_is_known() -> None:
         (document({"CreateUser": "allow:q"}), "action can only be: deny or allow"),
     ],
 )
-def test_a_bad_document_is_rejected_in_the_words_old_clients_know(raw: str, text: str) -> None:
+def test_invalid_document_gets_the_legacy_error_text(raw: str, text: str) -> None:
     assert refusal(raw).startswith(text)
 
 
@@ -176,11 +176,11 @@ def test_a_bad_document_is_rejected_in_the_words_old_clients_know(raw: str, text
         '{"a":' * (limits.ROLE_DOCUMENT_BYTES_MAX // 5),
     ],
 )
-def test_what_is_not_json_is_rejected_as_such(raw: str) -> None:
+def test_invalid_json_is_rejected(raw: str) -> None:
     assert refusal(raw).startswith("role is not valid JSON: ")
 
 
-def test_the_place_of_a_json_error_is_reported() -> None:
+def test_json_error_reports_its_position() -> None:
     assert refusal('{"role":\n"narrow" x}').endswith("cannot be read at line 2 column 10; expecting ',' delimiter")
     assert refusal('{"role":\u00a0"narrow"}').endswith(
         "column 9; there is a no-break space where JSON takes only a blank"
@@ -188,11 +188,11 @@ def test_the_place_of_a_json_error_is_reported() -> None:
 
 
 @pytest.mark.parametrize("role", ["r" * 256, "a\nb", " ab", "ab "])
-def test_a_role_name_is_short_and_plain(role: str) -> None:
+def test_role_name_length_and_characters_are_restricted(role: str) -> None:
     assert refusal(document({"Ack": "allow:q"}, role=role)).startswith("role name ")
 
 
-def test_a_reserved_text_never_comes_back() -> None:
+def test_errors_never_echo_a_reserved_text() -> None:
     reserved = "no valid auth token provided"
     assert reserved not in refusal(document({reserved: "allow"}))
     assert reserved not in refusal(document({"CreateQueue": reserved}))
@@ -216,7 +216,7 @@ _documents = st.fixed_dictionaries(
 
 @pytest.mark.slow
 @given(raw=st.text() | _json.map(json.dumps) | _documents)
-def test_any_text_is_either_a_role_or_rejected(raw: str) -> None:
+def test_arbitrary_input_is_parsed_or_rejected_cleanly(raw: str) -> None:
     try:
         parsed = parse_role_document(raw)
     except BadRoleDocument as error:
@@ -237,12 +237,12 @@ def test_each_string_of_an_array_is_one_entry_whose_name_may_have_commas() -> No
     assert parse_role_document(write_role_document("rr", document.permissions)) == document
 
 
-def test_a_string_keeps_its_meaning_whatever_looks_like_an_escape() -> None:
+def test_escape_sequences_in_a_string_entry_are_literal() -> None:
     raw = json.dumps({"role": "rr", "actions": {"Ack": 'allow:a\\,deny:"b,deny:c%2C"'}})
     assert parse_role_document(raw).permissions == (Permission("Ack", ("a\\",), ('"b', 'c%2C"')),)
 
 
 @pytest.mark.parametrize("entity", ["a,deny:b", "a, allow :*"])
-def test_a_list_of_entries_is_not_taken_for_a_name(entity: str) -> None:
+def test_comma_separated_entries_are_not_parsed_as_one_name(entity: str) -> None:
     with pytest.raises(BadRoleDocument, match="second entry"):
         parse_role_document(write_role_document("rr", [Permission("Ack", (entity,), ())]))

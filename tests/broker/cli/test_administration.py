@@ -1,4 +1,4 @@
-"""`sybline queues`, `users`, `roles`, `sessions` and `whoami`, as they are typed."""
+"""The commands `sybline queues`, `users`, `roles`, `sessions` and `whoami`."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ from tests.support.waiting import HANG_S
 pytestmark = pytest.mark.slow
 
 
-async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> None:
+async def test_commands_cover_the_queue_lifecycle(api: Api, typed: Typed) -> None:
     assert (await typed("queues create orders --deliveries 1 --dead-letters"))[0] == 0
     async with api.client() as client:
         await client.publish("orders", b"one")
@@ -46,7 +46,7 @@ async def test_a_queue_from_its_creation_to_its_end(api: Api, typed: Typed) -> N
     assert (await typed("queues show orders"))[0] == 1
 
 
-async def test_ctrl_c_ends_a_list_that_is_shown_again_and_again(api: Api) -> None:
+async def test_ctrl_c_ends_a_watched_list(api: Api) -> None:
     watching = await asyncio.create_subprocess_exec(
         *(SYBLINE, "queues", "list", "--watch", "--server", api.address, "--user", ADMIN),
         env={"SYB_PASSWORD": ADMIN_PASSWORD},
@@ -61,7 +61,7 @@ async def test_ctrl_c_ends_a_list_that_is_shown_again_and_again(api: Api) -> Non
 
 
 @pytest.mark.parametrize("subject", ["queues", "users", "roles", "sessions", "members"])
-async def test_every_list_is_a_table_or_data_and_can_be_watched(typed: Typed, subject: str) -> None:
+async def test_every_list_supports_table_and_data_output_and_watch(typed: Typed, subject: str) -> None:
     status, table = await typed(f"{subject} list")
     assert (status, table[:1] == "{") == (0, False)
     shown = json.loads((await typed(f"{subject} list --output json"))[1])
@@ -69,7 +69,7 @@ async def test_every_list_is_a_table_or_data_and_can_be_watched(typed: Typed, su
     assert build_parser().parse_args([subject, "list", "--watch"]).watch == 2
 
 
-async def test_a_watched_list_goes_on_after_a_time_without_a_leader(api: Api) -> None:
+async def test_watch_continues_after_a_leader_outage(api: Api) -> None:
     watching = await asyncio.create_subprocess_exec(
         *(SYBLINE, "queues", "list", "--watch", "0.1", "--output", "json", "--server", api.address, "--user", ADMIN),
         env={"SYB_PASSWORD": ADMIN_PASSWORD},
@@ -94,7 +94,7 @@ async def test_a_watched_list_goes_on_after_a_time_without_a_leader(api: Api) ->
         await watching.wait()
 
 
-async def test_dead_letters_go_back_by_the_name_of_their_queue_and_no_more_than_asked_for(
+async def test_redrive_takes_the_source_queue_name_and_honours_the_count(
     api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     propose, lost = api.log.propose, []
@@ -121,7 +121,7 @@ async def test_dead_letters_go_back_by_the_name_of_their_queue_and_no_more_than_
     assert await typed("queues redrive orders --count 9") == (0, "2 messages moved out of orders-dlq")
 
 
-async def test_a_user_for_one_program_gets_just_what_it_needs(api: Api, typed: Typed, tmp_path: Path) -> None:
+async def test_application_user_gets_minimal_permissions(api: Api, typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "new").write_text("secret")
     added = await typed(f"users add shop --producer orders --consumer returns --new-password-file {tmp_path / 'new'}")
     assert added == (0, "user shop has the roles user.shop")
@@ -155,7 +155,7 @@ async def test_adding_a_user_that_exists_changes_nothing(typed: Typed, tmp_path:
     assert (await typed("users may shop SubmitMessage secrets"))[0] == 1
 
 
-async def test_a_user_that_is_refused_leaves_no_role(typed: Typed, tmp_path: Path) -> None:
+async def test_failed_user_creation_leaves_no_role(typed: Typed, tmp_path: Path) -> None:
     (tmp_path / "new").write_text("secret")
     status, said = await typed(f"users add shop/eu --producer orders --new-password-file {tmp_path / 'new'}")
     assert (status, "username must" in said) == (1, True)
@@ -163,13 +163,13 @@ async def test_a_user_that_is_refused_leaves_no_role(typed: Typed, tmp_path: Pat
 
 
 @pytest.mark.parametrize("option", ["--messages", "--bytes", "--deliveries"])
-async def test_a_number_that_no_call_can_hold_is_a_wrong_argument(typed: Typed, option: str) -> None:
+async def test_out_of_range_number_is_a_usage_error(typed: Typed, option: str) -> None:
     with pytest.raises(SystemExit) as stopped:
         await typed(f"queues create orders {option} 99999999999999999999")
     assert stopped.value.code == 2
 
 
-async def test_access_lists_are_added_to_and_never_emptied_by_accident(api: Api, typed: Typed) -> None:
+async def test_access_lists_are_extended_and_never_emptied_by_accident(api: Api, typed: Typed) -> None:
     await api.add_user("shop", "PRODUCER")
     await typed("queues create orders")
     allowed = await typed("queues allow orders --publish shop --consume role:CONSUMER")
@@ -204,7 +204,7 @@ async def test_roles_and_sessions_are_shown_and_changed(api: Api, typed: Typed) 
     assert (await typed("roles delete auditor"))[0] == 1
 
 
-async def test_enabling_a_user_that_is_not_disabled_says_that_nothing_changed(api: Api, typed: Typed) -> None:
+async def test_enabling_a_user_that_is_not_disabled_reports_that_nothing_changed(api: Api, typed: Typed) -> None:
     await api.add_user("shop")
     said = "sybline: user shop is not disabled; nothing was changed (NOT_FOUND, ROLE_NOT_ASSIGNED)"
     assert await typed("users enable shop") == (1, said)

@@ -1,4 +1,4 @@
-"""`sybline consume` and its reader: what was not read is not lost, and waits for nobody's lease."""
+"""`sybline consume` in a pipeline: unread messages are requeued immediately."""
 
 import asyncio
 import os
@@ -37,13 +37,13 @@ async def api() -> AsyncIterator[Api]:
 
 
 async def left(api: Api) -> list[bytes]:
-    """Consume what another consumer gets at once."""
+    """Consume the messages that are ready for another consumer."""
     async with api.client() as client:
         return await client.drain("orders")
 
 
 async def until_second_fetch(api: Api) -> None:
-    """Wait until the first message is settled, and further ones are leased for a reader that does not read them."""
+    """Wait until the first message is acked and further ones are leased but unread."""
 
     def is_so() -> bool:
         queue = api.log.machine.queue("orders")
@@ -57,7 +57,7 @@ def command(api: Api, *more: str) -> list[str]:
 
 
 def ends() -> tuple[IO[bytes], IO[bytes]]:
-    """Return the reading and the writing end of a pipe that nobody reads by itself."""
+    """Return the read end and the write end of a pipe."""
     reading, writing = os.pipe()
     return os.fdopen(reading, "rb", 0), os.fdopen(writing, "wb", 0)
 
@@ -73,9 +73,7 @@ async def start(api: Api, *more: str, stdout: Any = PIPE, **variables: str) -> P
 
 
 @pytest.mark.parametrize(("reader", "read"), [("head -1", 1), ("head -20", 20), ("true", 0)])
-async def test_what_the_next_program_in_a_pipe_has_not_read_stays_in_the_queue(
-    reader: str, read: int, api: Api
-) -> None:
+async def test_messages_unread_in_the_output_pipe_stay_in_the_queue(reader: str, read: int, api: Api) -> None:
     shell = f"{' '.join(command(api))} | {reader}; exit ${{PIPESTATUS[0]}}"
     ended = await asyncio.create_subprocess_exec(
         "bash", "-c", shell, env={**os.environ, "SYB_PASSWORD": ADMIN_PASSWORD}, stdout=PIPE, stderr=PIPE
@@ -90,9 +88,7 @@ async def test_what_the_next_program_in_a_pipe_has_not_read_stays_in_the_queue(
     ("number", "kind"),
     [(signal.SIGINT, "pipe"), (signal.SIGTERM, "pipe"), (signal.SIGHUP, "pipe"), (signal.SIGTERM, "socket")],
 )
-async def test_a_command_that_is_stopped_gives_back_what_its_reader_has_not_read(
-    number: signal.Signals, kind: str, api: Api
-) -> None:
+async def test_interrupted_command_requeues_unread_messages(number: signal.Signals, kind: str, api: Api) -> None:
     mine, its = ends() if kind == "pipe" else socket.socketpair()
     with mine:
         with its:
@@ -107,7 +103,7 @@ async def test_a_command_that_is_stopped_gives_back_what_its_reader_has_not_read
     assert await left(api) == MESSAGES[1:]
 
 
-async def test_messages_are_given_back_also_if_the_cluster_has_no_leader_for_a_moment(api: Api) -> None:
+async def test_messages_are_requeued_despite_a_short_leader_outage(api: Api) -> None:
     mine, its = ends()
     with mine:
         with its:
@@ -134,7 +130,7 @@ async def test_messages_that_cannot_be_written_stay_in_the_queue(api: Api) -> No
     assert await left(api) == MESSAGES
 
 
-async def test_a_reader_too_slow_for_the_time_of_the_command_is_told_and_loses_nothing(
+async def test_timeout_with_a_slow_pipe_reader_is_reported_and_loses_nothing(
     api: Api, end_time: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(consuming, "_RENEW_S", 0.05)  # so often it looks at its time
@@ -152,7 +148,7 @@ async def test_a_reader_too_slow_for_the_time_of_the_command_is_told_and_loses_n
     assert await left(api) == MESSAGES
 
 
-async def test_a_look_leaves_messages_in_their_order_and_counts_no_attempt(
+async def test_peek_keeps_the_order_and_counts_no_attempt(
     api: Api, monkeypatch: pytest.MonkeyPatch, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
@@ -171,7 +167,7 @@ async def test_with_a_token_a_missing_queue_is_reported_as_such(api: Api) -> Non
     assert b"QUEUE_NOT_FOUND" in told
 
 
-async def test_a_token_outlives_the_command_and_so_cannot_look_without_taking(api: Api) -> None:
+async def test_peek_is_rejected_with_a_token_because_its_session_outlives_the_command(api: Api) -> None:
     async with api.client() as client:
         token = dict(client.metadata)["syb-token"]
         process = await start(api, "--peek", SYB_TOKEN=token)

@@ -1,4 +1,4 @@
-"""`sybline definitions`: what a cluster is to have, in a file."""
+"""`sybline definitions`: export, diff and apply."""
 
 import asyncio
 import io
@@ -42,7 +42,7 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "cluster.yaml"
 
 
-async def test_a_file_is_applied_once_and_then_changes_nothing(api: Api, typed: Typed, file: Path) -> None:
+async def test_applying_a_file_is_idempotent(api: Api, typed: Typed, file: Path) -> None:
     status, planned = await typed(f"definitions diff {file}")
     assert (status, "create queue orders" in planned) == (1, True)
     assert await typed(f"definitions apply {file}") == (0, planned)
@@ -82,7 +82,7 @@ async def test_users_keep_their_passwords_with_an_export_that_has_their_hashes(
     assert await typed(f"definitions apply {file}") == (0, "nothing to change")
 
 
-async def test_what_makes_no_difference_is_no_change(typed: Typed, file: Path) -> None:
+async def test_equivalent_definitions_produce_no_change(typed: Typed, file: Path) -> None:
     file.write_text("""
 queues: {orders: {routing_keys: [b, a, a], consumers: ["role:clerk", "role:clerk"]}}
 roles: {clerk: {GetMessages: {allow: [b, a, a]}, Ack: {allow: , deny: [x]}}}
@@ -91,7 +91,7 @@ roles: {clerk: {GetMessages: {allow: [b, a, a]}, Ack: {allow: , deny: [x]}}}
     assert await typed(f"definitions apply {file}") == (0, "nothing to change")
 
 
-async def test_changes_are_made_one_by_one_and_deletions_only_on_request(typed: Typed, file: Path) -> None:
+async def test_changes_are_applied_individually_and_deletions_are_opt_in(typed: Typed, file: Path) -> None:
     await typed(f"definitions apply {file}")
     file.write_text(
         FILE.replace("messages: 500", "messages: 600")
@@ -137,7 +137,7 @@ async def test_a_file_that_a_cluster_rejects_in_part_changes_nothing(
     assert await typed("definitions export") == before
 
 
-async def test_a_file_with_a_change_that_some_members_do_not_know_changes_nothing(
+async def test_file_with_a_change_unsupported_by_some_members_changes_nothing(
     api: Api, typed: Typed, file: Path
 ) -> None:
     await typed("queues create orders")
@@ -190,13 +190,13 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("users: {shop: {password_file: shop.txt, password_hash: x}}", "password_file and password_hash are mutually"),
     ],
 )
-async def test_what_is_wrong_in_a_file_is_named(typed: Typed, file: Path, content: str, text: str) -> None:
+async def test_invalid_file_error_states_the_cause(typed: Typed, file: Path, content: str, text: str) -> None:
     file.write_text(content)
     status, said = await typed(f"definitions diff {file}")
     assert (status, text in said) == (2, True), said
 
 
-async def test_unquoted_scalars_mean_what_their_place_expects(typed: Typed, file: Path) -> None:
+async def test_unquoted_scalars_are_parsed_by_their_expected_type(typed: Typed, file: Path) -> None:
     file.write_text("""
 queues:
   no: &usual {messages: 0100000, bytes: 1_000, dead_letters: yes, routing_keys: [on, 010, 12:30, 2024-13-01]}
@@ -305,7 +305,7 @@ async def test_a_disabled_user_is_enabled_only_by_a_file_that_says_so(api: Api, 
         assert ("DENY" in api.log.machine.vhost(0).user("shop").roles) == (value == "true")
 
 
-async def test_a_new_dead_letter_queue_gets_the_consumers_of_its_queue_and_an_old_one_keeps_its_own(
+async def test_only_a_new_dead_letter_queue_inherits_the_consumer_access_list(
     api: Api, typed: Typed, file: Path
 ) -> None:
     await api.add_user("ann")

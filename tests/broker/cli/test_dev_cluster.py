@@ -35,7 +35,7 @@ def plan(options: DevOptions, environment: dict[str, str] | None = None) -> list
     return plan_cluster(options, environment or {})
 
 
-def test_each_member_gets_valid_settings_that_fit_the_others(options: DevOptions) -> None:
+def test_members_get_valid_and_consistent_settings(options: DevOptions) -> None:
     every = [load_settings(None, member.environment).settings for member in plan(options)]
     assert [settings.member.id for settings in every] == [1, 2, 3]
     assert [settings.listen.grpc_port - options.grpc_port for settings in every] == [0, 1, 2]
@@ -60,7 +60,7 @@ def test_guest_is_never_reachable_from_other_machines_or_from_web_pages(options:
         plan(replace(options, on_all_interfaces=True))
 
 
-def test_members_have_rest_ports_only_on_request_and_each_its_own(options: DevOptions) -> None:
+def test_rest_ports_are_opt_in_and_distinct(options: DevOptions) -> None:
     def rest_ports(asked: DevOptions) -> list[int | None]:
         members = plan(asked, {"SYBLINE_LISTEN__REST_PORT": "7979"})
         return [load_settings(None, member.environment).settings.listen.rest_port for member in members]
@@ -89,7 +89,7 @@ def amqp_ports(options: DevOptions) -> tuple[list[int | None], list[str]]:
     return ports, list(warn_of_ports(options, members))
 
 
-def test_members_serve_amqp_from_the_standard_port_on_or_from_the_given_one(options: DevOptions, standard: int) -> None:
+def test_amqp_ports_count_up_from_the_standard_or_given_port(options: DevOptions, standard: int) -> None:
     assert amqp_ports(options) == ([standard, standard + 1, standard + 2], [])
     assert amqp_ports(replace(options, with_tls=True)) == ([standard - 1, standard, standard + 1], [])
     assert amqp_ports(replace(options, amqp_port=standard + 2)) == ([standard + 2, standard + 3, standard + 4], [])
@@ -113,7 +113,7 @@ def test_a_standard_management_port_in_use_is_replaced_with_a_warning(options: D
     ]
 
 
-def test_amqp_leaves_its_standard_ports_to_other_options(options: DevOptions, standard: int) -> None:
+def test_amqp_avoids_standard_ports_that_other_options_use(options: DevOptions, standard: int) -> None:
     ports, warnings = amqp_ports(replace(options, http_port=standard - 1, console_port=standard + 2))
     assert (len({*ports, *range(standard - 1, standard + 3)}), len(warnings)) == (7, 3)
 
@@ -123,7 +123,7 @@ def test_a_cluster_on_other_ports_leaves_the_standard_amqp_ports_free(options: D
     assert (len({*ports, *range(standard, standard + 3)}), warnings) == (6, [])
 
 
-def test_secrets_are_made_once_for_their_owner_alone(options: DevOptions) -> None:
+def test_secrets_are_created_once_with_owner_only_permissions(options: DevOptions) -> None:
     plan(options)
     paths = [options.directory / "cluster-secret", options.password_file]
     contents = [path.read_bytes() for path in paths]
@@ -133,9 +133,7 @@ def test_secrets_are_made_once_for_their_owner_alone(options: DevOptions) -> Non
     assert contents[0] != contents[1]
 
 
-def test_new_data_gets_the_password_of_the_environment_and_old_data_says_that_it_has_another(
-    options: DevOptions,
-) -> None:
+def test_password_variable_applies_to_new_data_and_warns_for_existing_data(options: DevOptions) -> None:
     chosen = {"SYBLINE_ADMIN_PASSWORD": "sybline\n"}
     plan_cluster(options, chosen)
     assert options.password_file.read_text() == "sybline\n"
@@ -157,14 +155,14 @@ def test_a_variable_for_another_administrator_warns_that_it_has_no_effect(option
 
 
 @pytest.mark.parametrize("password", ["p\udcfc", "p" * 1025], ids=["not UTF-8", "too long"])
-def test_a_password_that_members_would_reject_is_named_and_makes_no_data(options: DevOptions, password: str) -> None:
+def test_invalid_password_is_reported_before_any_data_is_created(options: DevOptions, password: str) -> None:
     with pytest.raises(DevError, match=r"SYBLINE_ADMIN_PASSWORD: .* allowed: 1 to 1024 bytes of UTF-8"):
         plan_cluster(options, {"SYBLINE_ADMIN_PASSWORD": password})
     plan_cluster(options, {"SYBLINE_ADMIN_PASSWORD": "mended"})
     assert options.password_file.read_text() == "mended\n"
 
 
-def test_the_password_stays_with_the_data_whatever_file_is_asked_for(options: DevOptions) -> None:
+def test_password_stays_in_the_data_directory_regardless_of_the_file_option(options: DevOptions) -> None:
     (options.directory.parent / "given").write_text("chosen\n")
     plan(replace(options, password_file=options.directory.parent / "given"))
     assert options.password_file.read_text() == "chosen\n"
@@ -178,7 +176,7 @@ def test_the_password_stays_with_the_data_whatever_file_is_asked_for(options: De
         plan(options)
 
 
-def test_settings_of_the_shell_reach_members_unless_they_are_decided_here(options: DevOptions) -> None:
+def test_members_inherit_environment_settings_unless_dev_overrides_them(options: DevOptions) -> None:
     shell = {
         "PATH": "/bin",
         "SYBLINE_LOG__LEVEL": "debug",
@@ -201,7 +199,7 @@ def test_settings_of_the_shell_reach_members_unless_they_are_decided_here(option
 
 
 @pytest.mark.parametrize("option", ["grpc", "http", "peer", "amqp", "management"])
-def test_a_port_in_use_is_named_with_its_option(options: DevOptions, option: str) -> None:
+def test_a_port_in_use_is_reported_with_its_option(options: DevOptions, option: str) -> None:
     options = replace(options, amqp_port=options.grpc_port + 5, management_port=options.grpc_port + 25)
     port = getattr(options, f"{option}_port") + 1
     with socket.create_server(("127.0.0.1", port)), pytest.raises(DevError) as error:
@@ -210,7 +208,7 @@ def test_a_port_in_use_is_named_with_its_option(options: DevOptions, option: str
     assert not options.directory.exists()
 
 
-def test_ports_that_overlap_or_do_not_exist_are_named(tmp_path: Path) -> None:
+def test_overlapping_or_invalid_ports_are_reported(tmp_path: Path) -> None:
     with pytest.raises(DevError) as error:
         plan(DevOptions(3, tmp_path, 15_000, 15_002, 65_535, tmp_path / "password"))
     assert str(error.value).splitlines() == [
@@ -220,7 +218,7 @@ def test_ports_that_overlap_or_do_not_exist_are_named(tmp_path: Path) -> None:
     ]
 
 
-def test_data_of_another_number_of_members_is_rejected(tmp_path: Path) -> None:
+def test_data_directory_with_a_different_member_count_is_rejected(tmp_path: Path) -> None:
     plan(build_options(tmp_path, members=3))
     with pytest.raises(DevError, match=r"has the data of 3 members, not 5: use --members 3, or ano"):
         plan(build_options(tmp_path, members=5))
@@ -228,7 +226,7 @@ def test_data_of_another_number_of_members_is_rejected(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", "3", json.dumps({"other": 1})])
-def test_a_damaged_description_is_rejected(tmp_path: Path, content: str) -> None:
+def test_corrupt_cluster_description_is_rejected(tmp_path: Path, content: str) -> None:
     options = build_options(tmp_path)
     options.directory.mkdir()
     (options.directory / "dev.json").write_text(content)
@@ -242,9 +240,7 @@ def test_a_directory_that_cannot_be_created_is_reported(tmp_path: Path) -> None:
         plan(build_options(tmp_path))
 
 
-def test_the_command_ends_with_status_1_and_a_line_for_each_reason(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_failure_exits_with_status_1_and_one_line_per_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     directory = f"--data-dir={tmp_path / 'dev'}"
     assert main(["dev", directory, "--grpc-port=15000", "--http-port=15000", "--peer-port=15010"]) == 1
     first, *others = capsys.readouterr().err.splitlines()

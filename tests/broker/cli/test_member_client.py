@@ -1,4 +1,4 @@
-"""What the commands for members share: the secret, the connection, and the session."""
+"""The client that administrative commands share: credentials, connection and session."""
 
 import asyncio
 from pathlib import Path
@@ -27,7 +27,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import HANG_S, wait_for
 
 
-def test_without_anything_to_log_in_with_the_text_says_what_to_give(
+def test_missing_credentials_error_explains_the_options(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("SYB_PASSWORD", raising=False)
@@ -41,7 +41,7 @@ def test_without_anything_to_log_in_with_the_text_says_what_to_give(
         connect("localhost:1")
 
 
-def test_a_path_in_the_variable_for_a_token_is_explained(
+def test_path_in_the_token_variable_gets_a_helpful_error(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SYB_TOKEN", __file__)
@@ -51,7 +51,7 @@ def test_a_path_in_the_variable_for_a_token_is_explained(
 
 @pytest.mark.parametrize("content", [None, b"", b"\n", b"\xff"])
 @pytest.mark.parametrize("option", ["--password-file", "--token-file"])
-def test_a_file_without_a_secret_is_named(
+def test_empty_secret_file_is_reported(
     option: str, content: bytes | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "secret"
@@ -63,7 +63,7 @@ def test_a_file_without_a_secret_is_named(
 
 
 @pytest.mark.slow
-def test_a_member_that_cannot_be_reached_is_one_line_and_status_1(
+def test_unreachable_member_exits_with_status_1_and_one_error_line(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SYB_PASSWORD", "p")
@@ -74,7 +74,7 @@ def test_a_member_that_cannot_be_reached_is_one_line_and_status_1(
 
 
 # --- sessions ---
-async def test_the_session_of_a_password_ends_with_the_command(
+async def test_password_session_is_logged_out_after_the_command(
     api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connection, "LOG_OUT_S", HANG_S)  # it tries once
@@ -88,7 +88,7 @@ async def test_a_wrong_password_fails_the_command(api: Api) -> None:
         await run_command(parse("list"), Access((api.address,), ADMIN, "wrong", ""))
 
 
-async def test_a_token_is_used_and_stays(api: Api) -> None:
+async def test_token_stays_valid_after_the_command(api: Api) -> None:
     async with api.client() as client:
         token = dict(client.metadata)["syb-token"]
         before = api.log.machine.session_count()
@@ -97,7 +97,7 @@ async def test_a_token_is_used_and_stays(api: Api) -> None:
 
 
 @pytest.mark.slow
-async def test_with_a_ca_the_command_talks_tls_and_shows_its_certificate() -> None:
+async def test_ca_option_enables_tls_and_the_client_certificate_is_presented() -> None:
     authority = Authority()
     server, own = authority.issue(), authority.issue(identity="")
     credentials = server_credentials(server, authority, is_mutual=True)
@@ -126,7 +126,7 @@ def test_incomplete_tls_options_are_rejected(
     assert "--cert and --key must be given together, and need --ca" in capsys.readouterr().err
 
 
-async def test_a_command_that_outlasts_its_session_logs_in_again(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_command_logs_in_again_when_its_session_expires(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
     api.log.lags = {JOINER: 9_000}
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     adding = asyncio.create_task(run_command(parse("add", "host-9:1111", "--timeout", "60"), access))

@@ -1,4 +1,4 @@
-"""`sybline members …`: arguments, what is printed, what is repeated, and how it ends."""
+"""`sybline members …`: arguments, output, retries and exit status."""
 
 import asyncio
 import json
@@ -65,7 +65,7 @@ def rows(text: str) -> list[list[str]]:
         ["explode"],
     ],
 )
-def test_wrong_arguments_end_with_status_2(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_exit_with_status_2(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["members", *arguments])
     assert ended.value.code == 2
@@ -90,7 +90,7 @@ async def test_list_names_the_members_that_keep_the_state_at_an_old_version(
     assert headline.endswith(", state version 1 (member 2 (m2) runs an earlier version of Sybline)")
 
 
-async def test_list_is_a_table(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_list_prints_a_table(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     api.log.lags = {2: 12_345}
     api.log.heard_ages_s = {3: math.inf}
     api.log.configuration = with_learner(api.log.configuration, JOINER, "", NEW)
@@ -107,11 +107,11 @@ async def test_list_is_a_table(api: Api, run: Run, capsys: pytest.CaptureFixture
 
 
 def lose_leader(api: Api) -> None:
-    """Let there be none, for logins as for everything else."""
+    """Make all calls, including logins, fail for lack of a leader."""
     api.log.error, api.log.leading = NoLeader("nobody leads"), None
 
 
-async def test_the_own_view_works_without_a_leader(
+async def test_local_view_works_without_a_leader(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.client.retries.PAUSE_S", (60.0, 60.0))  # so there is no time for another login
@@ -127,7 +127,7 @@ async def test_the_own_view_works_without_a_leader(
     )
 
 
-async def test_status_and_verdict_are_to_be_had_without_a_leader(
+async def test_status_and_stop_check_work_without_a_leader(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lose_leader(api)
@@ -138,16 +138,14 @@ async def test_status_and_verdict_are_to_be_had_without_a_leader(
 
 
 @pytest.mark.parametrize("refusal", [Behind("x"), Overloaded("pending proposals"), NotProposed("x"), DiskFull(2)])
-async def test_what_a_member_knows_itself_is_to_be_had_while_the_cluster_takes_no_logins(
-    api: Api, run: Run, refusal: SyblineError
-) -> None:
+async def test_local_status_is_available_while_logins_fail(api: Api, run: Run, refusal: SyblineError) -> None:
     api.log.error = refusal
     assert await run("status") == 0
     assert await run("list", "--own-view") == 0
     assert await run("may-stop", "2") == 0
 
 
-async def test_without_a_leader_the_error_says_that_only_the_first_administrator_can_log_in(api: Api) -> None:
+async def test_without_a_leader_the_error_reports_that_only_the_first_administrator_can_log_in(api: Api) -> None:
     await api.add_user("ann", "ADMIN")
     lose_leader(api)
     with pytest.raises(CommandFailed, match="a member knows only its first administrator"):
@@ -163,7 +161,7 @@ async def test_json_has_every_field(run: Run, capsys: pytest.CaptureFixture[str]
     assert shown["members"][1]["lag_entries"] == "0"
 
 
-async def test_status_shows_the_member_that_is_asked(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_status_shows_the_queried_member(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     api.health_info = replace(
         api.health_info, certificates=(CertificateInUse("clients", 3 * 86_400.0, ends_soon=True),)
     )
@@ -177,7 +175,7 @@ async def test_status_shows_the_member_that_is_asked(api: Api, run: Run, capsys:
     assert shown["log"].endswith("3.0 MiB, of these 1.0 MiB queued messages")
 
 
-async def test_may_stop_prints_its_verdict_and_sets_the_exit_status(
+async def test_may_stop_command_prints_its_verdict_and_sets_the_exit_status(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert await run("may-stop", "2") == 0
@@ -217,7 +215,7 @@ async def test_add_waits_a_while_for_a_member_that_was_just_started(
     assert f"waiting for a member at {NEW}" in capsys.readouterr().err
 
 
-async def test_add_gives_up_on_an_address_where_no_member_is(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_add_times_out_on_an_unreachable_address(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(members, "_REACH_S", 0.5)
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     with pytest.raises(CallFailed, match="no member responds at 'host-8:1111'"):
@@ -225,27 +223,25 @@ async def test_add_gives_up_on_an_address_where_no_member_is(api: Api, monkeypat
     assert api.log.changes == []
 
 
-async def test_add_can_leave_it_a_learner_under_another_name(
-    api: Api, run: Run, capsys: pytest.CaptureFixture[str]
-) -> None:
+async def test_add_can_skip_promotion_and_set_a_name(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert await run("add", NEW, "--learner", "--name", "rack 7") == 0
     assert capsys.readouterr().out == (f"member {JOINER} (rack 7) at {NEW} is a learner (configuration 5)\n")
 
 
-async def test_add_goes_on_with_a_learner_that_an_earlier_run_has_added(api: Api, run: Run) -> None:
+async def test_add_resumes_with_a_previously_added_learner(api: Api, run: Run) -> None:
     api.log.configuration = with_learner(api.log.configuration, JOINER, "nine", NEW)
     assert await run("add", NEW) == 0
     assert api.log.configuration.get(JOINER).voter
 
 
-async def test_add_of_a_voter_is_done_already(api: Api, run: Run) -> None:
+async def test_adding_an_existing_voter_is_a_no_op(api: Api, run: Run) -> None:
     joined = with_learner(api.log.configuration, JOINER, "nine", NEW)
     api.log.configuration = with_promoted(joined, JOINER)
     assert await run("add", NEW) == 0
     assert api.log.configuration.version == 6
 
 
-async def test_add_says_how_to_go_on_when_the_learner_takes_too_long(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_add_explains_how_to_resume_after_a_catch_up_timeout(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(members, "PAUSE_S", 60.0)  # so there is no time for another look
     api.log.lags = {JOINER: 90_000}
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
@@ -253,8 +249,8 @@ async def test_add_says_how_to_go_on_when_the_learner_takes_too_long(api: Api, m
         await run_command(parse("add", NEW, "--timeout", "60"), access)
 
 
-async def test_add_goes_on_while_others_change_the_configuration(api: Api, run: Run) -> None:
-    """The promotion looks again; a version that is stale by then is no reason to give up."""
+async def test_add_survives_concurrent_configuration_changes(api: Api, run: Run) -> None:
+    """The promotion rereads the configuration, so a stale version does not fail it."""
     refusals = [
         ChangeRejected(ChangeReason.ALREADY_MEMBER, "it is there"),
         ChangeRejected(ChangeReason.VERSION, "stale"),
@@ -267,7 +263,7 @@ async def test_add_goes_on_while_others_change_the_configuration(api: Api, run: 
     assert refusals == []
 
 
-async def test_a_learner_that_somebody_removes_meanwhile_ends_the_wait(api: Api, run: Run) -> None:
+async def test_add_stops_waiting_if_the_learner_is_removed(api: Api, run: Run) -> None:
     api.log.lags = {JOINER: 5_000}
 
     def remove() -> None:
@@ -280,7 +276,7 @@ async def test_a_learner_that_somebody_removes_meanwhile_ends_the_wait(api: Api,
 
 
 # --- other changes ---
-async def test_changes_carry_the_version_that_was_just_read(
+async def test_changes_send_the_current_configuration_version(
     api: Api, run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert await run("update", "3", "host-3:2222") == 0
@@ -291,7 +287,7 @@ async def test_changes_carry_the_version_that_was_just_read(
     ]
 
 
-async def test_a_version_that_is_given_is_sent_as_it_is(api: Api, run: Run) -> None:
+async def test_explicit_version_is_sent_unchanged(api: Api, run: Run) -> None:
     with pytest.raises(CallFailed, match="ABORTED, VERSION"):
         await run("remove", "3", "--expected-version", "3")
     assert await run("remove", "3", "--expected-version", "4") == 0
@@ -305,7 +301,7 @@ async def test_a_change_whose_reply_was_lost_counts_as_applied_once(api: Api, ru
     assert len(api.log.changes) == 2
 
 
-async def test_a_change_is_sent_again_while_there_is_no_leader(api: Api, run: Run) -> None:
+async def test_a_change_is_resent_while_there_is_no_leader(api: Api, run: Run) -> None:
     api.log.refuse_next = [NoLeader("x"), ChangeRejected(ChangeReason.PENDING, "busy")]
     assert await run("remove", "3") == 0
     assert len(api.log.changes) == 3
@@ -317,12 +313,12 @@ async def test_a_rejected_change_is_not_retried(api: Api, run: Run) -> None:
     assert len(api.log.changes) == 1
 
 
-async def test_a_removal_by_force_says_so_to_the_leader(api: Api, run: Run) -> None:
+async def test_forced_removal_sends_the_force_flag(api: Api, run: Run) -> None:
     assert await run("remove", "3", "--force", "--yes") == 0
     assert api.log.changes == [(Remove(3), True)]
 
 
-async def test_what_a_removal_by_force_may_do_is_explained_first(api: Api) -> None:
+async def test_forced_removal_warns_of_its_risks_first(api: Api) -> None:
     api.log.heard_ages_s = {2: math.inf}
     access = Access((api.address,), ADMIN, ADMIN_PASSWORD, "")
     text = await explain_forced_removal(parse("remove", "3", "--force"), access)
@@ -330,7 +326,7 @@ async def test_what_a_removal_by_force_may_do_is_explained_first(api: Api) -> No
     assert api.log.changes == []
 
 
-async def test_leadership_goes_to_who_is_named(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_leadership_transfers_to_the_named_member(api: Api, run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert await run("transfer-leadership", "3") == 0
     assert await run("transfer-leadership") == 0
     assert capsys.readouterr().out.splitlines() == ["member 3 is the leader", "member 1 is the leader"]

@@ -48,7 +48,7 @@ async def apply(typed: Typed, folder: Path, queues: dict[str, Any], flags: str =
 
 
 # --- declaring and changing ---
-async def test_a_declaration_matches_what_it_specifies_now_or_at_creation(api: Api, broker: sybline.Broker) -> None:
+async def test_declaration_matches_the_current_or_the_original_options(api: Api, broker: sybline.Broker) -> None:
     await broker.create_queue("q", message_ttl_ms=1_000, max_priority=2)
     await broker.update_queue("q", message_ttl_ms=2_000)
     matching: list[dict[str, Any]] = [{}, {"max_priority": 2}, {"message_ttl_ms": 1_000}, {"message_ttl_ms": 2_000}]
@@ -87,7 +87,9 @@ async def test_the_blocking_client_declares_and_changes_a_queue(api: Api) -> Non
     )
 
 
-async def test_invalid_options_and_combinations_are_named_and_create_nothing(api: Api, broker: sybline.Broker) -> None:
+async def test_invalid_options_and_combinations_are_reported_and_create_nothing(
+    api: Api, broker: sybline.Broker
+) -> None:
     cases: list[tuple[dict[str, Any], str]] = [
         ({"message_ttl_ms": 49}, "message_ttl_ms must be 0, or milliseconds from 50 to"),
         ({"max_priority": 256}, "max_priority must be a whole number from 0 to 255, not 256"),
@@ -106,7 +108,7 @@ async def test_invalid_options_and_combinations_are_named_and_create_nothing(api
     assert api.log.machine.vhost(0).queue_names() == []
 
 
-async def test_a_change_is_checked_against_the_options_that_stay(api: Api, broker: sybline.Broker) -> None:
+async def test_change_is_validated_against_the_unchanged_options(api: Api, broker: sybline.Broker) -> None:
     await broker.create_queue("q", retry_delay_ms=5_000, dead_letters=True)
     cases: list[tuple[str, dict[str, Any], str]] = [
         ("q", {"retry_delay_max_ms": 4_999}, "at least retry_delay_ms, which is 5s"),
@@ -152,7 +154,7 @@ async def test_plain_queues_work_before_all_members_are_upgraded_and_a_policy_fa
     assert raised.value.reason == "MEMBERS_TOO_OLD"
 
 
-async def test_an_old_member_serves_limits_and_never_gets_to_ignore_a_policy(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_old_member_accepts_limits_and_never_silently_ignores_options(monkeypatch: pytest.MonkeyPatch) -> None:
     all_methods = service._queue_methods
 
     def released_methods(*handlers: Any) -> Iterator[Method[Any]]:
@@ -288,6 +290,6 @@ async def test_a_length_limit_of_0_survives_a_change_and_an_export(
     assert (await typed(f"definitions apply {file}"))[0] != 0
 
 
-async def test_a_length_limit_of_0_is_rejected_beside_an_own_dead_letter_queue(broker: sybline.Broker) -> None:
+async def test_length_limit_of_0_is_rejected_with_a_built_in_dead_letter_queue(broker: sybline.Broker) -> None:
     with pytest.raises(sybline.BrokerError, match="at least 1 on a queue with its own dead-letter queue"):
         await broker.create_queue("q", max_messages=0, limits_exclude_unacked=True, dead_letters=True)

@@ -1,4 +1,4 @@
-"""`sybline recover`: what the dry run says, and what it takes to go on."""
+"""`sybline recover`: the dry run and the conditions for a recovery."""
 
 import os
 import re
@@ -17,7 +17,7 @@ COMMAND_LINE = re.compile(r"^  sybline (recover .* --i-accept-data-loss [0-9a-f]
 
 
 def store(directory: Path, member: int, *, entries: int, term: int = 3) -> str:
-    """Store the log of a member of five and return its directory."""
+    """Write the log of one member of a five-member cluster, and return its directory."""
     journal = Journal.open(directory, cluster_id="shop", member=member, options=JournalOptions(segment_bytes=65_536))
     journal.set_vote(term, None)
     journal.set_cluster_uid(CONFIGURATION_OF_FIVE.cluster_uid)
@@ -29,9 +29,7 @@ def store(directory: Path, member: int, *, entries: int, term: int = 3) -> str:
     return str(directory)
 
 
-def test_the_dry_run_shows_each_survivor_what_is_lost_and_how_to_go_on(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_dry_run_shows_survivors_data_loss_and_next_step(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     one = store(tmp_path / "one", 1, entries=1_200)
     two = store(tmp_path / "two", 2, entries=1_100)
     assert main(["recover", one, two]) == 0
@@ -49,7 +47,7 @@ def test_the_dry_run_shows_each_survivor_what_is_lost_and_how_to_go_on(
     assert command.startswith(f"recover {one} {two} --make-sole-voter {one} ")
 
 
-def test_the_command_that_is_shown_recovers(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_suggested_command_performs_the_recovery(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     one = store(tmp_path / "one", 1, entries=12)
     assert main(["recover", one]) == 0
     [command] = COMMAND_LINE.findall(capsys.readouterr().out)
@@ -60,7 +58,7 @@ def test_the_command_that_is_shown_recovers(tmp_path: Path, capsys: pytest.Captu
     assert "1 of 1 voters are here, a majority" in capsys.readouterr().err
 
 
-def test_another_user_than_the_members_changes_nothing(
+def test_recovery_as_another_os_user_changes_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The member could not read what that user writes."""
@@ -74,7 +72,7 @@ def test_another_user_than_the_members_changes_nothing(
     assert read_survivor(RealFiles(), tmp_path / "one").configuration == CONFIGURATION_OF_FIVE
 
 
-def test_without_the_token_nothing_is_done(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_recovery_requires_the_confirmation_token(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     one = store(tmp_path / "one", 1, entries=12)
     before = read_survivor(RealFiles(), tmp_path / "one")
     for token in ([], ["--i-accept-data-loss", "yes, gewiß"]):
@@ -84,13 +82,15 @@ def test_without_the_token_nothing_is_done(tmp_path: Path, capsys: pytest.Captur
     assert read_survivor(RealFiles(), tmp_path / "one") == before
 
 
-def test_who_is_to_go_on_must_be_among_the_survivors(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_sole_voter_must_be_one_of_the_given_directories(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     one = store(tmp_path / "one", 1, entries=12)
     assert main(["recover", one, "--make-sole-voter", str(tmp_path / "two")]) == 2
     assert "is not among the directories" in capsys.readouterr().err
 
 
-def test_a_majority_is_to_be_started(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_recovery_advises_a_normal_start_if_a_majority_survives(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     directories = [store(tmp_path / str(n), n, entries=10 + n) for n in (1, 2, 3)]
     assert main(["recover", *directories]) == 0
     shown = capsys.readouterr().out
@@ -99,7 +99,7 @@ def test_a_majority_is_to_be_started(tmp_path: Path, capsys: pytest.CaptureFixtu
 
 
 @pytest.mark.parametrize("kind", ["missing", "empty", "foreign"])
-def test_a_directory_that_is_no_members_is_one_line(
+def test_non_member_directory_gives_one_error_line(
     kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / "data"

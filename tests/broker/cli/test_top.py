@@ -43,13 +43,13 @@ async def run_top(api: Api, terminal: int | None, *, every_s: float = 0.1) -> as
 
 
 async def read_until(terminal: int, text: bytes) -> None:
-    """Read what is shown from now on until this text is in it."""
+    """Read new output until it contains the given text."""
     shown = b""
     while text not in shown:
         shown += await asyncio.to_thread(os.read, terminal, 1 << 16)
 
 
-async def test_a_pipe_gets_one_table_with_queues_and_members(api: Api) -> None:
+async def test_piped_output_is_one_table_of_queues_and_members(api: Api) -> None:
     async with api.client() as client:
         await client.publish("orders", b"two")
         await client.create_queue("webhooks", size=1)
@@ -65,10 +65,10 @@ async def test_a_pipe_gets_one_table_with_queues_and_members(api: Api) -> None:
 
 
 @pytest.mark.parametrize("ending", ["q", "Ctrl-C"])
-async def test_a_terminal_shows_news_until_the_user_ends_it(
+async def test_terminal_output_refreshes_until_interrupted(
     api: Api, ending: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also after a time without a leader, and after the end of its session."""
+    """The display also recovers from a leader outage and from session expiry."""
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     outer, inner = pty.openpty()
     before = termios.tcgetattr(inner)
@@ -103,7 +103,7 @@ async def test_a_terminal_shows_news_until_the_user_ends_it(
         os.close(outer)
 
 
-def test_a_narrow_terminal_shows_fewer_columns_and_whole_numbers() -> None:
+def test_narrow_terminal_drops_columns_without_truncating_numbers() -> None:
     queue = ("a queue with a rather long name", "1,234,567", "12", "1,000.0", "999.0", "5 min", "3", "full")
     shown = {}
     for width in (100, 40, 24):

@@ -1,4 +1,4 @@
-"""`sybline.connect` takes addresses and certificates as people write them."""
+"""How `sybline.connect` parses addresses, URLs, credentials and certificates."""
 
 from pathlib import Path
 from typing import Any, cast
@@ -33,11 +33,11 @@ def addresses(monkeypatch: pytest.MonkeyPatch, *given: str) -> list[str]:
         ("ipv4:10.0.0.1:2221,10.0.0.2:2221", "ipv4:10.0.0.1:2221,10.0.0.2:2221"),
     ],
 )
-def test_an_address_gets_the_port_of_members(given: str, called: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_address_defaults_to_the_client_port(given: str, called: str, monkeypatch: pytest.MonkeyPatch) -> None:
     assert addresses(monkeypatch, given) == [called]
 
 
-def test_white_space_around_the_variable_is_no_part_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_whitespace_around_the_environment_variable_is_stripped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYBLINE_URL", " sybline://shop:password@a:99,b\r\n")
     assert addresses(monkeypatch) == ["a:99", "b:2221"]
 
@@ -73,7 +73,7 @@ def test_the_path_of_a_url_names_the_virtual_host(path: str, vhost: str, monkeyp
     assert access(monkeypatch, f"sybline://a,b{path}").vhost == vhost
 
 
-def test_the_virtual_host_is_that_of_the_argument_or_the_url_or_the_variable(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_virtual_host_comes_from_argument_then_url_then_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYB_VHOST", "variable\n")
     assert access(monkeypatch, "sybline://a/url", vhost="argument").vhost == "argument"
     assert access(monkeypatch, "sybline://a/url").vhost == "url"
@@ -82,21 +82,19 @@ def test_the_virtual_host_is_that_of_the_argument_or_the_url_or_the_variable(mon
     assert access(monkeypatch, "b").vhost == "url"
 
 
-def test_the_variable_does_not_matter_to_a_program_that_names_everything(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_explicit_arguments_override_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYBLINE_URL", "http://a")
     assert access(monkeypatch, "b", username="shop", password="its own").addresses == ("b:2221",)
 
 
-def test_a_password_in_a_variable_of_its_own_is_taken_as_it_is_but_for_white_space_around(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_password_variable_is_used_verbatim_after_stripping_whitespace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "Broker", lambda access, **_: access)
     monkeypatch.setenv("SYB_PASSWORD", "100%25 sure\n")
     given = cast(Access, sybline.connect("broker"))
     assert (given.password, given.untrimmed_password) == ("100%25 sure", "100%25 sure\n")
 
 
-def test_an_invalid_address_is_rejected_by_name() -> None:
+def test_an_invalid_address_is_named_in_the_error() -> None:
     with pytest.raises(ValueError, match="'broker:x' is not a valid member address: invalid port"):
         sybline.connect("broker:x")
     with pytest.raises(ValueError, match="expected one address, got a list"):
@@ -110,9 +108,7 @@ def test_a_missing_password_is_an_error_that_names_the_variable(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("spelling", PEM_SPELLINGS)
-def test_grpc_gets_certificates_that_it_can_read(
-    tmp_path: Path, spelling: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_certificates_are_normalized_for_grpc(tmp_path: Path, spelling: str, monkeypatch: pytest.MonkeyPatch) -> None:
     ca = Authority()
     pair, files = ca.issue(identity=""), files_in(tmp_path)
     for name, content in material(pair, ca).items():
@@ -121,18 +117,18 @@ def test_grpc_gets_certificates_that_it_can_read(
     assert given.tls == Certificates(ca.pem, pair.certificate, pair.key)
 
 
-def test_a_file_without_certificates_is_named(tmp_path: Path) -> None:
+def test_a_file_without_certificates_is_reported(tmp_path: Path) -> None:
     (tmp_path / "ca").write_text("rubbish")
     with pytest.raises(ValueError, match=f"{tmp_path / 'ca'}: does not hold PEM certificates"):
         sybline.connect("broker", ca=tmp_path / "ca")
 
 
-def test_a_certificate_is_not_left_out_in_silence_when_there_is_no_tls() -> None:
+def test_client_certificate_without_tls_is_an_error() -> None:
     with pytest.raises(ValueError, match="a certificate needs ca="):
         sybline.connect("broker", password="x", certificate=("cert.pem", "key.pem"))
 
 
-async def test_a_client_that_reaches_no_member_says_whether_it_uses_tls() -> None:
+async def test_a_client_that_reaches_no_member_reports_whether_it_uses_tls() -> None:
     with pytest.raises(sybline.Unavailable, match=r"no member completed the call in time, without TLS: .*refused"):
         async with sybline.connect(f"127.0.0.1:{free_port()}", password="x", patience_s=0):
             pass
@@ -143,7 +139,7 @@ def test_a_program_without_asyncio_gets_an_error_that_names_the_blocking_api() -
         pass
 
 
-def test_a_url_has_members_and_login_and_the_variable_does_not_matter(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_url_with_members_and_credentials_overrides_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SYBLINE_URL", "sybline://other:its-password@elsewhere")
     given = access(monkeypatch, "sybline://sh%6Fp:p%40s:s@a:99,[::1],[::2]:7/")
     assert (given.addresses, given.user, given.password) == (("a:99", "[::1]:2221", "[::2]:7"), "shop", "p@s:s")
@@ -164,7 +160,7 @@ def test_a_url_has_members_and_login_and_the_variable_does_not_matter(monkeypatc
         ["sybline://shop:secret@a", "b"],
     ],
 )
-def test_a_wrong_url_is_rejected_without_showing_the_password(given: list[str]) -> None:
+def test_an_invalid_url_is_rejected_without_showing_the_password(given: list[str]) -> None:
     with pytest.raises(ValueError, match="sybline://USER:PASSWORD@HOST") as error:
         sybline.connect(*given)
     assert "secret" not in f"{error.value} {error.value.__context__}"

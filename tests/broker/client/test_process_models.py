@@ -122,7 +122,7 @@ shared.close()
 """
 
 
-async def test_a_child_works_after_a_fork_without_hooks_and_leaves_its_parent_alone(
+async def test_child_forked_without_hooks_works_and_does_not_affect_its_parent(
     api: Api, broker: sybline.Broker, tmp_path: Path
 ) -> None:
     assert "belongs to the parent process" in await run(api, FORKS_IN_C, tmp_path)
@@ -146,7 +146,7 @@ async def test_a_script_that_ends_without_closing_loses_no_message(
     assert total(api) == 101
 
 
-async def test_an_abandoned_broker_ends_its_thread_with_a_warning_but_not_while_its_message_lives() -> None:
+async def test_unreferenced_broker_closes_with_a_warning_once_its_messages_are_released() -> None:
     before = set(threading.enumerate())
     broker = sybline.testing.broker().blocking()
     (thread,) = set(threading.enumerate()) - before

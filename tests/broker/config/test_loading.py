@@ -1,4 +1,4 @@
-"""Settings from file, environment and command line: precedence, and every problem at once."""
+"""Loading settings from file, environment and command line: precedence and error reporting."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -50,7 +50,7 @@ def test_the_client_port_is_2221_whatever_the_member_id_is() -> None:
         ({**AMQP, "TLS_ENABLED": "true", AMQP_PORT: "6672"}, 6672),
     ],
 )
-def test_amqp_has_a_port_only_on_request_and_its_default_follows_tls(changed: dict[str, str], port: int | None) -> None:
+def test_amqp_port_is_opt_in_and_its_default_depends_on_tls(changed: dict[str, str], port: int | None) -> None:
     assert load({**ENOUGH, **changed}).settings.amqp_port == port
 
 
@@ -222,7 +222,7 @@ def test_every_key_can_be_set_by_its_variable_in_the_file_and_most_by_the_comman
     assert [show_setting(value_of(each.settings, key)) for each in loads] == [shown] * len(loads)
 
 
-def test_all_problems_come_at_once_one_line_each_with_key_value_and_what_is_allowed(tmp_path: Path) -> None:
+def test_all_errors_are_reported_together_with_key_value_and_allowed_range(tmp_path: Path) -> None:
     path = write(
         tmp_path,
         "listen:\n  grcp_port: 1\n  peer_port: [1]\nlog: loud\nmember: {id: 3, bootstrap: true, cluster_id: a b}\n",
@@ -242,12 +242,12 @@ def test_all_problems_come_at_once_one_line_each_with_key_value_and_what_is_allo
     )
 
 
-def test_a_setting_that_is_wrong_alone_is_not_compared_with_others() -> None:
+def test_invalid_setting_is_excluded_from_cross_checks() -> None:
     said = problems({**ENOUGH, "ELECTION_TIMEOUT": "-1", "HEARTBEAT_TIMEOUT": "30"})
     assert [line.split(":")[0] for line in said] == ["ELECTION_TIMEOUT"]
 
 
-def test_a_first_member_needs_a_number_and_one_that_joins_does_not() -> None:
+def test_bootstrap_member_needs_an_id_and_a_joining_member_does_not() -> None:
     environment = {"SYBLINE_ADMIN_PASSWORD": "x", "CLUSTER_SECRET": "s"}
     settings = load(environment).settings
     assert (settings.member.bootstrap, settings.member.id) == (False, None)
@@ -327,7 +327,7 @@ def test_a_member_that_joins_needs_the_shared_secret_or_tls() -> None:
         ({**REDIS, "SYBLINE_REDIS__CA_FILE": "a"}, "SYBLINE_REDIS__CA_FILE: has no effect without TLS"),
     ],
 )
-def test_each_rule_stops_the_start_and_says_which(changed: dict[str, str], said: str) -> None:
+def test_each_violated_rule_fails_startup_with_its_own_error(changed: dict[str, str], said: str) -> None:
     assert any(said in line for line in problems({**WITH_PEERS, **changed}))
 
 
@@ -347,7 +347,7 @@ def test_peers_without_an_address_are_reported_as_they_were_written() -> None:
         {"SYBLINE_CONFIG": "PEERS.yaml"},
     ],
 )
-def test_members_that_are_named_in_a_wrong_way_hide_no_other_problem(peers: dict[str, str], tmp_path: Path) -> None:
+def test_malformed_peer_list_hides_no_other_error(peers: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "PEERS.yaml").write_text("member: {peers: [b, c]}")
     given = {name: value.replace("PEERS", str(tmp_path / "PEERS")) for name, value in peers.items()}
     said = problems({"RAFT_NODE_ID": "node1", **given})
@@ -362,13 +362,13 @@ def test_a_file_that_cannot_be_read_hides_no_wrong_variable(tmp_path: Path) -> N
         assert [line.partition(":")[0].split(" ")[0] for line in said] == [str(path), "SYBLINE_X__Y", "SERVER_PORT"]
 
 
-def test_warnings_come_together_with_problems() -> None:
+def test_warnings_are_reported_together_with_errors() -> None:
     with pytest.raises(ConfigError) as error:
         load({**ENOUGH, "SERVER_PORT": "0", "HOST_IP": "10.0.0.1"})
     assert [line.split(":")[0] for line in error.value.warnings] == ["HOST_IP", "TLS is off"]
 
 
-def test_a_large_body_needs_a_patient_cluster_or_none() -> None:
+def test_large_body_limit_needs_a_long_election_timeout_or_a_single_member() -> None:
     patient = {**WITH_PEERS, BODY: "32MiB", "ELECTION_TIMEOUT": "1.1"}
     assert load(patient).settings.limits.body_bytes_max == 32 << 20
     assert load({**ENOUGH, BODY: "32MiB"}).settings.limits.body_bytes_max == 32 << 20
@@ -376,7 +376,7 @@ def test_a_large_body_needs_a_patient_cluster_or_none() -> None:
     assert load(hasty).settings.limits.body_bytes_max == 4_193_280
 
 
-def test_peers_without_a_port_get_the_own_peer_port() -> None:
+def test_peer_port_defaults_to_the_local_peer_port() -> None:
     settings = load({**WITH_PEERS, "RAFT_PORT": "1500", "ADDRESSES": "[::1],two:7"}).settings
     assert settings.member.peers == {1: "[::1]:1500", 2: "two:7"}
 
@@ -389,7 +389,7 @@ def test_peers_read_the_same_from_file_and_environment(tmp_path: Path) -> None:
     assert from_file.settings.member.peers == {1: "one:1111", 2: "two:7"}
 
 
-def test_values_in_the_file_are_text_and_empty_ones_are_none(tmp_path: Path) -> None:
+def test_file_values_are_strings_and_empty_ones_are_unset(tmp_path: Path) -> None:
     path = write(tmp_path, "admin: {password: 0123}\npasswords: {pepper: null}\nlog: {level: }\n")
     settings = load_settings(path, {"RAFT_NODE_ID": "1", "CLUSTER_SECRET": "s"}).settings
     assert settings.admin.password.get_secret_value() == "0123"
@@ -417,14 +417,14 @@ def test_values_in_the_file_are_text_and_empty_ones_are_none(tmp_path: Path) -> 
         ('a: "\\UFFFFFFFF"', "not valid YAML"),
     ],
 )
-def test_a_malformed_file_is_reported_with_its_place(tmp_path: Path, text: str, said: str) -> None:
+def test_a_malformed_file_is_reported_with_its_location(tmp_path: Path, text: str, said: str) -> None:
     path = write(tmp_path, text)
     lines = [line for line in problems(ENOUGH, path) if said.format(path=path) in line]
     assert len(lines) == 1
     assert "hunter2" not in lines[0]
 
 
-def test_a_file_that_is_not_there_or_not_text_is_reported(tmp_path: Path) -> None:
+def test_missing_or_binary_file_is_reported(tmp_path: Path) -> None:
     missing = tmp_path / "none.yaml"
     assert problems(ENOUGH, missing) == (f"{missing}: cannot be read: No such file or directory",)
     binary = tmp_path / "binary.yaml"
@@ -446,12 +446,12 @@ def test_a_file_that_is_not_there_or_not_text_is_reported(tmp_path: Path) -> Non
         ("log: {level: info}\n\ufefflisten: {host: a}", "did you mean listen?; there is a byte order mark"),
     ],
 )
-def test_what_looks_like_a_blank_and_is_none_is_named(tmp_path: Path, text: str, said: str) -> None:
+def test_whitespace_lookalike_characters_are_reported(tmp_path: Path, text: str, said: str) -> None:
     (line,) = problems(ENOUGH, write(tmp_path, text))
     assert said in line
 
 
-def test_a_byte_order_mark_at_the_beginning_is_none_of_the_content(tmp_path: Path) -> None:
+def test_byte_order_mark_is_ignored(tmp_path: Path) -> None:
     assert load_settings(write(tmp_path, "\ufefflog: {level: debug}"), ENOUGH).settings.log.level == "debug"
 
 
@@ -465,7 +465,7 @@ VARIABLES = sorted({*NAMES, *(key.environment_name for key in KEYS.values()), "S
 
 
 def told(path: Path | None, environment: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the problems; none when these are settings. Anything else raised is the failure."""
+    """Return the configuration errors, if any. Other exceptions fail the test."""
     try:
         load_settings(path, environment)
     except ConfigError as error:
@@ -475,7 +475,7 @@ def told(path: Path | None, environment: Mapping[str, str]) -> tuple[str, ...]:
 
 @pytest.mark.slow
 @given(environment=st.dictionaries(st.sampled_from(VARIABLES), TEXTS, max_size=12))
-def test_any_variables_give_settings_or_printable_errors(environment: dict[str, str]) -> None:
+def test_arbitrary_variables_give_settings_or_printable_errors(environment: dict[str, str]) -> None:
     assert all(line.isprintable() for line in told(None, environment))
 
 
@@ -487,18 +487,20 @@ def test_any_variables_give_settings_or_printable_errors(environment: dict[str, 
         st.binary(max_size=60),
     )
 )
-def test_any_file_gives_settings_or_printable_errors(tmp_path_factory: pytest.TempPathFactory, document: bytes) -> None:
+def test_arbitrary_files_give_settings_or_printable_errors(
+    tmp_path_factory: pytest.TempPathFactory, document: bytes
+) -> None:
     path = tmp_path_factory.getbasetemp() / "any.yaml"
     path.write_bytes(document)
     assert all(line.isprintable() for line in told(path, ENOUGH))
 
 
-def test_the_address_that_programs_have_in_their_environment_is_no_setting_of_a_member() -> None:
+def test_client_address_variable_is_not_a_member_setting() -> None:
     loaded = load({**ENOUGH, URL_VARIABLE: "sybline://shop:password@a:2221,b:2221"})
     assert (loaded.settings, loaded.warnings) == (load(ENOUGH).settings, load(ENOUGH).warnings)
 
 
-def test_clients_share_an_address_in_a_pod_unless_the_settings_say_otherwise() -> None:
+def test_shared_address_is_the_default_in_a_pod() -> None:
     pod = {**ENOUGH, "KUBERNETES_SERVICE_HOST": "10.96.0.1"}
     assert not load(ENOUGH).settings.grpc.shared_address
     assert load(pod).settings.grpc.shared_address

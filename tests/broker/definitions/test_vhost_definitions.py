@@ -96,7 +96,7 @@ async def test_an_export_gives_another_cluster_the_same_definitions(output: str)
     assert copied["vhosts"]["eu/west"]["exchanges"]["shards"]["hash_header"] == "tenant"
 
 
-async def test_only_the_sections_that_a_file_has_are_deleted_from() -> None:
+async def test_deletion_affects_only_sections_present_in_the_file() -> None:
     async with cluster() as api:
         mover = log_in(api, "mover")
         await apply(mover, FILE)
@@ -112,7 +112,7 @@ async def test_only_the_sections_that_a_file_has_are_deleted_from() -> None:
         assert await apply(mover, "vhosts: {}", delete=True) == ["delete vhost eu/west (with queues: 3; messages: 1)"]
 
 
-async def test_what_a_controller_has_claimed_is_neither_changed_nor_deleted() -> None:
+async def test_objects_owned_by_a_controller_are_not_changed_or_deleted() -> None:
     async with cluster() as api:
         mover = log_in(api, "mover")
         await apply(mover, FILE)
@@ -130,7 +130,7 @@ async def test_what_a_controller_has_claimed_is_neither_changed_nor_deleted() ->
         assert change.startswith('vhost eu/west: unbind queue orders from exchange kinds with the arguments {"code"')
 
 
-async def test_a_dead_letter_queue_that_outlived_its_queue_in_a_virtual_host_blocks_no_file() -> None:
+async def test_orphaned_dead_letter_queue_in_a_virtual_host_does_not_block_apply() -> None:
     async with cluster() as api:
         mover = log_in(api, "mover")
         await apply(mover, "vhosts: {a: {queues: {q: {dead_letters: true}}}}")
@@ -139,7 +139,7 @@ async def test_a_dead_letter_queue_that_outlived_its_queue_in_a_virtual_host_blo
         assert await apply(mover, "queues: {new: {}}") == ["create queue new"]
 
 
-async def test_a_binding_without_arguments_stands_for_all_unless_they_route() -> None:
+async def test_omitted_binding_arguments_match_any_except_on_a_headers_exchange() -> None:
     file = "queues: {{q: }}\nexchanges: {{t: {{kind: topic, bindings: [{0}]}}, h: {{kind: headers, bindings: [{0}]}}}}"
     async with cluster() as api:
         await apply(log_in(api, "mover"), file.format("{queue: q, arguments: {a: 1}}"))
@@ -189,7 +189,7 @@ async def test_an_invalid_file_is_rejected_with_its_cause(text: str, error: str)
         assert len(api.log.machine.vhost_names()) == 1
 
 
-def test_members_of_an_earlier_release_take_no_virtual_hosts() -> None:
+def test_older_members_reject_virtual_hosts() -> None:
     with pytest.raises(InvalidDefinitions, match="earlier version"):
         compare(EARLIER, read("vhosts: {a: {}}"), delete=False, caller="")
 
@@ -202,6 +202,6 @@ def test_members_of_an_earlier_release_take_no_virtual_hosts() -> None:
         (4, {"max_messages": "no limit", "max_attempts": 3}),
     ],
 )
-def test_an_export_spells_limits_so_that_all_members_read_them(version: int, spelled: dict[str, Any]) -> None:
+def test_export_uses_limit_names_that_all_members_accept(version: int, spelled: dict[str, Any]) -> None:
     queue = {"messages": limits.QUEUE_NUMBER_MAX, "bytes": 0, "deliveries": 3}
     assert replace(EARLIER, queues={"q": queue}, state_version=version).as_content("both")["queues"] == {"q": spelled}

@@ -1,4 +1,4 @@
-"""Bodies out of log entries into the encoded answer (design: the log is the store)."""
+"""Reading message bodies from log entries into responses, and the entry cache."""
 
 import asyncio
 from collections.abc import Sequence
@@ -83,7 +83,7 @@ def test_every_message_comes_with_its_own_body(bodies: list[bytes], data: st.Dat
     assert got == [(IDS.encode(3 * PER_ENTRY + n), bodies[n]) for n in numbers]
 
 
-def test_distinct_due_times_take_no_room_in_the_cache_and_distinct_groups_stay_apart() -> None:
+def test_cache_ignores_due_times_but_distinguishes_groups() -> None:
     marks = tuple(DeliveryOptions(deliver_at_ms=1 + number, group="ab"[number // 500]) for number in range(1_000))
     runs, bodies = (EnqueueRun(0, 1, 8),) * 1_000, memoryview(bytes(8_000))
     entry = EntryBodies(EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bodies, delivery_options=marks))
@@ -92,14 +92,14 @@ def test_distinct_due_times_take_no_room_in_the_cache_and_distinct_groups_stay_a
     assert [entry.labels.of(number, 8).group for number in (499, 500)] == ["a", "b"]
 
 
-def test_a_run_is_delivered_in_order() -> None:
+def test_consecutive_messages_are_delivered_in_order() -> None:
     entries = Entries()
     entries.add(3, [b"a", b"bb", b"cc", b"dd"])
     got = read(BodyReader(entries.payload, entries.read_ahead, StateMachine), [Delivery(3 * PER_ENTRY + 1, 3, 2, 0, 1)])
     assert [body for _, body in got] == [b"bb", b"cc", b"dd"]
 
 
-def test_bodies_of_all_byte_values_come_back_byte_for_byte() -> None:
+def test_binary_bodies_round_trip() -> None:
     bodies = [bytes(range(256)), "§".encode(), b"\n\n", b"\x00"]
     entries = Entries()
     entries.add(1, bodies)
@@ -116,7 +116,7 @@ def test_an_entry_is_decoded_once_for_many_fetches() -> None:
     assert entries.reads == [1]
 
 
-def test_the_cache_is_bounded_in_bytes_and_forgets_the_least_used() -> None:
+def test_cache_is_bounded_in_bytes_and_evicts_lru_entries() -> None:
     entries = Entries()
     body = bytes(1_000)
     for index in (1, 2, 3):
@@ -149,7 +149,7 @@ def test_a_message_that_was_acked_meanwhile_is_left_out() -> None:
     assert [body for _, body in got] == [b"a"]
 
 
-def test_an_entry_of_another_kind_is_a_bug_and_no_missing_message() -> None:
+def test_wrong_entry_type_is_an_internal_error() -> None:
     entries = Entries()
     entries.payloads[1] = encode_request(1, 1, 0, Tick())
     with pytest.raises(TypeError, match="entry 1 is a Tick, which holds no messages"):
@@ -170,7 +170,7 @@ def test_entries_on_disk_are_read_ahead_in_batches_and_come_in_order() -> None:
     assert len(entries.asked) == 3, "what is in the cache is not read again"
 
 
-def test_an_entry_whose_messages_left_in_a_scattered_order_stays_small_in_the_cache() -> None:
+def test_entry_with_scattered_acks_stays_small_in_the_cache() -> None:
     runs, marks = (EnqueueRun(0, 1, 8),) * 1_000, tuple(DeliveryOptions(delay_ms=1 + n) for n in range(1_000))
     payload = encode_request(
         1, 1, 0, EnqueueFrame(Caller("u", bytes(16)), ("k",), runs, bytes(8_000), delivery_options=marks)
@@ -213,10 +213,10 @@ def drain_delayed(stride: int) -> int:
 
 
 @pytest.mark.slow
-def test_scattered_delays_beyond_the_cache_do_not_read_an_entry_for_each_message() -> None:
+def test_scattered_delays_do_not_cause_one_disk_read_per_message() -> None:
     assert drain_delayed(stride=77) <= 30
 
 
 @pytest.mark.slow
-def test_delays_in_the_order_of_their_entries_read_each_entry_once() -> None:
+def test_delays_in_log_order_read_each_entry_once() -> None:
     assert drain_delayed(stride=1) == 4

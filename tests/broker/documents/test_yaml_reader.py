@@ -11,7 +11,7 @@ BOMB = "a0: &a0 [x, x]\n" + "".join(f"a{n}: &a{n} [*a{n - 1}, *a{n - 1}]\n" for 
 
 
 @pytest.mark.parametrize("text", ["no", "on", "060", "12:30", "2024-13-01", ".nan", "1e3", "0x10", "="])
-def test_a_scalar_keeps_its_spelling(text: str) -> None:
+def test_scalar_keeps_its_source_text(text: str) -> None:
     value = read_yaml(f"{text}:\n- {text}\n- '{text}'\n- !!str {text}".encode()).value
     assert value == {text: [text] * 3}
     assert [type(each) for each in value[text]] == [Unquoted, str, str]

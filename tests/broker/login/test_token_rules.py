@@ -1,4 +1,4 @@
-"""Which tokens are accepted, and as whom. `Site.expect` tries each on every interface."""
+"""Token validation and identity mapping. `Site.expect` tries each token on every interface."""
 
 import json
 from pathlib import Path
@@ -17,7 +17,7 @@ from tests.support.issuer import ALL_SCOPES, Issuer
 READER = "sybline.read:*/* sybline.tag:management"
 
 
-async def test_two_tokens_of_one_subject_have_each_their_own_scopes(site: Site) -> None:
+async def test_tokens_of_one_subject_keep_separate_scopes(site: Site) -> None:
     wide, narrow = site.provider.token(), site.provider.token(scope=READER)
     await site.expect(OK, wide)
     await site.expect(DENIED, narrow)
@@ -71,7 +71,7 @@ async def test_a_token_may_have_16_kib_of_scopes_and_any_usual_algorithm(site: S
 
 
 @pytest.mark.slow
-async def test_a_name_gives_the_permissions_of_a_user_only_if_it_is_bound(site: Site) -> None:
+async def test_token_gets_a_users_permissions_only_if_its_subject_is_bound(site: Site) -> None:
     await site.bind("worker", "PRODUCER")
     await site.expect(OK, site.kubernetes.token(sub=WORKER, scope=None))
     for subject in (ADMIN, "worker", WORKER):
@@ -87,7 +87,7 @@ async def test_a_name_gives_the_permissions_of_a_user_only_if_it_is_bound(site: 
 
 
 @pytest.mark.slow
-async def test_groups_stand_for_roles_as_these_are_now(site: Site) -> None:
+async def test_groups_map_to_the_current_role_definitions(site: Site) -> None:
     await site.expect(OK, site.provider.token(scope=None, groups=["other", "senders"]))
     await site.expect(DENIED, site.provider.token(scope=READER, groups=["ROOT", "eu"]))
     await site.expect(DENIED, token := site.provider.token(scope=READER, groups="own"))
@@ -99,7 +99,7 @@ async def test_groups_stand_for_roles_as_these_are_now(site: Site) -> None:
 
 
 @pytest.mark.slow
-async def test_keys_rotate_at_a_bounded_rate_and_outlast_an_outage(site: Site) -> None:
+async def test_keys_rotate_at_a_bounded_rate_and_survive_an_outage(site: Site) -> None:
     provider = site.provider
     await site.expect(OK, old := provider.token())
     provider.keys.clear()
@@ -168,7 +168,7 @@ async def test_deleting_or_disabling_a_user_ends_its_access(site: Site, is_delet
     await site.expect(REJECTED, token)
 
 
-async def test_a_token_is_never_stored_and_leaves_nothing_behind(site: Site) -> None:
+async def test_a_token_is_never_stored_and_leaks_nothing(site: Site) -> None:
     before = site.counts()
     await site.expect(OK, token := site.provider.token(60, sub="passer-by"))
     stored = f"{site.api.log.machine.dump()!r}{site.amqp.logs}"
@@ -206,7 +206,7 @@ async def test_a_topic_exchange_needs_a_scope_with_the_key_or_a_role(site: Site)
 
 
 @pytest.mark.slow
-async def test_a_client_that_retries_with_one_token_is_logged_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_repeated_failures_of_one_token_are_logged_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rate_limited_warnings, "INTERVAL_S", 3_600.0)
     tokens = site.provider.token(0), site.provider.token(nbf=site.provider.now_s() + 60)
     for token in tokens * 2:

@@ -61,7 +61,7 @@ async def test_a_tenant_neither_sees_nor_changes_another(site: Site) -> None:
 
 
 @pytest.mark.usefixtures("tenants")
-async def test_a_monitor_sees_all_sums_and_the_queues_of_its_virtual_hosts_and_gets_no_message(site: Site) -> None:
+async def test_monitor_sees_totals_and_its_vhosts_queues_but_no_messages(site: Site) -> None:
     await site.change("PUT", "/users/eye", {"password": "eye", "tags": ["monitoring"]})
     await site.change("PUT", "/permissions/a/eye", dict.fromkeys(ALL, "^$"))
     assert (await site.names("/queues", "eye"), len(await site.get("/nodes", "eye")) > 0) == (["queue-a"], True)
@@ -80,7 +80,7 @@ async def test_a_queue_shows_its_policies_beside_its_own_arguments(site: Site) -
     )
 
 
-async def test_concurrent_changes_of_a_virtual_host_all_stay(site: Site) -> None:
+async def test_concurrent_virtual_host_updates_are_all_kept(site: Site) -> None:
     assert [(await site.change("PUT", "/vhosts/v")).status for _ in range(2)] == [201, 204]
     await asyncio.gather(
         site.change("PUT", "/vhost-limits/v/max-queues", {"value": 0}),
@@ -92,7 +92,7 @@ async def test_concurrent_changes_of_a_virtual_host_all_stay(site: Site) -> None
     assert (await site.ask("/queues/v/q", method="PUT")).status == 400
 
 
-async def test_putting_the_same_user_again_writes_nothing_and_a_hash_logs_in(site: Site) -> None:
+async def test_put_user_is_idempotent_and_accepts_a_password_hash(site: Site) -> None:
     salted = base64.b64encode(b"salt" + hashlib.sha256(b"saltsecret").digest()).decode()
     await site.change("PUT", "/users/bob", {"password": "bob", "tags": "administrator,x"})
     index = site.api.log.machine.applied_index
@@ -104,14 +104,14 @@ async def test_putting_the_same_user_again_writes_nothing_and_a_hash_logs_in(sit
     assert [(await site.ask(*each)).status for each in (("/whoami", "bob"), ("/users", "bob:secret"))] == [401, 401]
 
 
-async def test_only_a_user_with_root_writes_one(site: Site) -> None:
+async def test_only_root_can_modify_a_root_user(site: Site) -> None:
     await site.api.add_user("deputy", "ADMIN")
     await site.change("PUT", "/users/new", {"password": "new", "tags": ""}, "deputy")
     for tags in ("administrator", ""):
         assert (await site.ask(f"/users/{ADMIN}", "deputy", "PUT", {"password": "x", "tags": tags})).status == 401
 
 
-async def test_a_binding_is_deleted_at_its_location(site: Site) -> None:
+async def test_binding_is_deleted_through_its_location_url(site: Site) -> None:
     site.declare("q")
     path = "/bindings/%2F/e/amq.headers/q"
     made = [await site.change("POST", f"{path}/q", {"routing_key": "a/~", "arguments": {"n": n}}) for n in (1, 2)]
@@ -187,7 +187,7 @@ async def test_an_export_restores_what_was_deleted(site: Site) -> None:
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-async def test_bad_input_gets_its_cause_and_changes_nothing(
+async def test_invalid_input_is_explained_and_changes_nothing(
     site: Site, method: str, path: str, body: object, cause: str
 ) -> None:
     index = site.api.log.machine.applied_index

@@ -1,4 +1,4 @@
-"""Configurations: what a change does, which changes are refused, the bytes, and which configuration is in force."""
+"""Raft configurations: applying and validating changes, encoding, and which configuration is effective."""
 
 import pytest
 from hypothesis import given
@@ -52,7 +52,7 @@ def majorities(voters: frozenset[int]) -> list[set[int]]:
 
 
 @given(st.lists(CHANGES, max_size=25))
-def test_majorities_before_and_after_any_change_have_a_member_in_common(changes: list[MemberChange]) -> None:
+def test_majorities_before_and_after_any_change_overlap(changes: list[MemberChange]) -> None:
     before = static_configuration((1, 2, 3))
     for change in changes:
         try:
@@ -69,7 +69,7 @@ def test_majorities_before_and_after_any_change_have_a_member_in_common(changes:
         before = after
 
 
-def test_each_change_does_what_it_says() -> None:
+def test_each_change_produces_the_expected_configuration() -> None:
     first = first_configuration(MemberInfo(m, f"m{m}", f"h{m}:1", voter=True) for m in (2, 1))
     assert (first.version, first.ids, first.voters) == (0, (1, 2), {1, 2})
     grown = changed(first, AddLearner(70_000, "new", "h9:1"))
@@ -83,7 +83,7 @@ def test_each_change_does_what_it_says() -> None:
     assert with_cluster_uid(shrunk, 5) == Configuration(5, 5, shrunk.members)
 
 
-def test_what_makes_no_sense_is_refused() -> None:
+def test_invalid_changes_are_rejected() -> None:
     configuration = changed(static_configuration((1, 2)), AddLearner(3, "", "h3:1"))
     assert reason_of(configuration, AddLearner(3, "", "x:1")) is ChangeReason.ALREADY_MEMBER
     assert reason_of(configuration, AddLearner(4, "", "h3:1")) is ChangeReason.ADDRESS_TAKEN
@@ -97,7 +97,7 @@ def test_what_makes_no_sense_is_refused() -> None:
     assert reason_of(full, AddLearner(99, "", "x:1")) is ChangeReason.LIMIT
 
 
-def test_a_promotion_needs_a_learner_that_is_heard_and_lacks_little() -> None:
+def test_promotion_needs_a_reachable_and_caught_up_learner() -> None:
     most = limits.CAUGHT_UP_LAG_ENTRIES_MAX
     check_promotion(4, lag_entries=most, heard_age_s=1.0, heard_s=1.0)
     for lag, age_s in ((most + 1, 0.0), (0, 1.1), (0, float("inf"))):
@@ -106,7 +106,7 @@ def test_a_promotion_needs_a_learner_that_is_heard_and_lacks_little() -> None:
         assert caught.value.reason is ChangeReason.NOT_CAUGHT_UP
 
 
-def test_a_change_leaves_a_quorum_of_fit_voters() -> None:
+def test_change_must_leave_a_quorum_of_healthy_voters() -> None:
     after = static_configuration((1, 2, 3))
     check_quorum(after, {1, 3, 9})
     with pytest.raises(ChangeRejected, match="1 of the 3 resulting voters") as caught:
@@ -114,7 +114,7 @@ def test_a_change_leaves_a_quorum_of_fit_voters() -> None:
     assert caught.value.reason is ChangeReason.WOULD_BREAK_QUORUM
 
 
-def test_a_configuration_comes_back_from_its_bytes_and_others_are_refused() -> None:
+def test_configuration_round_trips_and_invalid_bytes_are_rejected() -> None:
     configuration = changed(static_configuration((1, 2)), AddLearner(3, "näme", "[::1]:1"))
     assert decode_configuration(encode_configuration(configuration)) == configuration
     assert decode_configuration(encode_configuration(NO_MEMBERS)) == NO_MEMBERS
@@ -123,7 +123,7 @@ def test_a_configuration_comes_back_from_its_bytes_and_others_are_refused() -> N
             decode_configuration(wrong)
 
 
-def test_a_new_cluster_waits_for_its_voters_once_and_never_again() -> None:
+def test_cluster_waits_for_its_initial_voters_only_once() -> None:
     founded = first_configuration([MemberInfo(1, "a", "a:1", voter=True)], 77, voters_awaited=2)
     steps: list[MemberChange] = [AddLearner(2, "b", "b:1"), Remove(2), AddLearner(3, "c", "c:1")]
     for change in steps:
@@ -136,7 +136,7 @@ def test_a_new_cluster_waits_for_its_voters_once_and_never_again() -> None:
     assert alone.voters_awaited == 0
 
 
-def test_a_configuration_that_waits_for_nothing_has_the_bytes_of_the_first_release() -> None:
+def test_configuration_without_awaited_voters_encodes_as_in_release_0_1() -> None:
     stored = bytes.fromhex(
         "920183a776657273696f6e00ab636c75737465725f75696400a76d656d62657273"
         "9184a2696401a46e616d65a0a761646472657373a0a5766f746572c3"
@@ -145,7 +145,7 @@ def test_a_configuration_that_waits_for_nothing_has_the_bytes_of_the_first_relea
     assert decode_configuration(stored) == static_configuration([1])
 
 
-def test_the_latest_configuration_counts_and_a_cut_restores_the_one_before() -> None:
+def test_latest_configuration_applies_and_truncation_restores_the_previous_one() -> None:
     zero, one, two, three = (static_configuration(range(1, n)) for n in (2, 3, 4, 5))
     known = ConfigurationHistory(zero)
     assert (known.current, known.index) == (zero, 0)

@@ -1,4 +1,4 @@
-"""Every refusal of the state machine in its code and words (wire contract §6)."""
+"""The status code and error text of every rejection by the state machine (wire contract §6)."""
 
 import pytest
 
@@ -216,14 +216,14 @@ def test_a_name_cannot_inject_text_into_an_error(reason: Reason, name: str) -> N
         (("maxBytes", 9, 0), "'q' has max_bytes 9; you asked for no limit"),
     ],
 )
-def test_a_different_limit_has_its_documented_name_in_the_text_and_its_released_one_in_the_metadata(
+def test_limit_conflict_uses_the_documented_name_in_text_and_the_old_name_in_metadata(
     difference: tuple[str, int, int], text: str
 ) -> None:
     error = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", difference))
     assert (error.text, error.metadata) == (f"failed to create new queue: {text}", {"field": difference[0]})
 
 
-def test_a_difference_of_names_is_quoted_and_one_of_values_is_not() -> None:
+def test_conflict_error_quotes_names_but_not_values() -> None:
     by_key = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("routingKey", "k", "l")))
     by_flag = rejection_error(Rejected(Reason.QUEUE_EXISTS, "q", ("hasDLQueue", "true", "false")))
     assert by_key.text.endswith("has the routing key 'k'; you asked for 'l'")
@@ -250,13 +250,13 @@ def test_a_denial_without_an_object_names_the_action_only() -> None:
     assert error.text == "does not have permission to perform action CreateQueue"
 
 
-def test_the_error_for_a_forgotten_producer_says_to_restart_its_numbering() -> None:
+def test_unknown_producer_error_advises_restarting_the_sequence() -> None:
     error = rejection_error(Rejected(Reason.FRAME_MISSING, values=(0, 7)))
     text = "this producer is forgotten: send what is not confirmed as another one, numbered from 1 on"
     assert (error.code, error.text) == ("ABORTED", text)
 
 
-def test_messages_that_an_empty_queue_could_not_take_are_not_tried_again() -> None:
+def test_batch_larger_than_the_queue_limit_is_not_retryable() -> None:
     error = rejection_error(Rejected(Reason.QUEUE_BYTES_FULL, "q", (100, 0, 200)))
     text = "messages of 200 bytes exceed the size of queue 'q', which is 100 bytes"
     assert (error.code, error.reason, error.text) == ("FAILED_PRECONDITION", "BATCH_NEVER_FITS", text)

@@ -73,7 +73,7 @@ def test_a_queue_changes_its_owner_only_by_compare_and_set(replicas: Replicas) -
     assert machine.queue_owner("orders") is None
 
 
-def test_a_queue_or_user_that_is_created_again_has_no_owner(replicas: Replicas) -> None:
+def test_a_queue_or_user_that_is_recreated_has_no_owner(replicas: Replicas) -> None:
     apply_user(replicas)
     replicas.apply(DeleteQueue(replicas.root, "orders"))
     replicas.apply(DeleteUser(replicas.root, "ann"))
@@ -86,7 +86,7 @@ def test_a_queue_or_user_that_is_created_again_has_no_owner(replicas: Replicas) 
     assert replicas.apply(ReleaseUser(replicas.root, "ann", "one", True)) == Rejected(Reason.OTHER_OWNER, "ann", ("",))
 
 
-def test_a_message_in_any_state_keeps_a_queue_that_is_deleted_if_empty(replicas: Replicas) -> None:
+def test_message_in_any_state_prevents_delete_if_empty(replicas: Replicas) -> None:
     root = replicas.root
     delete, kept = DeleteOwnedQueue(root, "orders", "one", True), Rejected(Reason.QUEUE_NOT_EMPTY, "orders", (1,))
     positions = replicas.publish("orders")
@@ -115,7 +115,7 @@ def test_only_the_owner_deletes_a_queue_with_its_dead_letters(replicas: Replicas
     assert (replicas.machine.vhost(0).queue_names(), replicas.machine.deleted_messages) == ([], 3)
 
 
-def test_an_applied_user_has_exactly_its_roles_and_stays_disabled(replicas: Replicas) -> None:
+def test_applying_a_user_sets_its_roles_and_keeps_it_disabled(replicas: Replicas) -> None:
     machine = replicas.machine
     assert apply_user(replicas, None) == Rejected(Reason.USER_NOT_FOUND, "ann")
     assert apply_user(replicas, roles=("typo",)) == Rejected(Reason.ROLE_NOT_FOUND, "typo")
@@ -151,7 +151,7 @@ def test_a_restored_user_is_disabled_until_its_owner_sends_a_password(replicas: 
 
 
 @pytest.mark.parametrize("is_before", [True, False])
-def test_a_user_that_an_administrator_disables_around_a_restore_stays_so(replicas: Replicas, is_before: bool) -> None:
+def test_user_disabled_by_an_administrator_stays_disabled_across_a_restore(replicas: Replicas, is_before: bool) -> None:
     apply_user(replicas)
     if not is_before:
         restore(replicas)
@@ -162,7 +162,7 @@ def test_a_user_that_an_administrator_disables_around_a_restore_stays_so(replica
     assert "DENY" in replicas.machine.vhost(0).user("ann").roles
 
 
-def test_a_controller_takes_neither_a_root_user_nor_itself_nor_a_shared_role(replicas: Replicas) -> None:
+def test_controller_cannot_claim_a_root_user_itself_or_a_shared_role(replicas: Replicas) -> None:
     replicas.user("boss", "ROOT")
     admin = replicas.user("admin", "ADMIN")
     assert apply_user(replicas, username="boss") == Rejected(Reason.USER_PROTECTED, "boss")
@@ -198,7 +198,7 @@ def test_a_password_that_was_never_delivered_does_not_displace_the_one_in_use(re
     assert passwords(replicas) == (THIRD, FIRST)
 
 
-def test_an_adopted_user_keeps_its_password_for_a_while_but_one_set_by_hand_is_undone(replicas: Replicas) -> None:
+def test_adopted_password_gets_a_grace_period_and_a_manual_change_is_reverted(replicas: Replicas) -> None:
     replicas.apply(CreateUser(replicas.root, "ann", FIRST))
     apply_user(replicas, SECOND)
     assert passwords(replicas) == (SECOND, FIRST)

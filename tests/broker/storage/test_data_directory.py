@@ -13,14 +13,14 @@ def begin(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["raft.log", "sessions"])
-def test_a_directory_with_files_of_another_program_is_refused_and_stays_as_it_is(name: str, tmp_path: Path) -> None:
+def test_directory_with_foreign_files_is_rejected_and_unchanged(name: str, tmp_path: Path) -> None:
     (tmp_path / name).write_text("another program's")
     with pytest.raises(CorruptData, match=r"unexpected file in the data directory\. Give the member an empty direc"):
         begin(tmp_path)
     assert {path.name for path in tmp_path.iterdir()} == {name, "LOCK"}
 
 
-def test_files_of_the_file_system_or_of_a_killed_start_do_not_prevent_a_start(tmp_path: Path) -> None:
+def test_file_system_entries_and_crash_leftovers_do_not_prevent_startup(tmp_path: Path) -> None:
     for name in ("lost+found", ".snapshot", "IDENTITY.tmp"):
         (tmp_path / name).touch()
     begin(tmp_path)

@@ -1,4 +1,4 @@
-"""A snapshot that builds on the follower's own bodies: what it costs, and that it never loses or mixes up a body."""
+"""Incremental snapshots reuse the follower's bodies, and never lose or mix up a body."""
 
 import errno
 from itertools import count
@@ -27,7 +27,7 @@ def after_absence(seed: int = 1, *, backlog: int = 25, live_share: float = 1.0) 
 
 
 @pytest.mark.parametrize("backlog", [25, 300])
-def test_transfer_and_disk_space_follow_the_missed_bytes(backlog: int) -> None:
+def test_transfer_size_and_disk_usage_scale_with_the_missed_bytes(backlog: int) -> None:
     pair = after_absence(backlog=backlog)
     disk = pair.disks[2]
     allowed = 2 * 20 * (BODY_BYTES + 60) + pair.leader.checkpoint_bytes
@@ -84,7 +84,7 @@ def test_a_crash_at_any_step_leaves_the_old_or_the_new_state(power: bool) -> Non
     assert found == {25, 45}
 
 
-def test_a_disk_that_fills_up_while_files_are_joined_loses_only_the_snapshot() -> None:
+def test_full_disk_while_merging_files_fails_only_the_snapshot() -> None:
     pair = after_absence()
     installation = pair.transfer()
     pair.disks[2].capacity = pair.disks[2].used()
@@ -95,7 +95,7 @@ def test_a_disk_that_fills_up_while_files_are_joined_loses_only_the_snapshot() -
     assert (pair.follower.last, pair.wrong_bodies()) == (45, [])
 
 
-def test_a_damaged_body_of_the_follower_is_reported_in_the_new_generation() -> None:
+def test_damaged_follower_body_is_still_reported_after_the_snapshot() -> None:
     pair = after_absence()
     span = pair.follower.span(3)
     data = bytearray(pair.disks[2].peek(span.path))
@@ -105,7 +105,7 @@ def test_a_damaged_body_of_the_follower_is_reported_in_the_new_generation() -> N
     assert list(pair.follower.damage.files) == [pair.follower.span(3).path] != [span.path]
 
 
-def test_a_follower_rejects_a_base_that_it_does_not_have() -> None:
+def test_follower_rejects_an_incremental_snapshot_with_an_unknown_base() -> None:
     pair = after_absence()
     with pytest.raises(BadSnapshot, match="snapshot based on entry 27"):
         install(send_image(pair.leader, pair.follower, 1_000, EntryId(2, 27)))
@@ -125,7 +125,7 @@ def stage_after_absence() -> Stage:
     return stage
 
 
-def test_a_member_without_room_for_its_next_segment_waits_with_an_incremental_snapshot() -> None:
+def test_incremental_snapshot_waits_for_space_for_the_next_segment() -> None:
     stage = stage_after_absence()
     with mock.patch.object(type(stage.journal(5)), "is_full", True):
         stage.remind(1, 5)

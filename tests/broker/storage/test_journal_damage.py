@@ -1,4 +1,4 @@
-"""Unfinished writes are cut off, damage is refused, and damaged data is never served (C-7)."""
+"""Torn writes are truncated, corruption is detected, and corrupt data is never served (C-7)."""
 
 import random
 from collections.abc import Callable
@@ -28,7 +28,7 @@ def entry(index: int, term: int, size: int = 20) -> Entry:
 
 
 def journal_of_every_record_kind(options: JournalOptions) -> tuple[SimulatedDisk, Journal]:
-    """Return a log with batches, cuts below and above earlier ones, all entry kinds, and empty bodies."""
+    """Return a log with batches, overlapping truncations, all entry types and empty bodies."""
     disk = SimulatedDisk(random.Random(7))
     journal = journal_on(disk, options=options)
     for term in range(1, LAST_TERM + 1):
@@ -43,7 +43,7 @@ def journal_of_every_record_kind(options: JournalOptions) -> tuple[SimulatedDisk
 
 
 def states_by_length(options: JournalOptions) -> tuple[SimulatedDisk, list[tuple[int, Log]], int]:
-    """Return a disk with one segment, the log at each length that ends a record, and the promised length."""
+    """Return a disk with one segment, the log at each record boundary, and the durable length."""
     disk, _ = journal_of_every_record_kind(options)
     data = disk.peek(FIRST)
     states: list[tuple[int, Log]] = [(HEADER_BYTES, {})]
@@ -78,7 +78,7 @@ def restored(disk: SimulatedDisk, path: Path, data: bytes) -> SimulatedDisk:
 
 
 @pytest.mark.slow
-def test_a_log_that_ends_at_any_byte_opens_with_the_whole_records_before_it() -> None:
+def test_log_truncated_at_any_byte_opens_with_its_complete_records() -> None:
     disk, states, _ = states_by_length(ONE_SEGMENT)
     data = disk.peek(FIRST)
     for cut in range(HEADER_BYTES, states[-1][0] + 1):
@@ -93,7 +93,7 @@ def test_a_log_that_ends_at_any_byte_opens_with_the_whole_records_before_it() ->
 
 
 @pytest.mark.slow
-def test_a_flipped_byte_anywhere_in_the_log_is_refused_or_cut_as_unfinished_but_never_served() -> None:
+def test_corrupt_log_byte_is_rejected_or_truncated_but_never_served() -> None:
     disk, states, known_durable = states_by_length(ONE_SEGMENT)
     data = disk.peek(FIRST)
     refused = cut = 0
@@ -121,7 +121,7 @@ def try_to_open(disk: SimulatedDisk, options: JournalOptions = ONE_SEGMENT) -> J
 
 
 @pytest.mark.slow
-def test_after_a_clean_stop_no_flipped_byte_of_any_file_goes_unnoticed_or_changes_anything() -> None:
+def test_corruption_after_a_clean_stop_is_detected_or_harmless() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     assert save_state(journal, 4, b"the state")
     expected, vote = entries_of(journal), (journal.current_term, journal.voted_for)
@@ -152,7 +152,7 @@ def files_of(disk: SimulatedDisk) -> list[Path]:
 
 
 @pytest.mark.parametrize("name", ["IDENTITY", "group-0/VOTE", "group-0/CURRENT"])
-def test_after_the_loss_of_a_file_a_member_refuses_to_start(name: str) -> None:
+def test_missing_file_prevents_startup(name: str) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     disk.remove(Path("/data") / name)
@@ -161,7 +161,7 @@ def test_after_the_loss_of_a_file_a_member_refuses_to_start(name: str) -> None:
 
 
 @pytest.mark.parametrize("kept", [False, True], ids=["log only", "with cold files"])
-def test_every_missing_segment_and_checkpoint_is_noticed_at_the_start(kept: bool) -> None:
+def test_every_missing_segment_and_checkpoint_is_noticed_at_startup(kept: bool) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     assert save_state(journal, 10, b"the state", live=lambda *_: kept)
     assert journal.first > 1
@@ -184,7 +184,7 @@ def test_every_missing_segment_and_checkpoint_is_noticed_at_the_start(kept: bool
             journal_on(copy, options=TINY_SEGMENTS)
 
 
-def test_a_missing_log_or_generation_refuses_the_start() -> None:
+def test_missing_log_or_generation_prevents_startup() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     moved = disk.durable_copy()
@@ -196,7 +196,7 @@ def test_a_missing_log_or_generation_refuses_the_start() -> None:
         journal_on(disk)
 
 
-def test_swapped_segments_are_refused() -> None:
+def test_swapped_segments_are_rejected() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     second, third = GENERATION / "log-0000000002", GENERATION / "log-0000000003"
@@ -207,7 +207,7 @@ def test_swapped_segments_are_refused() -> None:
         journal_on(disk)
 
 
-def test_a_segment_from_an_earlier_directory_of_the_same_member_is_refused() -> None:
+def test_a_segment_from_an_earlier_directory_of_the_same_member_is_rejected() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     other = SimulatedDisk(random.Random(8))
@@ -222,7 +222,7 @@ def test_a_segment_from_an_earlier_directory_of_the_same_member_is_refused() -> 
 
 
 @pytest.mark.parametrize("name", ["core", "log-1", "checkpoint-7", "log-0000000001.bak"])
-def test_a_foreign_file_in_the_logs_directory_is_refused(name: str) -> None:
+def test_a_foreign_file_in_the_logs_directory_is_rejected(name: str) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     disk.create(GENERATION / name).close()
@@ -231,7 +231,7 @@ def test_a_foreign_file_in_the_logs_directory_is_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize(("cluster", "member"), [("other", 1), ("test", 2)], ids=["cluster", "member"])
-def test_the_directory_of_another_cluster_or_member_is_refused(cluster: str, member: int) -> None:
+def test_the_directory_of_another_cluster_or_member_is_rejected(cluster: str, member: int) -> None:
     disk, journal = journal_of_every_record_kind(ONE_SEGMENT)
     journal.close()
     with pytest.raises(CorruptData, match="belongs to member 1 of cluster 'test'"):
@@ -240,7 +240,7 @@ def test_the_directory_of_another_cluster_or_member_is_refused(cluster: str, mem
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["VOTE", "CURRENT", "gen-0000000001/log-0000000001"])
-def test_a_file_copied_from_another_cluster_is_refused(name: str) -> None:
+def test_a_file_copied_from_another_cluster_is_rejected(name: str) -> None:
     disk, journal = journal_of_every_record_kind(ONE_SEGMENT)
     journal.close()
     other = SimulatedDisk(random.Random(8))
@@ -253,7 +253,7 @@ def test_a_file_copied_from_another_cluster_is_refused(name: str) -> None:
         journal_on(disk)
 
 
-def test_a_vote_file_older_than_the_log_is_refused() -> None:
+def test_a_vote_file_older_than_the_log_is_rejected() -> None:
     disk, journal = journal_of_every_record_kind(ONE_SEGMENT)
     journal.close()
     fresh = SimulatedDisk(random.Random(8))
@@ -263,7 +263,7 @@ def test_a_vote_file_older_than_the_log_is_refused() -> None:
         journal_on(disk)
 
 
-def test_an_older_checkpoint_and_log_put_together_from_a_backup_are_refused() -> None:
+def test_mismatched_checkpoint_and_log_from_a_backup_are_rejected() -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     job = journal.begin_checkpoint(journal.last, RootOnlyCapture(b"newer"), live=no_bodies)
     journal.run_checkpoint(job)
@@ -285,7 +285,7 @@ def test_an_older_checkpoint_and_log_put_together_from_a_backup_are_refused() ->
 
 
 @pytest.mark.parametrize("name", ["gen-0000000001/log-0000000001", "VOTE", "CURRENT"])
-def test_an_empty_file_is_refused(name: str) -> None:
+def test_an_empty_file_is_rejected(name: str) -> None:
     disk, journal = journal_of_every_record_kind(TINY_SEGMENTS)
     journal.close()
     disk.poke(GROUP / name, b"")
@@ -293,7 +293,7 @@ def test_an_empty_file_is_refused(name: str) -> None:
         journal_on(disk)
 
 
-def test_a_log_file_that_was_truncated_is_refused_even_inside_its_empty_space() -> None:
+def test_segment_truncated_in_its_preallocated_space_is_rejected() -> None:
     disk, journal = journal_of_every_record_kind(ONE_SEGMENT)
     journal.close()
     data = disk.peek(FIRST)
@@ -309,7 +309,7 @@ def newer_version(data: bytes, at: int, fix: Callable[[bytearray], None]) -> byt
     return bytes(changed)
 
 
-def test_a_newer_format_of_any_file_is_refused_by_name() -> None:
+def test_a_newer_format_of_any_file_is_named_in_the_error() -> None:
     from zlib import crc32
 
     disk, journal = journal_of_every_record_kind(ONE_SEGMENT)
@@ -332,7 +332,7 @@ def test_a_newer_format_of_any_file_is_refused_by_name() -> None:
             journal_on(restored(disk, path, changed), options=ONE_SEGMENT)
 
 
-def test_damage_found_while_reading_is_an_error_and_not_an_entry() -> None:
+def test_reading_a_damaged_entry_raises() -> None:
     disk, journal = journal_of_every_record_kind(ONE_SEGMENT)
     data = bytearray(disk.peek(FIRST))
     whole = entries_of(journal)
@@ -354,7 +354,7 @@ def test_a_directory_is_used_by_one_process_at_a_time() -> None:
 
 
 @pytest.mark.slow
-def test_an_image_with_any_byte_flipped_is_not_installed() -> None:
+def test_corrupt_snapshot_is_not_installed() -> None:
     from sybline.storage.journal import BadSnapshot
 
     _, source = journal_of_every_record_kind(TINY_SEGMENTS)

@@ -19,9 +19,7 @@ from tests.support.paged_bytes import finish_install, save_state
 from tests.support.waiting import HANG_S, wait_until
 
 
-def test_work_that_outlives_a_member_which_could_not_start_ends_without_an_error(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_background_work_ends_cleanly_after_a_failed_startup(caplog: pytest.LogCaptureFixture) -> None:
     may_end, ended = threading.Event(), threading.Event()
 
     async def begin() -> Worker:
@@ -37,7 +35,7 @@ def test_work_that_outlives_a_member_which_could_not_start_ends_without_an_error
     assert not caplog.records
 
 
-async def test_the_loop_waits_for_awaited_work_only_if_it_is_quick(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_event_loop_blocks_only_for_fast_disk_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(threads, "QUICK_S", HANG_S)
     worker = Worker("test", edge=FailStopEdge(pytest.fail), clock=SystemClock(), then=lambda: None)
     events: list[str] = []
@@ -54,7 +52,7 @@ async def test_the_loop_waits_for_awaited_work_only_if_it_is_quick(monkeypatch: 
     worker.close()
 
 
-async def test_a_thread_does_not_keep_what_it_has_written() -> None:
+async def test_thread_releases_written_buffers() -> None:
     worker = Worker("test", edge=FailStopEdge(pytest.fail), clock=SystemClock(), then=lambda: None)
     written = {1, 2, 3}
     reference = weakref.ref(written)
@@ -69,7 +67,7 @@ async def test_a_thread_does_not_keep_what_it_has_written() -> None:
     worker.close()
 
 
-async def test_work_that_fails_ends_the_member_and_is_not_counted_as_done() -> None:
+async def test_failed_work_stops_the_member_and_is_not_marked_done() -> None:
     reasons: list[str] = []
     worker = Worker("test", edge=FailStopEdge(reasons.append), clock=SystemClock(), then=lambda: pytest.fail("done"))
     worker.start(lambda: 1 // 0, lambda: pytest.fail("done"))
@@ -83,7 +81,7 @@ def vote(journal: Journal) -> Callable[[], object]:
     return lambda: journal.set_vote(2, 1)
 
 
-def switch_to_an_image(journal: Journal) -> Callable[[], object]:
+def switch_to_snapshot(journal: Journal) -> Callable[[], object]:
     leader = journal_on(SimulatedDisk(random.Random(2)), member=2)
     leader.set_vote(1, None)
     leader.append([Entry(1, 1, 1, b"entry")])
@@ -95,8 +93,8 @@ def switch_to_an_image(journal: Journal) -> Callable[[], object]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("prepare", [vote, switch_to_an_image])
-async def test_a_member_ends_with_the_reason_if_its_loop_waits_for_a_disk_that_hangs(
+@pytest.mark.parametrize("prepare", [vote, switch_to_snapshot])
+async def test_member_stops_with_a_reason_if_a_hanging_disk_blocks_its_loop(
     prepare: Callable[[Journal], Callable[[], object]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(threads, "LOOP_WAITS_S", 1)

@@ -1,4 +1,4 @@
-"""`sybline tls init`: certificates that members take, keys that stay, and renewal in time."""
+"""`sybline tls init`: issuing and renewing certificates while keeping their keys."""
 
 import os
 import ssl
@@ -48,7 +48,7 @@ def load(directory: Path) -> TlsStore:
     return store
 
 
-def test_members_take_what_is_made(tmp_path: Path) -> None:
+def test_members_accept_generated_certificates(tmp_path: Path) -> None:
     issue(plan(tmp_path, hosts=("127.0.0.1", "::1", "*.broker.test")))
     for member in (1, 2):
         assert load(tmp_path / f"member-{member}").material.certificate.uris == (IDENTITY,)
@@ -59,13 +59,13 @@ def test_members_take_what_is_made(tmp_path: Path) -> None:
     assert [str(a) for a in names.get_values_for_type(x509.IPAddress)] == ["127.0.0.1", "::1"]
 
 
-def test_a_clients_certificate_is_not_a_members(tmp_path: Path) -> None:
+def test_client_certificate_is_not_valid_for_a_member(tmp_path: Path) -> None:
     issue(plan(tmp_path))
     with pytest.raises(TlsFileError, match="it is not the certificate of a member"):
         load(tmp_path / "client")
 
 
-def test_keys_are_for_their_owner_alone(tmp_path: Path) -> None:
+def test_private_keys_have_owner_only_permissions(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         issue(plan(tmp_path))
@@ -98,7 +98,7 @@ def test_missing_files_are_made_with_the_existing_ca(tmp_path: Path) -> None:
     [({"hosts": ("127.0.0.1", "localhost")}, 0), ({}, 340), ({}, 400)],
     ids=["other names", "ends soon", "ended"],
 )
-def test_a_certificate_that_no_longer_fits_is_renewed_for_the_same_key(
+def test_outdated_certificate_is_renewed_with_the_same_key(
     tmp_path: Path, wanted: dict[str, tuple[str, ...]], days_later: int
 ) -> None:
     issue(plan(tmp_path))
@@ -110,7 +110,7 @@ def test_a_certificate_that_no_longer_fits_is_renewed_for_the_same_key(
     assert {path: path.read_bytes() for path in tmp_path.rglob("*key.pem")} == keys
 
 
-def test_a_ca_at_its_end_is_renewed_for_the_same_key_so_old_certificates_stay_good(tmp_path: Path) -> None:
+def test_expiring_ca_is_renewed_with_the_same_key_so_old_certificates_stay_valid(tmp_path: Path) -> None:
     issue(plan(tmp_path, days=3650), days_later=-3640)
     member = (tmp_path / "member-1" / "cert.pem").read_bytes()
     assert "ca-cert.pem" in issue(plan(tmp_path))
@@ -138,14 +138,14 @@ def test_force_replaces_everything(tmp_path: Path) -> None:
     load(tmp_path / "member-1")
 
 
-def test_a_file_in_the_way_is_named_and_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_conflicting_file_is_reported_and_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "ca-key.pem").write_text("something else")
     assert main(["tls", "init", str(tmp_path)]) == 1
     assert capsys.readouterr().err == (f"sybline tls init: {tmp_path}/ca-key.pem: does not hold a PEM private key\n")
     assert (tmp_path / "ca-key.pem").read_text() == "something else"
 
 
-def test_the_command_says_what_it_wrote_and_what_it_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_reports_what_it_wrote_and_what_it_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     directory = tmp_path / "certificates"
     arguments = ["tls", "init", str(directory), "--members=1", "--cluster-id=orders"]
     assert main([*arguments, "--hosts=127.0.0.1,broker.test"]) == 0
@@ -165,7 +165,7 @@ def test_the_command_says_what_it_wrote_and_what_it_kept(tmp_path: Path, capsys:
         ("--cluster-id=a b", "'a b' is not a cluster id"),
     ],
 )
-def test_wrong_arguments_are_reported(
+def test_invalid_arguments_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], argument: str, said: str
 ) -> None:
     with pytest.raises(SystemExit) as ended:

@@ -1,4 +1,4 @@
-"""Material that is refused before it is used: certificates, keys and CAs with which a handshake would fail."""
+"""Certificates, keys and CAs that would fail a handshake are rejected when they are loaded."""
 
 import ssl
 from collections.abc import Callable
@@ -45,7 +45,7 @@ def ca() -> Authority:
 
 
 @pytest.mark.parametrize("usage", [CLIENTS, PEERS], ids=lambda usage: usage.name)
-def test_good_material_is_taken(tmp_path: Path, ca: Authority, usage: Usage) -> None:
+def test_valid_certificates_are_accepted(tmp_path: Path, ca: Authority, usage: Usage) -> None:
     pair = ca.issue()
     now = load(write_material(tmp_path, pair, ca), usage).material
     assert now.certificate.serial == pair.serial
@@ -62,7 +62,7 @@ def test_good_material_is_taken(tmp_path: Path, ca: Authority, usage: Usage) -> 
         ({"starts_s": 3600.0}, "the certificate is not valid before 20"),
     ],
 )
-def test_a_certificate_out_of_its_time_is_refused(
+def test_certificate_outside_its_validity_period_is_rejected(
     tmp_path: Path, ca: Authority, usage: Usage, times: dict[str, float], said: str
 ) -> None:
     files = write_material(tmp_path, ca.issue(**times), ca)
@@ -70,19 +70,19 @@ def test_a_certificate_out_of_its_time_is_refused(
 
 
 @pytest.mark.parametrize("usage", [CLIENTS, PEERS], ids=lambda usage: usage.name)
-def test_a_certificate_of_another_ca_is_refused(tmp_path: Path, ca: Authority, usage: Usage) -> None:
+def test_a_certificate_of_another_ca_is_rejected(tmp_path: Path, ca: Authority, usage: Usage) -> None:
     files = write_material(tmp_path, Authority().issue(), ca)
     assert reason(files, usage) == (
         f"{files.certificate}: not accepted with the CA of {files.ca}: unable to get local issuer certificate"
     )
 
 
-def test_a_key_of_another_certificate_is_refused(tmp_path: Path, ca: Authority) -> None:
+def test_a_key_of_another_certificate_is_rejected(tmp_path: Path, ca: Authority) -> None:
     files = write_material(tmp_path, Pair(ca.issue().certificate, ca.issue().key), ca)
     assert reason(files) == f"{files.key}: the key does not belong to the certificate"
 
 
-def test_an_encrypted_key_is_refused_and_no_password_is_asked_for(tmp_path: Path, ca: Authority) -> None:
+def test_an_encrypted_key_is_rejected_and_no_password_is_asked_for(tmp_path: Path, ca: Authority) -> None:
     key = ec.generate_private_key(ec.SECP256R1()).private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
@@ -92,7 +92,7 @@ def test_an_encrypted_key_is_refused_and_no_password_is_asked_for(tmp_path: Path
     assert reason(files) == f"{files.key}: the key is encrypted; an unencrypted one is needed"
 
 
-def test_a_kind_of_key_that_grpc_cannot_use_is_refused(tmp_path: Path, ca: Authority) -> None:
+def test_a_kind_of_key_that_grpc_cannot_use_is_rejected(tmp_path: Path, ca: Authority) -> None:
     key = ed25519.Ed25519PrivateKey.generate().private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
@@ -110,7 +110,7 @@ def test_a_kind_of_key_that_grpc_cannot_use_is_refused(tmp_path: Path, ca: Autho
         (lambda path: path.write_bytes(b"#" * (limits.TLS_FILE_BYTES_MAX + 1)), "larger than"),
     ],
 )
-def test_a_missing_or_damaged_file_is_named(
+def test_a_missing_or_damaged_file_is_reported(
     tmp_path: Path, ca: Authority, name: str, change: Callable[[Path], object], said: str
 ) -> None:
     files = write_material(tmp_path, ca.issue(), ca)
@@ -118,24 +118,22 @@ def test_a_missing_or_damaged_file_is_named(
     assert reason(files).startswith(f"{tmp_path / name}: {said}")
 
 
-def test_all_missing_files_are_named_at_once(tmp_path: Path) -> None:
+def test_all_missing_files_are_reported_at_once(tmp_path: Path) -> None:
     missing = "No such file or directory"
     files = files_in(tmp_path)
     assert reason(files) == f"{files.certificate}: {missing}; {files.key}: {missing}; {files.ca}: {missing}"
 
 
 @pytest.mark.parametrize("name", ["ca-cert.pem", "cert.pem"])
-def test_a_file_that_was_cut_off_behind_its_first_certificate_is_refused(
-    tmp_path: Path, ca: Authority, name: str
-) -> None:
-    """Otherwise a member would trust fewer CAs than the file was to name, without a word."""
+def test_file_truncated_after_its_first_certificate_is_rejected(tmp_path: Path, ca: Authority, name: str) -> None:
+    """Otherwise a member would silently trust fewer CAs than intended."""
     files = write_material(tmp_path, ca.issue(), ca)
     path = tmp_path / name
     path.write_bytes(path.read_bytes() + Authority().pem[:200])
     assert reason(files) == f"{path}: is truncated: a PEM block in it has no end"
 
 
-def test_a_certificate_of_an_unknown_version_is_refused(tmp_path: Path, ca: Authority) -> None:
+def test_a_certificate_of_an_unknown_version_is_rejected(tmp_path: Path, ca: Authority) -> None:
     pair = ca.issue()
     der = ssl.PEM_cert_to_DER_cert(pair.certificate.decode())
     changed = der.replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x21", 1)
@@ -145,21 +143,19 @@ def test_a_certificate_of_an_unknown_version_is_refused(tmp_path: Path, ca: Auth
 
 
 @pytest.mark.parametrize("identity", ["", "sybline://other/peer", "sybline://sybline/client"])
-def test_a_certificate_without_the_identity_of_the_cluster_is_not_a_members(
-    tmp_path: Path, ca: Authority, identity: str
-) -> None:
+def test_member_certificate_needs_the_cluster_identity(tmp_path: Path, ca: Authority, identity: str) -> None:
     files = write_material(tmp_path, ca.issue(identity=identity), ca)
     assert "without the name URI:sybline://sybline/peer it is not the certif" in reason(files)
     assert load(files, CLIENTS).material.certificate.uris == ((identity,) if identity else ())
 
 
 @pytest.mark.parametrize("purpose", [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
-def test_a_member_needs_a_certificate_for_both_roles(tmp_path: Path, ca: Authority, purpose: object) -> None:
+def test_member_certificate_needs_client_and_server_usage(tmp_path: Path, ca: Authority, purpose: object) -> None:
     files = write_material(tmp_path, ca.issue(purposes=[purpose]), ca)
     assert "unsuitable certificate purpose" in reason(files) or "unsupported" in reason(files)
 
 
-def test_the_clients_ca_may_be_another_than_the_servers(tmp_path: Path, ca: Authority) -> None:
+def test_client_ca_may_differ_from_the_server_ca(tmp_path: Path, ca: Authority) -> None:
     clients = Authority()
     write_material(tmp_path, ca.issue(), ca)
     (tmp_path / "clients.pem").write_bytes(clients.pem)
@@ -169,7 +165,7 @@ def test_the_clients_ca_may_be_another_than_the_servers(tmp_path: Path, ca: Auth
     assert load(peer_files(section)).material.pem.trusted == ca.pem
 
 
-def test_paths_come_from_their_key_or_the_client_one_or_the_directory(tmp_path: Path) -> None:
+def test_paths_fall_back_to_the_client_setting_and_then_the_directory(tmp_path: Path) -> None:
     assert client_files(TlsSection(directory=tmp_path)) == files_in(tmp_path)
     assert peer_files(TlsSection(directory=tmp_path)) == files_in(tmp_path)
     section = TlsSection(directory=tmp_path, cert_file=Path("c"), key_file=Path("k"), peer_ca_file=Path("p"))
@@ -189,7 +185,7 @@ def test_paths_come_from_their_key_or_the_client_one_or_the_directory(tmp_path: 
         ((), False),
     ],
 )
-def test_a_certificate_is_a_members_by_one_exact_name(
+def test_member_identity_must_match_exactly(
     names: tuple[tuple[str, str], ...], is_member: bool, tmp_path: Path, ca: Authority
 ) -> None:
     tls = PeerTls(load(write_material(tmp_path, ca.issue(), ca)), (IDENTITY,))
@@ -207,9 +203,7 @@ _GOOD = material(_CA.issue(), _CA)
 @pytest.mark.filterwarnings("ignore::cryptography.utils.CryptographyDeprecationWarning")
 @settings(max_examples=150, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(name=st.sampled_from(sorted(_GOOD)), at=st.floats(0, 1, exclude_max=True), flip=st.integers(1, 255))
-def test_a_changed_byte_anywhere_is_taken_or_refused_and_nothing_else(
-    tmp_path: Path, name: str, at: float, flip: int
-) -> None:
+def test_corrupt_byte_never_causes_an_unexpected_exception(tmp_path: Path, name: str, at: float, flip: int) -> None:
     for each, content in _GOOD.items():
         changed = bytearray(content)
         if each == name:

@@ -1,4 +1,4 @@
-"""Files that change under a running member: taken when they are good, refused with one clear line when not."""
+"""Certificate reload: valid files are applied, and invalid ones are rejected with one log line."""
 
 import ssl
 from collections.abc import Callable
@@ -35,7 +35,7 @@ def loaded(files: TlsFiles) -> TlsStore:
 
 
 def check(store: TlsStore) -> list[EventDict]:
-    """Look at the files and return what was logged."""
+    """Reload the files and return what was logged."""
     with capture_logs() as lines:
         store.check()
     return lines
@@ -53,7 +53,7 @@ def rename_into(directory: Path, pair: Pair, *trusted: Authority) -> None:
 
 
 @pytest.mark.parametrize("replace", [write_material, rename_into])
-def test_changed_files_are_taken_without_a_restart(
+def test_changed_files_are_reloaded_without_a_restart(
     tmp_path: Path, ca: Authority, replace: Callable[..., object]
 ) -> None:
     first, second = ca.issue(), ca.issue()
@@ -69,7 +69,7 @@ def test_changed_files_are_taken_without_a_restart(
     assert check(store) == []
 
 
-def test_a_secret_that_kubernetes_updates_is_taken(tmp_path: Path, ca: Authority) -> None:
+def test_updated_kubernetes_secret_is_reloaded(tmp_path: Path, ca: Authority) -> None:
     volume = SecretVolume(tmp_path / "tls", ca.issue(), ca)
     store = loaded(files_in(volume.directory))
     for _ in range(3):
@@ -93,9 +93,7 @@ BAD: dict[str, Callable[[Path, Authority], object]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", BAD)
-def test_a_broken_new_pair_is_refused_once_with_its_reason_and_the_old_one_stays(
-    tmp_path: Path, ca: Authority, kind: str
-) -> None:
+def test_invalid_key_pair_is_logged_once_and_the_old_one_is_kept(tmp_path: Path, ca: Authority, kind: str) -> None:
     first = ca.issue()
     store = loaded(write_material(tmp_path, first, ca))
     old = store.material
@@ -113,7 +111,7 @@ def test_a_broken_new_pair_is_refused_once_with_its_reason_and_the_old_one_stays
     assert store.material.certificate.serial == mended.serial
 
 
-def test_a_certificate_from_the_future_is_taken_once_the_clock_is_right(tmp_path: Path, ca: Authority) -> None:
+def test_not_yet_valid_certificate_is_loaded_once_it_becomes_valid(tmp_path: Path, ca: Authority) -> None:
     clock = _Clock()
     clock.behind_ms = 3_600_000
     store = TlsStore(write_material(tmp_path, ca.issue(starts_s=-DAY_S), ca), PEERS, clock)
@@ -132,7 +130,7 @@ def test_a_certificate_from_the_future_is_taken_once_the_clock_is_right(tmp_path
 def test_files_that_are_being_replaced_cause_no_log_line(
     tmp_path: Path, ca: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The certificate is new and the key still old when the member looks; a moment later both are new."""
+    """The member polls between the replacement of the certificate and that of the key."""
     pair = ca.issue()
     files = write_material(tmp_path, ca.issue(), ca)
     store = loaded(files)
@@ -163,7 +161,7 @@ def test_two_cas_are_trusted_during_a_rotation_and_then_the_old_one_is_not(tmp_p
     assert store.refused == 0
 
 
-def test_a_ca_must_not_be_dropped_before_its_certificate(tmp_path: Path) -> None:
+def test_ca_cannot_be_removed_while_its_certificate_is_in_use(tmp_path: Path) -> None:
     old, new = Authority(), Authority()
     store = loaded(write_material(tmp_path, old.issue(), old, new))
     (tmp_path / "ca-cert.pem").write_bytes(new.pem)
@@ -172,7 +170,7 @@ def test_a_ca_must_not_be_dropped_before_its_certificate(tmp_path: Path) -> None
     assert len(store.material.trusted) == 2
 
 
-def test_a_certificate_that_ends_soon_is_a_warning_a_day(tmp_path: Path, ca: Authority) -> None:
+def test_expiring_certificate_logs_a_daily_warning(tmp_path: Path, ca: Authority) -> None:
     clock = _Clock()
     used_up = ca.issue(starts_s=-9 * DAY_S, ends_s=DAY_S)
     store = TlsStore(write_material(tmp_path, used_up, ca), PEERS, clock)

@@ -72,7 +72,7 @@ async def test_the_secret_has_an_amqp_url_while_the_cluster_serves_amqp(world: W
     assert (world.secret("app"), world.events().count("DriftRepaired")) == (before, 0)
 
 
-async def test_configure_lets_a_user_declare_and_bind_only_by_its_names(world: World) -> None:
+async def test_configure_permission_limits_declare_and_bind_to_its_names(world: World) -> None:
     world.user("app", configure=["shop.tmp.*"])
     await world.settle()
     for action in NAMED_ACTIONS:
@@ -82,7 +82,7 @@ async def test_configure_lets_a_user_declare_and_bind_only_by_its_names(world: W
         ]
 
 
-async def test_a_secret_that_cannot_be_written_never_costs_the_password_in_use(world: World) -> None:
+async def test_failed_secret_write_keeps_the_current_password_valid(world: World) -> None:
     path = world.user("app")
     await world.settle()
     old = world.secret("app")["SYB_PASSWORD"]
@@ -100,7 +100,7 @@ async def test_a_secret_that_cannot_be_written_never_costs_the_password_in_use(w
     assert world.secret("app")["SYB_PASSWORD"] == new, "removing the field rotates nothing"
 
 
-async def test_a_given_password_is_followed(world: World) -> None:
+async def test_changes_of_a_provided_password_are_applied(world: World) -> None:
     path = world.user("app", passwordFrom={"name": "vault"})
     await world.settle()
     assert (world.reason(path), world.machine.credential(USER)) == ("PasswordMissing", None)
@@ -145,7 +145,7 @@ async def test_drift_is_repaired_but_a_disabled_user_stays_disabled(world: World
         ({"commonMetadata": {"labels": {"a b": ""}}}, "InvalidSpec"),
     ],
 )
-async def test_a_user_that_may_not_exist_changes_nothing(world: World, spec: dict[str, Any], reason: str) -> None:
+async def test_forbidden_user_resource_changes_nothing(world: World, spec: dict[str, Any], reason: str) -> None:
     await world.api.add_user("shop.boss", "ROOT")
     world.put_secret("theirs", "kept")
     path, before = world.user("app", **spec), list(world.machine.credentials())
@@ -154,7 +154,7 @@ async def test_a_user_that_may_not_exist_changes_nothing(world: World, spec: dic
     assert (world.secret("theirs"), world.secret_path("app") in world.kube.objects) == ({"password": "kept"}, False)
 
 
-async def test_a_namespace_that_is_no_tenant_any_more_loses_its_permissions(world: World) -> None:
+async def test_removed_tenant_namespace_loses_its_permissions(world: World) -> None:
     path = world.user("app", publish=["shop.*"])
     await world.settle()
     world.set_cluster()
@@ -169,7 +169,9 @@ async def test_a_namespace_that_is_no_tenant_any_more_loses_its_permissions(worl
 
 
 @pytest.mark.parametrize(("policy", "stays"), [("Delete", False), ("Retain", True)])
-async def test_a_user_follows_its_policy_also_if_no_operator_ran(world: World, policy: str, *, stays: bool) -> None:
+async def test_deletion_policy_of_a_user_applies_after_operator_downtime(
+    world: World, policy: str, *, stays: bool
+) -> None:
     path = world.user("app", onDelete=policy)
     await world.settle()
     world.delete(path, is_seen=False)
@@ -213,7 +215,7 @@ async def test_a_restore_revives_no_revoked_login(world: World, *, is_held_by_br
     assert await accepts(world, current), "later rotations have their grace period"
 
 
-async def test_a_user_that_was_enabled_by_hand_between_two_restores_returns_with_its_resource(world: World) -> None:
+async def test_user_enabled_manually_between_two_restores_is_restored_by_its_resource(world: World) -> None:
     tenants = [{"namespace": "shop", "prefix": "shop."}]
     path = world.user("app")
     await world.settle()

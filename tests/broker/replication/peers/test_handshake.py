@@ -1,4 +1,4 @@
-"""The opening between two members: unknown programs learn nothing and are refused (C-11)."""
+"""The peer handshake rejects unauthenticated peers and reveals nothing to them (C-11)."""
 
 import itertools
 from typing import Any
@@ -55,7 +55,7 @@ def side(
 
 
 def talk(dialer: Handshake, acceptor: Handshake) -> list[HandshakeKind]:
-    """Carry frames both ways until there are none, and return their kinds."""
+    """Exchange frames until both sides are done, and return the frame types."""
     passed: list[HandshakeKind] = []
     to_acceptor, to_dialer = dialer.first_frames(), acceptor.first_frames()
     while to_acceptor or to_dialer:
@@ -74,7 +74,7 @@ def carry(frames: Frames, to: Handshake, passed: list[HandshakeKind]) -> Frames:
 
 
 @pytest.mark.parametrize("secret", [b"", b"s3cret"])
-def test_two_members_of_one_cluster_get_to_know_each_other(secret: bytes) -> None:
+def test_handshake_succeeds_within_a_cluster(secret: bytes) -> None:
     dialer, acceptor = side(3, dials=1, secret=secret), side(1, secret=secret)
     hello, proof, welcome = HandshakeKind.HELLO, HandshakeKind.PROOF, HandshakeKind.WELCOME
     assert talk(dialer, acceptor) == [hello, hello, proof, proof, welcome, welcome]
@@ -85,7 +85,7 @@ def test_two_members_of_one_cluster_get_to_know_each_other(secret: bytes) -> Non
 
 
 @pytest.mark.parametrize("known", [1, 2, 32])
-def test_members_tell_each_other_which_version_of_the_state_they_know(known: int) -> None:
+def test_handshake_exchanges_supported_state_versions(known: int) -> None:
     dialer, acceptor = side(3, dials=1, known_state_version=known), side(1)
     talk(dialer, acceptor)
     assert acceptor.other is not None
@@ -94,7 +94,7 @@ def test_members_tell_each_other_which_version_of_the_state_they_know(known: int
     assert dialer.other.known_state_version == 1, "a member of the first release says nothing"
 
 
-def test_a_refused_member_is_told_the_reason_after_the_proofs() -> None:
+def test_rejection_reason_is_sent_after_authentication() -> None:
     dialer, acceptor = side(3, dials=1), side(1, judge=nobody)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
@@ -109,7 +109,7 @@ def test_a_refused_member_is_told_the_reason_after_the_proofs() -> None:
     assert (dialer.is_done, acceptor.is_done) == (False, False)
 
 
-def test_the_dialer_judges_too() -> None:
+def test_dialer_also_checks_admission() -> None:
     dialer, acceptor = side(3, dials=1, judge=nobody), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
@@ -123,7 +123,7 @@ def test_the_dialer_judges_too() -> None:
     assert (dialer.is_done, acceptor.is_done) == (False, False)
 
 
-def test_a_refusal_before_the_proof_is_not_believed() -> None:
+def test_rejection_before_authentication_is_not_trusted() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
@@ -133,7 +133,7 @@ def test_a_refusal_before_the_proof_is_not_believed() -> None:
     assert not isinstance(refused.value, RejectedByPeer)
 
 
-def test_a_welcome_before_the_proof_is_out_of_place() -> None:
+def test_welcome_before_authentication_is_a_protocol_error() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
@@ -143,7 +143,7 @@ def test_a_welcome_before_the_proof_is_out_of_place() -> None:
 
 
 @pytest.mark.parametrize("number", [9, 1], ids=["another member", "a copy of its own disk"])
-def test_a_probe_learns_which_member_answers_and_neither_side_judges(number: int) -> None:
+def test_probe_identifies_a_member_without_an_admission_check(number: int) -> None:
     prober, acceptor = side(number, is_probe=True, judge=nobody), side(1, judge=nobody)
     hello, proof = HandshakeKind.HELLO, HandshakeKind.PROOF
     assert talk(prober, acceptor) == [hello, hello, proof, proof]
@@ -153,8 +153,8 @@ def test_a_probe_learns_which_member_answers_and_neither_side_judges(number: int
 
 
 @pytest.mark.parametrize("upgraded", [(), (3,), (1,), (1, 3)])
-def test_members_of_both_releases_agree_on_a_secret_with_a_line_break(upgraded: tuple[int, ...]) -> None:
-    """The first release took the line break for a part of the secret. Two upgraded members may read it differently."""
+def test_secret_with_a_line_break_works_across_releases(upgraded: tuple[int, ...]) -> None:
+    """Release 0.1.0 kept the line break in the secret. Two upgraded members may read it differently."""
     earlier = {1: b"s3cret\n", 3: b"s3cret\n" if upgraded != (1, 3) else b"s3cret\r\n"}
     as_first = {member: {"secret": earlier[member]} for member in (1, 3)}
     as_now = {member: {"earlier_secret": earlier[member], "known_state_version": 2} for member in (1, 3)}
@@ -176,16 +176,14 @@ def test_members_of_both_releases_agree_on_a_secret_with_a_line_break(upgraded: 
         (side(3, dials=1), side(1, secret=b""), "the other has none"),
     ],
 )
-def test_a_member_that_does_not_belong_here_is_refused_with_a_reason(
-    dialer: Handshake, acceptor: Handshake, reason: str
-) -> None:
+def test_foreign_member_is_rejected_with_a_reason(dialer: Handshake, acceptor: Handshake, reason: str) -> None:
     with pytest.raises(HandshakeRejected, match=reason):
         talk(dialer, acceptor)
     assert not (dialer.is_done and acceptor.is_done)
     assert not acceptor.is_done
 
 
-def test_the_side_that_was_dialled_proves_nothing_to_a_stranger() -> None:
+def test_listener_sends_no_proof_to_an_unauthenticated_peer() -> None:
     acceptor = side(1)
     stranger = side(3, dials=1, secret=b"guess")
     (hello,) = stranger.first_frames()
@@ -206,7 +204,7 @@ def test_a_dialer_accepts_no_peer_without_the_secret() -> None:
     assert not dialer.is_done
 
 
-def test_a_proof_of_another_connection_is_worth_nothing() -> None:
+def test_replayed_proof_is_rejected() -> None:
     recorded, acceptor = side(3, dials=1), side(1)
     (hello,) = recorded.first_frames()
     (answer,) = acceptor.received(*hello)
@@ -217,7 +215,7 @@ def test_a_proof_of_another_connection_is_worth_nothing() -> None:
         again.received(*proof)
 
 
-def test_a_members_own_proof_thrown_back_is_worth_nothing() -> None:
+def test_reflected_proof_is_rejected() -> None:
     dialer, acceptor = side(3, dials=1), side(1)
     (hello,) = dialer.first_frames()
     (answer,) = acceptor.received(*hello)
@@ -227,19 +225,19 @@ def test_a_members_own_proof_thrown_back_is_worth_nothing() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"x", b"\0" * 92, b"GET / HTTP/1.1\r\n" * 8])
-def test_a_stranger_gets_no_answer_at_all(body: bytes) -> None:
+def test_malformed_hello_gets_no_response(body: bytes) -> None:
     with pytest.raises(HandshakeRejected) as caught:
         side(1).received(HandshakeKind.HELLO, body)
     assert caught.value.frames == []
 
 
 @pytest.mark.parametrize("kind", [0, 2, 4, 200])
-def test_only_the_frame_that_is_due_is_taken(kind: int) -> None:
+def test_out_of_order_frames_are_rejected(kind: int) -> None:
     with pytest.raises(HandshakeRejected, match="unexpected frame"):
         side(1).received(kind, b"")
 
 
-def test_a_second_hello_is_out_of_place() -> None:
+def test_second_hello_is_a_protocol_error() -> None:
     acceptor = side(1)
     (hello,) = side(3, dials=1).first_frames()
     acceptor.received(*hello)
@@ -247,7 +245,7 @@ def test_a_second_hello_is_out_of_place() -> None:
         acceptor.received(*hello)
 
 
-def test_the_reason_of_the_other_side_is_made_harmless_for_the_log() -> None:
+def test_peers_rejection_reason_is_sanitized_for_the_log() -> None:
     kind, body = HandshakeKind.REFUSED, b"\0because\n\x1b[31m of " + b"x" * 5_000
     with pytest.raises(HandshakeRejected) as caught:
         side(3, dials=1).received(kind, body)

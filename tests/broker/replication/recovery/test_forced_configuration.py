@@ -1,4 +1,4 @@
-"""Recovery without a majority: what the directories say, which survivor goes on, refusals, and crashes in between."""
+"""Forced recovery after quorum loss: inspecting directories, choosing the survivor, and crash safety."""
 
 import random
 from collections.abc import Callable
@@ -86,7 +86,7 @@ def disk() -> Disk:
 
 
 # --- what a directory says ---
-def test_a_survey_reports_term_log_cluster_and_configuration(disk: Disk) -> None:
+def test_inspection_reports_term_log_cluster_and_configuration(disk: Disk) -> None:
     found = disk.member(2, term=4, entries=9)
     assert found == Survivor(
         directory(2),
@@ -101,14 +101,14 @@ def test_a_survey_reports_term_log_cluster_and_configuration(disk: Disk) -> None
     )
 
 
-def test_a_survey_of_a_member_that_never_worked_has_its_first_configuration(disk: Disk) -> None:
+def test_inspection_of_an_unused_member_reports_its_initial_configuration(disk: Disk) -> None:
     disk.journal(1).close()
     found = disk.read_survivor(1)
     assert (found.term, found.position, found.cluster_uid) == (0, (0, 0), 0)
     assert found.configuration == FIRST
 
 
-def test_the_latest_configuration_in_the_log_counts(disk: Disk) -> None:
+def test_latest_configuration_in_the_log_is_used(disk: Disk) -> None:
     disk.member(1)
     journal = disk.journal(1)
     later = with_learner(FORMED, 1 << 20, "new", "new:1111")
@@ -119,14 +119,14 @@ def test_the_latest_configuration_in_the_log_counts(disk: Disk) -> None:
     assert disk.read_survivor(1).configuration == later
 
 
-def test_a_survey_writes_nothing(disk: Disk) -> None:
+def test_inspection_is_read_only(disk: Disk) -> None:
     disk.member(1)
     steps = disk.files.steps
     disk.read_survivor(1)
     assert disk.files.steps == steps
 
 
-def test_a_member_that_runs_is_not_surveyed(disk: Disk) -> None:
+def test_running_member_is_not_inspected(disk: Disk) -> None:
     journal = disk.journal(1)
     with pytest.raises(DirectoryInUse):
         disk.read_survivor(1)
@@ -142,7 +142,7 @@ def test_a_directory_that_no_member_used_is_rejected(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("read", [read_survivor, inspect])
-def test_a_directory_with_which_a_member_would_not_start_is_rejected(
+def test_directory_that_would_fail_startup_is_rejected(
     disk: Disk, read: Callable[[SimulatedDisk, Path], object]
 ) -> None:
     disk.journal(1).close()
@@ -161,14 +161,14 @@ def test_a_directory_with_which_a_member_would_not_start_is_rejected(
 
 
 # --- which survivor goes on ---
-def test_the_later_term_counts_before_the_longer_log(disk: Disk) -> None:
+def test_survivors_are_ranked_by_term_before_log_length(disk: Disk) -> None:
     short, long = disk.member(1, term=5, entries=4), disk.member(2, term=4, entries=90)
     assert compare([long, short]).best == short
     longer = disk.member(3, term=5, entries=6)
     assert compare([short, longer, long]).best == longer
 
 
-def test_survivors_are_counted_among_the_voters_of_the_best(disk: Disk) -> None:
+def test_survivors_are_counted_against_the_configuration_of_the_newest_log(disk: Disk) -> None:
     grown = Configuration(9, UID, (*FORMED.members, *static_configuration((4, 5)).members))
     learner = with_learner(grown, 6, "", "")
     survivors = [disk.member(1, configuration=learner), disk.member(6, configuration=learner)]
@@ -183,11 +183,11 @@ def test_survivors_of_two_clusters_are_not_compared(disk: Disk, other: dict[str,
         compare(survivors)
 
 
-def test_a_survivor_that_had_not_heard_of_the_clusters_number_yet_is_one_of_it(disk: Disk) -> None:
+def test_survivor_without_a_cluster_uid_counts_as_a_member(disk: Disk) -> None:
     compare([disk.member(1), disk.member(2, uid=0)])
 
 
-def test_a_recovery_that_was_killed_half_way_is_done_again_with_the_same_survivor(disk: Disk) -> None:
+def test_interrupted_recovery_can_be_rerun_with_the_same_survivor(disk: Disk) -> None:
     five = with_cluster_uid(static_configuration(range(1, 6)), UID)
     disk.member(1, entries=50, configuration=five)
     less = disk.member(2, entries=9, configuration=five)
@@ -200,14 +200,14 @@ def test_a_recovery_that_was_killed_half_way_is_done_again_with_the_same_survivo
     assert disk.recover(outlook.best).ids == (1,)
 
 
-def test_a_copy_of_a_survivor_is_noticed(disk: Disk) -> None:
+def test_duplicate_survivor_is_detected(disk: Disk) -> None:
     found = disk.member(1)
     with pytest.raises(RecoveryRefused, match="must be a copy"):
         compare([found, found])
 
 
 # --- what stands in the way ---
-def test_nothing_is_forced_while_a_majority_is_there(disk: Disk) -> None:
+def test_recovery_is_rejected_while_a_majority_survives(disk: Disk) -> None:
     survivors = [disk.member(1), disk.member(2)]
     with pytest.raises(RecoveryRefused, match="2 of 3 voters are here, a majority"):
         check_choice(compare(survivors), survivors[0], consent_token(survivors[0]))
@@ -222,13 +222,13 @@ def test_a_survivor_with_a_shorter_log_is_rejected(disk: Disk) -> None:
     check_choice(compare([less, more]), more, consent_token(more))
 
 
-def test_a_removed_member_does_not_go_on(disk: Disk) -> None:
+def test_removed_member_cannot_be_the_survivor(disk: Disk) -> None:
     found = disk.member(3, configuration=without(FORMED, 3))
     with pytest.raises(RecoveryRefused, match="member 3 was removed from its cluster"):
         check_choice(compare([found]), found, consent_token(found))
 
 
-def test_the_token_of_a_dry_run_holds_until_the_directory_changes(disk: Disk) -> None:
+def test_dry_run_token_is_valid_until_the_directory_changes(disk: Disk) -> None:
     found = disk.member(1)
     token = consent_token(found)
     check_choice(compare([found]), found, token)
@@ -245,7 +245,7 @@ def test_the_token_of_a_dry_run_holds_until_the_directory_changes(disk: Disk) ->
 
 
 # --- going on ---
-def test_the_survivor_is_the_only_voter_of_a_new_cluster_with_all_it_had(disk: Disk) -> None:
+def test_survivor_becomes_sole_voter_of_a_new_cluster_and_keeps_its_data(disk: Disk) -> None:
     before = disk.member(2, entries=40)
     made = disk.recover(before)
     after = disk.read_survivor(2)
@@ -256,13 +256,13 @@ def test_the_survivor_is_the_only_voter_of_a_new_cluster_with_all_it_had(disk: D
     check_content(disk, 2, 40)
 
 
-def test_a_learner_that_is_all_that_is_left_becomes_the_voter(disk: Disk) -> None:
+def test_sole_surviving_learner_becomes_the_voter(disk: Disk) -> None:
     found = disk.member(9, configuration=with_learner(FORMED, 9, "nine", "nine:1111"))
     made = disk.recover(found)
     assert (made.voters, made.members[0].name) == ({9}, "nine")
 
 
-def test_each_recovery_begins_another_cluster(disk: Disk) -> None:
+def test_each_recovery_creates_a_new_cluster_uid(disk: Disk) -> None:
     first = disk.recover(disk.member(1))
     second = disk.recover(disk.read_survivor(1))
     assert len({0, UID, first.cluster_uid, second.cluster_uid}) == 4
@@ -270,7 +270,7 @@ def test_each_recovery_begins_another_cluster(disk: Disk) -> None:
 
 @pytest.mark.parametrize("power", [False, True], ids=["process crash", "power loss"])
 @pytest.mark.slow
-def test_a_crash_at_any_file_operation_leaves_the_old_member_or_one_to_recover_again(power: bool) -> None:
+def test_crash_at_any_file_operation_leaves_the_member_unchanged_or_recoverable(power: bool) -> None:
     seen = set()
     for crash_at in range(1, 200):
         disk = Disk(SimulatedDisk(random.Random(crash_at)))

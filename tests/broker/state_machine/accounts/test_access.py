@@ -1,4 +1,4 @@
-"""Rights of users (A-1 to A-5): roles, built-in roles, access lists, and the order of checks."""
+"""Permissions (A-1 to A-5): custom and built-in roles, access lists, and the order of checks."""
 
 from collections.abc import Callable, Sequence
 
@@ -98,7 +98,7 @@ def test_a_built_in_role_permits_what_the_contract_lists_and_nothing_else(replic
         assert (refused is None) is (action in BUILT_IN[name]), action
 
 
-def test_no_action_is_forgotten() -> None:
+def test_permission_table_covers_every_action() -> None:
     assert len(QUEUE_ACTIONS) + len(KEY_ACTIONS) + len(ADMIN_ACTIONS) == len(Action)
     unguarded = set(Action) - {action for action, _, _ in GUARDED}
     edge_only = {Action.PEEK_QUEUE, Action.LIST_ACCOUNTS, Action.MANAGE_CLUSTER}
@@ -121,7 +121,7 @@ def test_every_command_needs_its_permission_and_no_other(
     assert replicas.apply(command(nearly)) == denied(action, entity)
 
 
-def test_a_deny_of_one_queue_beats_the_allow_of_all(replicas: Replicas) -> None:
+def test_deny_of_one_queue_overrides_a_wildcard_allow(replicas: Replicas) -> None:
     role(replicas, "most", allow(Action.GET_MESSAGES, ANY, deny=("q1",)))
     caller = replicas.user("ann", "most", "CONSUMER")
     for queue in ("q1", "q2"):
@@ -133,7 +133,7 @@ def test_a_deny_of_one_queue_beats_the_allow_of_all(replicas: Replicas) -> None:
     assert len(replicas.fetch(caller, "q2")) == 1
 
 
-def test_a_role_that_denies_takes_away_what_others_allow(replicas: Replicas) -> None:
+def test_deny_in_one_role_overrides_other_roles(replicas: Replicas) -> None:
     caller = replicas.user("ann", "PRODUCER", "DENY")
     replicas.declare("q")
     assert replicas.apply(batch(caller, ("q", b"x"))) == denied(Action.SUBMIT_BATCHED_MESSAGES, "q")
@@ -169,13 +169,13 @@ def test_a_command_that_comes_after_a_revocation_in_the_log_is_denied(replicas: 
     assert reason_of(replicas.apply(batch(caller, ("q", b"x")))) is Reason.FORBIDDEN
 
 
-def test_a_caller_is_rejected_under_another_name_and_with_another_session(replicas: Replicas) -> None:
+def test_caller_with_a_mismatched_name_or_session_is_rejected(replicas: Replicas) -> None:
     ann, bob = replicas.user("ann", "ROOT"), replicas.user("bob", "ROOT")
     for caller in (Caller("ann", bob.consumer), Caller("nobody", ann.consumer)):
         assert reason_of(replicas.apply(DeleteQueue(caller, "q"))) is Reason.UNAUTHENTICATED
 
 
-def test_without_roles_there_is_one_denial_whatever_was_before(replicas: Replicas) -> None:
+def test_user_without_roles_always_gets_the_same_denial(replicas: Replicas) -> None:
     had, never = replicas.user("ann", "CONSUMER"), replicas.user("bob")
     replicas.apply(UnassignRole(replicas.root, "ann", "CONSUMER"))
     replies = {replicas.apply(LeaseMessages(who, "q", 1, 1_000, 1_000)) for who in (had, never)}
@@ -194,7 +194,7 @@ def test_without_permission_known_and_unknown_names_are_denied_alike(replicas: R
         assert replies == {denied(Action(action))}
 
 
-def test_a_role_that_the_edge_should_have_rejected_is_a_bug_and_not_a_role(replicas: Replicas) -> None:
+def test_unvalidated_invalid_role_is_an_internal_error(replicas: Replicas) -> None:
     broken = (
         (Permission("FlyAway", (ANY,), ()),),
         (Permission("CreateUser", ("q",), ()),),
@@ -236,7 +236,7 @@ def test_an_access_list_gives_no_permission(replicas: Replicas) -> None:
     assert replicas.apply(fetch) == denied(Action.GET_MESSAGES, "q")
 
 
-def test_one_closed_queue_of_a_fan_out_denies_the_publish(replicas: Replicas) -> None:
+def test_one_restricted_queue_denies_a_fanout_publish(replicas: Replicas) -> None:
     replicas.declare("open", key="k")
     replicas.declare("closed", key="k")
     caller = replicas.user("ann", "PRODUCER")
@@ -246,7 +246,7 @@ def test_one_closed_queue_of_a_fan_out_denies_the_publish(replicas: Replicas) ->
     assert replicas.counts("open") == (0, 0, 0)
 
 
-def test_a_deleted_user_leaves_access_lists_and_they_do_not_open(replicas: Replicas) -> None:
+def test_access_lists_stay_restrictive_after_their_user_is_deleted(replicas: Replicas) -> None:
     replicas.declare("q")
     replicas.user("ann", "CONSUMER")
     replicas.apply(SetQueueAccess(replicas.root, "q", ("ann",), ("ann",)))
@@ -257,7 +257,7 @@ def test_a_deleted_user_leaves_access_lists_and_they_do_not_open(replicas: Repli
         assert reason_of(replicas.apply(LeaseMessages(caller, "q", 1, 1_000, 1_000))) is Reason.FORBIDDEN
 
 
-def test_a_deleted_role_leaves_access_lists_and_a_new_one_of_its_name_is_not_on_them(replicas: Replicas) -> None:
+def test_recreated_role_is_not_on_the_old_access_lists(replicas: Replicas) -> None:
     replicas.declare("q")
     replicas.apply(SetQueueAccess(replicas.root, "q", (), ("role:team",)))
     fetch = LeaseMessages(replicas.user("ann", "CONSUMER"), "q", 1, 1_000, 1_000)
@@ -270,8 +270,8 @@ def test_a_deleted_role_leaves_access_lists_and_a_new_one_of_its_name_is_not_on_
 
 
 # --- patterns ---
-def test_a_star_at_the_end_stands_for_all_names_that_begin_so_once_all_members_know_patterns() -> None:
-    """For members of the first release, `secret.*` is a name. While there are any, that rule applies."""
+def test_trailing_star_matches_a_prefix_once_all_members_support_patterns() -> None:
+    """Release 0.1.0 reads `secret.*` as a literal name. That rule applies until all members are upgraded."""
     replicas = Replicas(version=versions.ROLE_PATTERNS - 1)
     role(replicas, "press", allow(Action.SUBMIT_MESSAGE, ANY, deny=("secret.*", "s3", "plan*")))
     role(replicas, "news", allow(Action.GET_MESSAGES, "news.*", "n", deny=("news.old*",)))

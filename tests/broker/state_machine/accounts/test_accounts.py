@@ -1,4 +1,4 @@
-"""Users and roles as administrators change them (U-1 to U-3), repeats (G-4) and limits (Z-1)."""
+"""Administration of users and roles (U-1 to U-3), retries (G-4) and limits (Z-1)."""
 
 import pytest
 
@@ -68,7 +68,7 @@ def test_a_new_cluster_has_no_user_until_the_first_administrator_is_created() ->
     assert [credential.username for credential in replicas.machine.credentials()] == ["root"]
 
 
-def test_the_first_administrator_is_never_created_again(replicas: Replicas) -> None:
+def test_the_first_administrator_is_never_recreated(replicas: Replicas) -> None:
     replicas.user("ann", "ROOT")
     assert change_password(replicas, replicas.root) == Done()
     assert replicas.apply(BootstrapAdmin("root", PASSWORD)) == AGAIN
@@ -94,7 +94,7 @@ def test_a_deleted_user_stays_deleted(replicas: Replicas) -> None:
 
 
 # --- users ---
-def test_a_taken_name_is_rejected_and_keeps_its_password(replicas: Replicas) -> None:
+def test_duplicate_user_is_rejected_and_the_password_is_unchanged(replicas: Replicas) -> None:
     replicas.user("ann", "CONSUMER")
     before = replicas.machine.credential("ann")
     reply = replicas.apply(CreateUser(replicas.root, "ann", OTHER_PASSWORD))
@@ -121,7 +121,7 @@ def test_a_user_is_deleted_with_sessions_leases_and_idempotency_keys(replicas: R
     assert not again.duplicate
 
 
-def test_a_new_user_of_an_old_name_starts_with_nothing(replicas: Replicas) -> None:
+def test_recreated_user_inherits_nothing(replicas: Replicas) -> None:
     replicas.user("ann", "ROOT", "PRODUCER")
     old_epoch = epoch(replicas, "ann")
     replicas.apply(DeleteUser(replicas.root, "ann"))
@@ -132,11 +132,11 @@ def test_a_new_user_of_an_old_name_starts_with_nothing(replicas: Replicas) -> No
     assert reason_of(replicas.apply(late)) is Reason.INVALID_LOGIN
 
 
-def test_the_last_user_stays(replicas: Replicas) -> None:
+def test_last_user_cannot_be_deleted(replicas: Replicas) -> None:
     assert replicas.apply(DeleteUser(replicas.root, "root")) == Rejected(Reason.LAST_USER)
 
 
-def test_the_last_holder_of_root_keeps_it(replicas: Replicas) -> None:
+def test_last_root_user_cannot_lose_the_role(replicas: Replicas) -> None:
     replicas.user("ann", "ADMIN")
     assert replicas.apply(DeleteUser(replicas.root, "root")) == Rejected(Reason.LAST_ROOT)
     reply = replicas.apply(UnassignRole(replicas.root, "root", "ROOT"))
@@ -147,7 +147,7 @@ def test_the_last_holder_of_root_keeps_it(replicas: Replicas) -> None:
 
 
 @pytest.mark.parametrize("role", ["DENY", "no-unassigning"])
-def test_one_user_with_root_can_always_take_back_any_role(replicas: Replicas, role: str) -> None:
+def test_some_root_user_can_always_revoke_any_role(replicas: Replicas, role: str) -> None:
     """Otherwise one assignment could lock out all users for ever."""
     admin = replicas.user("ann", "ADMIN")
     replicas.user("bob", "ROOT")
@@ -190,7 +190,7 @@ def test_only_root_grants_or_revokes_root_or_deletes_its_holder(replicas: Replic
 
 
 # --- passwords ---
-def test_of_two_password_changes_at_once_one_wins(replicas: Replicas) -> None:
+def test_only_one_of_two_concurrent_password_changes_succeeds(replicas: Replicas) -> None:
     first, second = replicas.session("first"), replicas.session("second")
     checked = epoch(replicas, "root")
     assert change_password(replicas, first, checked_epoch=checked) == Done()
@@ -213,7 +213,7 @@ def test_a_renewed_hash_keeps_the_epoch_and_the_sessions(replicas: Replicas) -> 
     assert replicas.holder_of("ann") == ann
 
 
-def test_a_hash_of_an_earlier_password_or_user_is_not_renewed(replicas: Replicas) -> None:
+def test_rehash_is_ignored_for_a_changed_password_or_user(replicas: Replicas) -> None:
     checked = epoch(replicas, "root")
     assert change_password(replicas, replicas.root) == Done()
     for name, at in (("root", checked), ("nobody", checked)):
@@ -240,7 +240,7 @@ def test_a_password_change_ends_the_other_sessions_at_once(replicas: Replicas) -
     assert replicas.holder_of("root") == replicas.root
 
 
-def test_a_role_change_counts_at_once_in_every_session(replicas: Replicas) -> None:
+def test_role_change_applies_immediately_to_every_session(replicas: Replicas) -> None:
     callers = replicas.user("ann", "PRODUCER"), replicas.login("ann", "other")
     replicas.declare("q")
     assert all(replicas.publish("q", by=caller) for caller in callers)
@@ -252,7 +252,7 @@ def test_a_role_change_counts_at_once_in_every_session(replicas: Replicas) -> No
 
 
 # --- roles ---
-def test_the_same_role_document_again_is_ok_and_another_is_rejected(replicas: Replicas) -> None:
+def test_role_creation_is_idempotent_and_a_conflict_is_rejected(replicas: Replicas) -> None:
     assert create_role(replicas, "r", "one") == Done()
     assert create_role(replicas, "r", "one") == AGAIN
     assert create_role(replicas, "r", "two") == Rejected(Reason.ROLE_EXISTS, "r")
@@ -283,7 +283,7 @@ def test_a_role_assigned_twice_is_gone_after_one_unassignment(replicas: Replicas
     assert replicas.machine.vhost(0).user("ann").roles == ()
 
 
-def test_assignments_of_what_does_not_exist_name_it(replicas: Replicas) -> None:
+def test_assignment_error_names_the_missing_user_or_role(replicas: Replicas) -> None:
     replicas.user("ann")
     no_user, no_role = Rejected(Reason.USER_NOT_FOUND, "x"), Rejected(Reason.ROLE_NOT_FOUND, "x")
     for command in (AssignRole, UnassignRole):
@@ -318,7 +318,7 @@ def _fields(command: UnassignRole | DeleteUser | DeleteRole) -> tuple[object, ..
     return tuple(getattr(command, name) for name in command.__struct_fields__)
 
 
-def test_a_retry_succeeds_only_while_its_effect_still_holds(replicas: Replicas) -> None:
+def test_retry_succeeds_only_if_its_effect_was_not_undone(replicas: Replicas) -> None:
     unassign = UnassignRole(replicas.root, "ann", "CONSUMER")
     for _ in range(2):
         assert replicas.apply(CreateUser(replicas.root, "ann", PASSWORD)) == Done()
@@ -338,14 +338,14 @@ def test_a_retried_creation_of_a_user_succeeds_only_with_the_same_password(repli
     other = replicas.session("other")
     by_other = CreateUser(other, "ann", PASSWORD, epoch(replicas, "ann"))
     assert reason_of(replicas.apply(by_other)) is Reason.USER_EXISTS
-    change_password(replicas, _with_right_to_change(replicas, "ann"))
+    change_password(replicas, _with_permission_to_change(replicas, "ann"))
     assert reason_of(replicas.apply(same)) is Reason.USER_EXISTS
     replicas.tick(limits.RETRY_WINDOW_MS + 1)
     late = CreateUser(replicas.root, "ann", PASSWORD, epoch(replicas, "ann"))
     assert reason_of(replicas.apply(late)) is Reason.USER_EXISTS
 
 
-def _with_right_to_change(replicas: Replicas, username: str) -> Caller:
+def _with_permission_to_change(replicas: Replicas, username: str) -> Caller:
     replicas.apply(AssignRole(replicas.root, username, "ADMIN"))
     return replicas.login(username, username)
 
@@ -376,7 +376,7 @@ def test_only_the_newest_operations_of_a_session_are_remembered(
     assert replies == [Rejected(Reason.USER_NOT_FOUND, "a"), AGAIN, AGAIN]
 
 
-def test_what_a_session_did_is_forgotten_in_time_and_with_it(replicas: Replicas) -> None:
+def test_retry_records_expire_and_are_deleted_with_their_session(replicas: Replicas) -> None:
     empty = replicas.machine.next_due_ms()
     replicas.user("ann")
     create_role(replicas, "r")
@@ -390,7 +390,7 @@ def test_what_a_session_did_is_forgotten_in_time_and_with_it(replicas: Replicas)
     assert replicas.machine.next_due_ms() == empty
 
 
-def test_sessions_are_forgotten_in_the_order_of_their_newest_operation(replicas: Replicas) -> None:
+def test_retry_records_expire_by_each_sessions_latest_operation(replicas: Replicas) -> None:
     other = replicas.session("other")
     for caller, name in ((replicas.root, "ann"), (other, "bob"), (replicas.root, "ann")):
         replicas.now_ms += 1_000
@@ -402,9 +402,7 @@ def test_sessions_are_forgotten_in_the_order_of_their_newest_operation(replicas:
 
 
 # --- limits (Z-1) ---
-def test_users_roles_and_roles_of_a_user_have_limits_that_are_named(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_user_and_role_limits_are_enforced_and_reported(replicas: Replicas, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "USERS_MAX", 2)
     monkeypatch.setattr(limits, "ROLES_MAX", 1)
     monkeypatch.setattr(limits, "ROLES_PER_USER_MAX", 2)
@@ -432,8 +430,8 @@ def test_an_administrator_gives_another_user_a_new_password_which_ends_its_sessi
     assert reason_of(replicas.apply(SetPassword(admin, "nobody", OTHER_PASSWORD))) is Reason.USER_NOT_FOUND
 
 
-def test_a_new_password_for_another_user_takes_what_would_make_that_user_again(replicas: Replicas) -> None:
-    """It gives the power of that user's roles."""
+def test_password_reset_needs_create_delete_and_assign_permissions(replicas: Replicas) -> None:
+    """Resetting a password gives access to all roles of that user."""
     actions = ("CreateUser", "DeleteUser", "AssignRole")
     replicas.user("ann", "PRODUCER")
     for lacking in actions:
@@ -443,7 +441,7 @@ def test_a_new_password_for_another_user_takes_what_would_make_that_user_again(r
         assert replicas.apply(SetPassword(caller, "ann", OTHER_PASSWORD)) == Rejected(Reason.FORBIDDEN, "", (lacking,))
 
 
-def test_only_root_gives_root_a_new_password(replicas: Replicas) -> None:
+def test_only_root_can_reset_a_root_password(replicas: Replicas) -> None:
     admin = replicas.user("admin", "ADMIN")
     refused = replicas.apply(SetPassword(admin, "root", OTHER_PASSWORD))
     assert refused == Rejected(Reason.FORBIDDEN, "root", ("ChangePassword",))

@@ -1,4 +1,4 @@
-"""What administrators change while people work: the rights of a role (A-6), and sessions (S-11, S-12)."""
+"""Changing roles (A-6) and sessions (S-11, S-12) that are in use."""
 
 from sybline.state_machine.commands import AssignRole, EndSessions, Permission, RenewSession, ReplaceRole
 from sybline.state_machine.permissions.actions import Action
@@ -10,7 +10,7 @@ READING = (Permission("GetMessages", ("*",), ()),)
 PURGING = (Permission("PurgeQueue", ("q",), ()),)
 
 
-def test_a_replaced_role_counts_at_once_for_all_that_have_it() -> None:
+def test_replaced_role_applies_immediately_to_all_its_users() -> None:
     replicas = Replicas()
     assert replicas.apply(ReplaceRole(replicas.root, "clerk", "1", READING)) == Done()
     ann = replicas.user("ann", "clerk")
@@ -20,7 +20,7 @@ def test_a_replaced_role_counts_at_once_for_all_that_have_it() -> None:
     assert replicas.machine.decide(ann, Perform(Action.GET_MESSAGES, ("q",))) is not None
 
 
-def test_a_role_that_users_have_is_replaced_only_by_a_user_that_may_assign_roles() -> None:
+def test_replacing_an_assigned_role_needs_the_assign_permission() -> None:
     replicas = Replicas()
     replicas.apply(ReplaceRole(replicas.root, "maker", "", (Permission("CreateRole", ("*",), ()),)))
     replicas.apply(ReplaceRole(replicas.root, "free", "", READING))
@@ -30,7 +30,7 @@ def test_a_role_that_users_have_is_replaced_only_by_a_user_that_may_assign_roles
     assert refused == Rejected(Reason.FORBIDDEN, "", ("AssignRole",))
 
 
-def test_no_replaced_role_takes_the_last_root_its_power() -> None:
+def test_replacing_a_role_cannot_lock_out_the_last_root_user() -> None:
     replicas = Replicas()
     replicas.apply(ReplaceRole(replicas.root, "extra", "", READING))
     replicas.user("ann", "ROOT", "extra")
@@ -42,7 +42,7 @@ def test_no_replaced_role_takes_the_last_root_its_power() -> None:
     assert reason_of(replicas.apply(ReplaceRole(replicas.root, "ROOT", "", READING))) is Reason.ROLE_BUILT_IN
 
 
-def test_a_user_ends_its_other_sessions_and_needs_a_right_for_those_of_others() -> None:
+def test_ending_sessions_of_other_users_needs_a_permission() -> None:
     replicas = Replicas()
     replicas.declare("q")
     ann = replicas.user("ann", "CONSUMER")
@@ -60,7 +60,7 @@ def test_a_user_ends_its_other_sessions_and_needs_a_right_for_those_of_others() 
     assert reason_of(replicas.apply(EndSessions(replicas.root, "nobody"))) is Reason.USER_NOT_FOUND
 
 
-def test_a_renewed_token_outlives_its_first_end_and_an_ended_one_cannot_be_renewed() -> None:
+def test_renewal_extends_a_token_but_not_an_expired_one() -> None:
     replicas = Replicas()
     caller = replicas.login("root", "short", token_ms=1_000)
     replicas.tick(900)

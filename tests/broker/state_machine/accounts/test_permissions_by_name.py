@@ -84,7 +84,7 @@ def test_a_team_manages_only_its_own_queues_and_exchanges(replicas: Replicas) ->
             assert denied(replicas, command) == (None if name == "shop.new" else f"{action} {name}"), command
 
 
-def test_a_team_cannot_bind_its_queue_to_the_key_of_another(replicas: Replicas) -> None:
+def test_team_cannot_bind_to_another_teams_routing_key(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN, AddRoutingKey=OWN + ",allow:shared")
     assert denied(replicas, Bind(ann, "shop.q", "bank.q")) == "AddRoutingKey bank.q"
     assert denied(replicas, queue(ann, "shop.spy", "bank.q")) == "AddRoutingKey bank.q"
@@ -92,7 +92,7 @@ def test_a_team_cannot_bind_its_queue_to_the_key_of_another(replicas: Replicas) 
 
 
 @pytest.mark.parametrize(("binding", "expected"), [("deny:bank.*", "AddRoutingKey bank.q"), ("deny", None)])
-def test_creating_implies_the_first_binding_unless_a_deny_names_its_key(
+def test_create_permission_covers_the_first_binding_unless_its_key_is_denied(
     replicas: Replicas, binding: str, expected: str | None
 ) -> None:
     ann = user(replicas, CreateQueue="allow", AddRoutingKey=binding)
@@ -128,7 +128,7 @@ def test_a_binding_needs_the_permission_on_every_key_that_it_can_match(
     assert denied(replicas, RemoveBinding(ann, exchange, key, "shop.q")) == (missing and f"DeleteRoutingKey {missing}")
 
 
-def test_an_own_exchange_does_not_widen_what_a_team_reads(replicas: Replicas) -> None:
+def test_owning_an_exchange_does_not_widen_read_access(replicas: Replicas) -> None:
     ann = user(replicas, CreateQueue=OWN, AddRoutingKey=OWN + ",allow:events/shop.*")
     assert denied(replicas, DeclareExchange(ann, "shop.x", "fanout")) is None
     assert denied(replicas, AddBinding(ann, "events", "#", "shop.x", True)) == "AddRoutingKey events/#"
@@ -178,13 +178,13 @@ def test_an_exchange_with_the_name_of_a_reply_queue_is_not_open_to_everyone(repl
     assert replicas.machine.decide(ann, Perform(Action.SUBMIT_MESSAGE, (entity,))) is not None
 
 
-def test_a_user_without_the_action_gets_the_reply_of_earlier_releases() -> None:
+def test_user_without_the_permission_gets_the_same_denial_as_in_earlier_releases() -> None:
     replicas = Replicas(version=2)
     ann = replicas.user("ann", "PRODUCER")
     assert replicas.apply(queue(ann, "q")) == Rejected(Reason.FORBIDDEN, "", ("CreateQueue",))
 
 
-def test_names_are_rejected_before_state_version_3() -> None:
+def test_name_scoped_permissions_require_state_version_3() -> None:
     replicas = Replicas(version=2)
     role = CreateRole(replicas.root, "team", "{}", (Permission(Action.CREATE_QUEUE, ("shop.*",), ()),))
     assert reason_of(replicas.apply(role)) is Reason.INTERNAL

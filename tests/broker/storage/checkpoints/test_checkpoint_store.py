@@ -1,4 +1,4 @@
-"""Checkpoints in pages: what is written, what stays, what is joined, and what is refused."""
+"""The paged checkpoint store: incremental writes, compaction, crashes and corruption."""
 
 import contextlib
 import errno
@@ -73,7 +73,7 @@ class Member:
         return sum(file.total_bytes for file in self.store.newest.files)
 
 
-def test_a_checkpoint_is_found_again_with_all_that_was_given() -> None:
+def test_checkpoint_round_trips() -> None:
     member = Member()
     member.change(60)
     member.save()
@@ -90,7 +90,7 @@ def test_a_checkpoint_is_found_again_with_all_that_was_given() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
-def test_page_files_stay_few_and_below_twice_the_needed_pages(seed: int) -> None:
+def test_page_files_are_bounded_in_number_and_to_twice_the_live_size(seed: int) -> None:
     member = Member(seed)
     for _ in range(150):
         member.change(member.rng.choice([1, 1, 2, 10]))
@@ -107,7 +107,7 @@ def test_page_files_stay_few_and_below_twice_the_needed_pages(seed: int) -> None
         assert on_disk == {name for name, _ in member.store.newest.names()}
 
 
-def test_what_did_not_change_is_not_written() -> None:
+def test_unchanged_pages_are_not_rewritten() -> None:
     member = Member()
     member.change(100)
     member.save()
@@ -184,7 +184,7 @@ def small_member() -> Member:
     return member
 
 
-def test_every_flipped_or_missing_byte_of_every_file_is_refused() -> None:
+def test_every_flipped_or_missing_byte_of_every_file_is_rejected() -> None:
     for name, offset in damaged():
         member = small_member()
         data = member.disk.peek(ROOT / name)
@@ -196,7 +196,7 @@ def test_every_flipped_or_missing_byte_of_every_file_is_refused() -> None:
             assert error.value.path.name in {n for n, _ in member.store.newest.names()}
 
 
-def test_a_missing_page_file_is_refused_by_its_name() -> None:
+def test_a_missing_page_file_is_named_in_the_error() -> None:
     member = small_member()
     (name, _) = member.store.newest.names()[1]
     member.disk.remove(ROOT / name)
@@ -204,7 +204,7 @@ def test_a_missing_page_file_is_refused_by_its_name() -> None:
         newest_checkpoint(member.disk, ROOT, OWNER, member.disk.names(ROOT))
 
 
-def test_files_of_another_cluster_or_a_newer_format_are_refused() -> None:
+def test_files_of_another_cluster_or_a_newer_format_are_rejected() -> None:
     member = small_member()
     other = FileOwner(bytes(16), 0)
     with pytest.raises(CorruptData, match="another cluster"):
@@ -217,7 +217,7 @@ def test_files_of_another_cluster_or_a_newer_format_are_refused() -> None:
         newest_checkpoint(member.disk, ROOT, OWNER, member.disk.names(ROOT))
 
 
-def test_a_page_file_put_in_the_place_of_another_is_refused() -> None:
+def test_swapped_page_file_is_rejected() -> None:
     member = Member()
     member.change(100)
     member.save()
@@ -233,9 +233,7 @@ def save_until_copied(member: Member) -> None:
         member.save()
 
 
-def test_a_page_file_that_finds_the_disk_full_leaves_nothing_open(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_full_disk_leaks_no_page_file_handle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -270,7 +268,7 @@ def test_a_page_that_was_damaged_since_the_start_is_not_copied() -> None:
         save_until_copied(member)
 
 
-def test_the_emptiest_files_go_first_and_only_while_dead_bytes_prevail() -> None:
+def test_compaction_takes_the_emptiest_files_while_most_bytes_are_dead() -> None:
     uses = [PageFileUse(1, 1000, 100), PageFileUse(2, 1000, 900), PageFileUse(3, 1000, 0)]
     assert files_to_rewrite(uses, new_bytes=0, usual_bytes=0, loose_bytes=0) == []
     uses = [PageFileUse(1, 1000, 100), PageFileUse(2, 1000, 300), PageFileUse(3, 1000, 500)]
@@ -278,7 +276,7 @@ def test_the_emptiest_files_go_first_and_only_while_dead_bytes_prevail() -> None
     assert files_to_rewrite(uses, new_bytes=0, usual_bytes=0, loose_bytes=2000) == []
 
 
-def test_many_small_files_become_one() -> None:
+def test_small_files_are_merged() -> None:
     uses = [PageFileUse(n, 100 + n, 100 + n) for n in range(SMALL_FILES_MAX + 1)]
     chosen = files_to_rewrite(uses, new_bytes=0, usual_bytes=1000, loose_bytes=0)
     assert chosen == list(range((SMALL_FILES_MAX + 1) // 2))
