@@ -104,6 +104,7 @@ nav:
       - operations/troubleshooting.md
       - operations/failover.md
       - operations/upgrade.md
+      - operations/earlier-releases.md
       - operations/scale.md
       - operations/cluster-per-vhost.md
       - operations/storage.md
