@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from sybline_operator.cluster.observe import pod_seen
+from sybline_operator.cluster.observe import parse_pod
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import network, workload
 from sybline_operator.manifests.monitoring import pod_monitor
@@ -132,7 +132,7 @@ def test_pod_state_ignores_sidecars() -> None:
         {"name": "broker", "state": {"waiting": {"reason": "ImagePullBackOff"}}},
     ]
     pod = {"metadata": {"name": "orders-0", "uid": "1"}, "spec": {}, "status": {"containerStatuses": statuses}}
-    seen = pod_seen(pod, 0, "2026-01-01T00:00:00Z")
+    seen = parse_pod(pod, 0, "2026-01-01T00:00:00Z")
     assert seen.running is False
     assert "ImagePullBackOff" in seen.trouble
 

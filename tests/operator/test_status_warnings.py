@@ -6,7 +6,7 @@ import pytest
 
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
-from sybline_operator.cluster.observe import pod_seen
+from sybline_operator.cluster.observe import parse_pod
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.workload import pod_template, template_hash
 from sybline_operator.planning.memory import memory_trouble
@@ -27,7 +27,7 @@ def seen_with(container: Json, *, limit: str = "", now: str = NOW) -> Observed:
         "spec": {"containers": [declared]},
         "status": {"containerStatuses": [{"name": "broker", **container}]},
     }
-    return Observed(NAMES, None, (pod_seen(pod, 0, now),))
+    return Observed(NAMES, None, (parse_pod(pod, 0, now),))
 
 
 def test_an_unchanged_status_is_written_once_a_minute(kube: Kube) -> None:

@@ -25,7 +25,7 @@ def is_more(one: str | int, other: str | int) -> bool:
     return bool(parse_quantity(one) > parse_quantity(other))  # type: ignore[no-untyped-call]  # not annotated
 
 
-def lasted_s(status: Json, condition: str, value: str, now: str) -> float:
+def condition_age_s(status: Json, condition: str, value: str, now: str) -> float:
     """Return how many seconds a condition has had a value, or 0 if it is missing or has another value."""
     for reported in status.get("conditions", ()):
         if reported["type"] == condition and reported["status"] == value:

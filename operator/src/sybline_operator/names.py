@@ -165,7 +165,7 @@ class Names:
         return frozenset({self.admin_secret, self.peer_secret, self.tls_secret, self.issued_secret, self.ca_secret})
 
     @property
-    def lasting_secrets(self) -> tuple[str, ...]:
+    def retained_secrets(self) -> tuple[str, ...]:
         """Return the names of the Secrets that outlive the resource, as its disks do."""
         return (self.admin_secret, self.peer_secret, self.ca_secret)
 

@@ -24,7 +24,7 @@ from sybline_operator.cluster.given_secrets import unusable_values
 from sybline_operator.cluster.idempotent_apply import (
     apply_if_changed,
     delete_ours,
-    is_refusal,
+    is_rejection,
     keep_from_pruning,
     refusal,
 )
@@ -38,12 +38,12 @@ from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import configuration, disruption, network, workload
 from sybline_operator.manifests.common import Owner, Wanted, is_ours
-from sybline_operator.manifests.made_of import made_of, read_made_of
+from sybline_operator.manifests.made_of import made_of, read_template_summary
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, RECOVER_ANNOTATION, VERSION, Names
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.disks import owner_patches
-from sybline_operator.planning.losses import may_take_clients, pods_needed
+from sybline_operator.planning.losses import may_accept_clients, pods_needed
 from sybline_operator.planning.missing_secrets import await_secrets, describe_lost_secret
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.plan import make_plan
@@ -187,12 +187,12 @@ class _Reconcile:
             pending = self._pending_restart(seen)
             goal = self._goal(spec, pending)
             missing = list(self._why_no_pod_starts(seen)) if self._may_act else []
-            children = self._apply_children(seen, missing) if self._may_act else self._leave_children(seen)
+            children = self._apply_children(seen, missing) if self._may_act else self._report_children(seen)
             plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
             if self._may_act:
                 restore = Restore(self._api, wanted, now=self._context.now(), record=self._record)
                 plan = restore.advance(plan, seen, partial(self._why_blocked, PermitFounding()))
-            done, error, is_invalid = self._take(plan, admin, seen)
+            done, error, is_invalid = self._execute_step(plan, admin, seen)
         if not self._is_still_wanted():  # the step may have taken seconds
             return limits.REQUEUE_S
         report = certificates.finish(seen)
@@ -297,7 +297,7 @@ class _Reconcile:
             recovery=self._body["metadata"].get("annotations", {}).get(RECOVER_ANNOTATION, ""),
         )
 
-    def _take(self, plan: Plan, admin: BrokerAdmin | None, seen: Observed) -> tuple[str, str, bool]:
+    def _execute_step(self, plan: Plan, admin: BrokerAdmin | None, seen: Observed) -> tuple[str, str, bool]:
         """Execute the step. Return its message, its error, and whether the API server rejected it as invalid."""
         if plan.step is None:
             return "", "", False
@@ -311,7 +311,7 @@ class _Reconcile:
         except (ApiError, AdminError) as error:
             if isinstance(error, ApiError) and error.status == HTTPStatus.CONFLICT:
                 raise
-            return "", str(error), isinstance(error, ApiError) and is_refusal(error)
+            return "", str(error), isinstance(error, ApiError) and is_rejection(error)
         if text:
             self._recorder.record_step(type(plan.step).__name__, text)
         return text, "", False
@@ -400,7 +400,7 @@ class _Reconcile:
 
     def _config_map(self, seen: Observed) -> Json:
         """Return the configuration files. A key that needs a restart changes only when the restart begins."""
-        applied = None if seen.workload is None else read_made_of(seen.workload.made_of)
+        applied = None if seen.workload is None else read_template_summary(seen.workload.made_of)
         starting_with = None if applied is None else applied.settings
         file = configuration.settings_file(self._wanted, starting_with=starting_with, present=seen.settings_file)
         return configuration.config_map(self._wanted, file, starting_with=starting_with)
@@ -410,16 +410,16 @@ class _Reconcile:
 
         `missing` explains the Secrets that pods need but cannot use.
         """
-        errors = apply_services(self._api, self._wanted, is_open=may_take_clients(self._wanted.spec.replicas, seen))
-        errors += self._apply_quiet(seen)
+        errors = apply_services(self._api, self._wanted, is_open=may_accept_clients(self._wanted.spec.replicas, seen))
+        errors += self._apply_objects(seen)
         self._is_invalid |= any(error.status == HTTPStatus.UNPROCESSABLE_ENTITY for error in errors)
-        self._unwritten = "; ".join(str(error) for error in errors if not is_refusal(error))
-        refused = [*missing, *(str(error) for error in errors if is_refusal(error))]
+        self._unwritten = "; ".join(str(error) for error in errors if not is_rejection(error))
+        refused = [*missing, *(str(error) for error in errors if is_rejection(error))]
         wrong = [_not_valid(refused)] if refused else []
         console = reconcile_console(self._api, self._wanted, self._context.now())
         return [*wrong, reconcile_pod_monitor(self._api, self._wanted, seen), console]
 
-    def _apply_quiet(self, seen: Observed) -> Iterator[ApiError]:
+    def _apply_objects(self, seen: Observed) -> Iterator[ApiError]:
         """Apply the objects and yield the errors. An object that cannot be written does not hold up the others."""
         api, wanted = self._api, self._wanted
         needed = pods_needed(wanted.spec.replicas, seen)
@@ -440,7 +440,7 @@ class _Reconcile:
             writes.append(partial(delete_ours, api, wanted, *network.POLICY, wanted.names.network_policy))
         writes += self._owner_writes(seen)  # first, because they fail if a claim has changed since it was read
         writes += common_metadata_writes(api, wanted)
-        writes += [partial(keep_from_pruning, api, wanted.names, secret) for secret in wanted.names.lasting_secrets]
+        writes += [partial(keep_from_pruning, api, wanted.names, secret) for secret in wanted.names.retained_secrets]
         writes.append(partial(repair_workload, api, wanted, seen, template=self._template))
         return filter(None, map(refusal, writes))
 
@@ -448,7 +448,7 @@ class _Reconcile:
         patch = partial(self._api.patch, "v1", "PersistentVolumeClaim", self._wanted.names.namespace)
         return [partial(patch, claim, body) for claim, body in owner_patches(self._wanted, seen)]
 
-    def _leave_children(self, seen: Observed) -> list[Condition]:
+    def _report_children(self, seen: Observed) -> list[Condition]:
         """Return the conditions about the objects of a cluster that is paused or has an invalid spec."""
         return [*self._release_disks(seen), console_condition(self._api, self._wanted.names, self._context.now())]
 

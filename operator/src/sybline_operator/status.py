@@ -17,7 +17,7 @@ from sybline_operator.manifests.workload import amqp_port_of, image_of
 from sybline_operator.names import CLIENT_PORT
 from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_take_clients, tolerance
+from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_accept_clients, tolerance
 from sybline_operator.planning.memory import memory_trouble
 from sybline_operator.planning.observation import IntegritySeen, MemberSeen, MemberStatusSeen, Observed, Recorded
 from sybline_operator.planning.reasons import REFUSALS, Refusal, refused
@@ -139,7 +139,7 @@ def ready_condition(facts: list[Condition]) -> Condition:
         del should_be["TLSReady"]
     amiss = [reported[kind] for kind, wanted in should_be.items() if reported[kind].is_true is not wanted]
     if amiss:
-        cause = min(amiss, key=_distance)
+        cause = min(amiss, key=_cause_rank)
         return Condition("Ready", False, cause.reason, cause.message)
     if (
         reported["Progressing"].reason == Refusal.RESTART_WAITS
@@ -169,7 +169,7 @@ def resource_conditions(
     return merge_conditions(facts, kept, generation=resource["metadata"]["generation"], now=now)
 
 
-def _distance(amiss: Condition) -> int:
+def _cause_rank(amiss: Condition) -> int:
     """Return a sort key: the cause first, then consequences, then conditions without a refusal."""
     if amiss.reason not in REFUSALS:
         return 2
@@ -185,7 +185,7 @@ def with_trouble(phase: str, ready: Condition, *, is_done: bool = True) -> str:
         return phase
     if is_done:
         return _short(f"{phase}; {ready.message or ready.reason}")
-    return _short(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _distance(ready) == 0 else phase
+    return _short(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _cause_rank(ready) == 0 else phase
 
 
 def with_memory_warning(phase: str, facts: list[Condition]) -> str:
@@ -264,7 +264,7 @@ def _spec(seen: Observed, goal: Goal) -> Condition:
 
 
 def _available(seen: Observed, goal: Goal, ready: int) -> Condition:
-    if not may_take_clients(goal.replicas, seen):
+    if not may_accept_clients(goal.replicas, seen):
         return Condition("Available", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
     serves = ready > 0 and seen.is_open  # a member is ready only under a leader
     return Condition(
@@ -281,7 +281,7 @@ def _waits_for_voters(seen: Observed, goal: Goal) -> str:
 
 
 def _quorum(seen: Observed, goal: Goal) -> Condition:
-    if seen.membership is not None and not may_take_clients(goal.replicas, seen):
+    if seen.membership is not None and not may_accept_clients(goal.replicas, seen):
         return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
     if seen.membership is not None:
         return Condition("QuorumHealthy", True, "LeaderConfirmed")
@@ -298,7 +298,7 @@ def _recovery(seen: Observed, goal: Goal) -> Condition:
     """Return whether a recovery is in progress, or why a request for one is rejected."""
     if seen.recovery.record is not None:
         return Condition("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
-    wrong = recovery.why_refused(goal.recovery, seen)
+    wrong = recovery.why_rejected(goal.recovery, seen)
     if wrong:
         return Condition("Recovery", False, Refusal.RECOVERY_REFUSED, wrong)
     loss = recovery.assess(seen)
@@ -363,7 +363,7 @@ def _member(seen: Observed, member: MemberSeen) -> Json:
         "caughtUp": member.caught_up,
         **({} if lag_entries is None else {"lagEntries": lag_entries}),
         **({} if member.integrity is None else {"integrity": _integrity(member.integrity)}),
-        **_place(seen, member.id, member.name),
+        **_pod_fields(seen, member.id, member.name),
         "safeToStop": not blocked_by,
         "blockedBy": blocked_by,
     }
@@ -372,10 +372,10 @@ def _member(seen: Observed, member: MemberSeen) -> Json:
 def _unknown(seen: Observed, name: str, member: int = 0, known: Recorded | None = None) -> Json:
     """Return the row of a member that no leader confirms, or of a pod without a member."""
     own = {"memberId": str(member)} if known is not None else {}
-    return {"name": name, "role": "unknown", **own, **_place(seen, member, name)}
+    return {"name": name, "role": "unknown", **own, **_pod_fields(seen, member, name)}
 
 
-def _place(seen: Observed, member: int, name: str) -> Json:
+def _pod_fields(seen: Observed, member: int, name: str) -> Json:
     """Return the status fields about a member's pod, version and disk."""
     pod = seen.pod_named(name)
     status = seen.own_status(member, name)

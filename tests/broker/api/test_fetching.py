@@ -7,7 +7,7 @@ import pytest
 from sybline import limits
 from sybline.api import fetching
 from sybline.api.convert import MessageIds
-from sybline.delivery.polls import is_yes, poll_note, poll_query_note
+from sybline.delivery.polls import has_other_poller, poll_note, poll_query_note
 from sybline.errors import NoLeader
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
@@ -250,7 +250,7 @@ async def test_follower_queries_the_leader_for_other_pollers(api: Api, client: C
     api.log.is_leader = False
     api.log.leaders_answer = api.polls.on_note
     api.polls.note(queue, b"another session.")
-    assert is_yes(api.polls.on_note(poll_query_note(queue, consumer)))
+    assert has_other_poller(api.polls.on_note(poll_query_note(queue, consumer)))
     await client.nack(queue, message_id)
     assert poll_query_note(queue, consumer) in api.log.notes
     assert await client.fetch(queue) == []

@@ -31,7 +31,7 @@ async def test_publishers_do_not_outrun_a_throttled_reader(api: Api, monkeypatch
         async with broker.consume("s", start="first", prefetch=BACKLOG):
             before = await offset_at_rest()
             await asyncio.gather(*(broker.publish("s", b"new") for _ in range(GROWTH)))
-            turns._end_rest()
+            turns._end_pause()
             assert before + GROWTH <= await offset_at_rest() < BACKLOG
 
 

@@ -117,7 +117,7 @@ async def test_redis_works_with_mutual_tls_a_private_ca_and_a_restricted_user(tm
             assert not await store.put(session_of(b"+" * 32), keep_ms=KEEP_MS, only_existing=True)
             await store.delete(TOKEN)
             assert await store.get(TOKEN) is None
-            await store.look()  # which needs no other rights
+            await store.check_health()  # which needs no other rights
             assert not store.trouble
         wrong = (
             replace(right, password="wrong"),
@@ -307,7 +307,7 @@ async def test_store_survives_slot_migration_and_failover_in_a_redis_cluster(tmp
             for node in nodes[:3]:  # the health check notices each single primary that is full
                 await tls.redis_cli("-p", str(node.port), "config", "set", "maxmemory", "1")
                 store.trouble = ""
-                await store.look()
+                await store.check_health()
                 assert "maxmemory" in store.trouble
                 await tls.redis_cli("-p", str(node.port), "config", "set", "maxmemory", "0")
             # A promoted replica claims only the slots that it knows of. Any other would keep the cluster down for good.
@@ -359,10 +359,10 @@ async def command(server: RedisServer, *words: object) -> Any:
 
 async def until_healthy(store: SessionStore) -> None:
     async with asyncio.timeout(RECOVERS_S):
-        await store.look()
+        await store.check_health()
         while store.trouble:
             await asyncio.sleep(0.05)
-            await store.look()
+            await store.check_health()
 
 
 @pytest.mark.usefixtures("redis_has_time")
@@ -370,7 +370,7 @@ async def test_the_first_write_after_a_failover_behind_one_address_succeeds(tmp_
     old, new = RedisServer(tmp_path / "old"), RedisServer(tmp_path / "new")
     with running(old, new):
         async with Endpoint(old) as endpoint, opened(StoreOptions("single", (endpoint.address,), "r")) as store:
-            await store.look()
+            await store.check_health()
             await command(old, "replicaof", *new.address)
             endpoint.target = new
             assert await store.put(SESSION, keep_ms=KEEP_MS)
@@ -394,7 +394,7 @@ async def test_a_redis_that_serves_only_reads_is_unhealthy(tmp_path: Path, harm:
             await store.put(SESSION, keep_ms=KEEP_MS)
             await command(server, *harm.split())
             for _ in range(2):
-                await store.look()
+                await store.check_health()
                 assert error in store.trouble
                 with suppress(StoreUnreachable):
                     await store.put(SESSION, keep_ms=KEEP_MS)
@@ -472,7 +472,7 @@ async def test_errors_contain_no_password() -> None:
             (StoreOptions("sentinel", (unused.getsockname(),), "r", sentinel_password="hunter2"), "No master"),
         ):
             async with opened(options) as store:
-                await store.look()
+                await store.check_health()
                 assert error in store.trouble
                 assert "hunter2" not in store.trouble
     for writer in writers:

@@ -75,7 +75,7 @@ async def test_a_mass_ack_or_nack_takes_several_entries(kind, monkeypatch: pytes
 
 def test_split_nack_keeps_its_delays() -> None:
     nack = Nack(Caller("", b""), "q", (PositionRange(0, 4), PositionRange(20, 8)), delays_ms=(1, 2))
-    assert [(each.ranges, each.delays_ms) for each in cutting.cut_messages(nack)] == [
+    assert [(each.ranges, each.delays_ms) for each in cutting.split_by_messages(nack)] == [
         ((PositionRange(0, 4), PositionRange(20, 6)), (1, 2)),
         ((PositionRange(26, 2),), (2,)),
     ]

@@ -3,7 +3,7 @@
 import pytest
 
 from sybline import limits
-from sybline.delivery.polls import PollReports, RecentPolls, is_yes, poll_note, poll_query_note
+from sybline.delivery.polls import PollReports, RecentPolls, has_other_poller, poll_note, poll_query_note
 from tests.support.manual_clock import ManualClock
 
 ONE, TWO, THREE = (name.ljust(16, b".") for name in (b"one", b"two", b"three"))
@@ -49,14 +49,14 @@ def test_poll_record_expires_exactly_at_its_timeout(polls: RecentPolls, clock: M
 
 def test_members_report_and_query_pollers_through_the_leader(polls: RecentPolls) -> None:
     assert polls.on_note(poll_note("größe", TWO)) == b""
-    assert is_yes(polls.on_note(poll_query_note("größe", ONE)))
-    assert not is_yes(polls.on_note(poll_query_note("größe", TWO)))
-    assert not is_yes(polls.on_note(poll_query_note("other", ONE)))
+    assert has_other_poller(polls.on_note(poll_query_note("größe", ONE)))
+    assert not has_other_poller(polls.on_note(poll_query_note("größe", TWO)))
+    assert not has_other_poller(polls.on_note(poll_query_note("other", ONE)))
 
 
 @pytest.mark.parametrize("note", [b"", b"P", b"X" + ONE + b"q", b"P" + ONE + b"\xff", b"A"])
 def test_malformed_poll_report_is_ignored(polls: RecentPolls, note: bytes) -> None:
-    assert not is_yes(polls.on_note(note))
+    assert not has_other_poller(polls.on_note(note))
 
 
 def test_poll_records_are_bounded(polls: RecentPolls) -> None:

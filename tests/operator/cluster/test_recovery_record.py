@@ -55,7 +55,7 @@ def test_invalid_record_is_reported_and_stops_the_reconcile(data: dict[str, str]
     assert seen.record is None
     world = lost(1, 2)
     observed = replace(world.observe(), recovery=replace(seen, without_quorum_s=999.0))
-    assert "delete it" in recovery.why_refused("", observed)
+    assert "delete it" in recovery.why_rejected("", observed)
     assert recovery.next_step(request_of(world), observed) is None
 
 

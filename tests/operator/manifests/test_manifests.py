@@ -14,7 +14,7 @@ from sybline.http.server import HttpServer
 from sybline.telemetry.metrics import Metrics
 from sybline_operator.manifests import configuration, network, workload
 from sybline_operator.manifests.configuration import broker_settings
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_made_of
+from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, read_template_summary
 from sybline_operator.names import HTTP_PORT
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from tests.operator.desired import NAMES, OWNER, wanted
@@ -171,7 +171,7 @@ def test_another_version_of_the_operator_restarts_no_member(spec: dict[str, Any]
     If the digest of the user's spec changes, they even restart without an approval, as if the user had changed it.
     """
     pod = workload.pod_template(wanted(**spec))
-    found = read_made_of(pod["metadata"]["annotations"][MADE_OF_ANNOTATION])
+    found = read_template_summary(pod["metadata"]["annotations"][MADE_OF_ANNOTATION])
     assert found is not None
     assert (workload.template_hash(pod), found.spec) == (template, written)
 

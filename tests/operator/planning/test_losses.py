@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from sybline_operator.cluster.observe import observe
 from sybline_operator.manifests import network
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.losses import TOO_FEW_VOTERS, Tolerance, may_take_clients, tolerance
+from sybline_operator.planning.losses import TOO_FEW_VOTERS, Tolerance, may_accept_clients, tolerance
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.plan import make_plan
 from sybline_operator.planning.reasons import Refusal
@@ -64,13 +64,13 @@ def test_new_cluster_with_one_voter_is_neither_available_nor_healthy() -> None:
 
 def test_clients_are_admitted_once_a_majority_of_the_replicas_are_voters() -> None:
     world = founded_alone()
-    assert not may_take_clients(3, replace(world.observe(), was_open=False))
-    assert may_take_clients(1, replace(world.observe(), was_open=False)), "one is all that is wanted"
+    assert not may_accept_clients(3, replace(world.observe(), was_open=False))
+    assert may_accept_clients(1, replace(world.observe(), was_open=False)), "one is all that is wanted"
     world.unreachable = set()
     while len(world.voters()) == 1:
-        assert not may_take_clients(3, replace(world.observe(), was_open=False))
+        assert not may_accept_clients(3, replace(world.observe(), was_open=False))
         strive(world, GOAL, rounds=1)
-    assert may_take_clients(3, replace(world.observe(), was_open=False))
+    assert may_accept_clients(3, replace(world.observe(), was_open=False))
 
 
 def test_new_cluster_that_is_scaled_down_accepts_messages_with_fewer_voters() -> None:

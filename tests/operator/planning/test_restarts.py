@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from sybline_operator.manifests import workload
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import restart_settings
-from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of, read_made_of
+from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION, made_of, read_template_summary
 from sybline_operator.planning.observation import Observed, PodSeen, WorkloadSeen
 from sybline_operator.planning.restarts import (
     DAYS,
@@ -384,9 +384,9 @@ def test_every_template_change_has_a_reason(one: dict[str, Any], other: dict[str
 def test_template_metadata_round_trips_and_is_not_hashed() -> None:
     template = workload.pod_template(wanted())
     text = template["metadata"]["annotations"][MADE_OF_ANNOTATION]
-    assert read_made_of(text) == wish(wanted()).made_of
+    assert read_template_summary(text) == wish(wanted()).made_of
     same_pods = wanted(image="sybline:1")
     assert wish(same_pods).hash == wish(wanted("sybline:1")).hash
     assert wish(same_pods).made_of != wish(wanted("sybline:1")).made_of
-    assert read_made_of("{}") is None
-    assert read_made_of("") is None
+    assert read_template_summary("{}") is None
+    assert read_template_summary("") is None

@@ -6,7 +6,7 @@ from typing import Any, cast
 
 import pytest
 
-from sybline_operator.cluster.observe import _statuses, _targets, pod_seen
+from sybline_operator.cluster.observe import _statuses, _targets, parse_pod
 from sybline_operator.names import Names
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import ClaimSeen, Observed, PodSeen, Recorded, WorkloadSeen
@@ -293,15 +293,15 @@ def test_node_downtime_does_not_count_as_time_stuck(broker: dict[str, Any], stuc
     body["status"]["containerStatuses"] = [{"name": "broker", **broker}]
     for condition in body["status"]["conditions"]:
         condition["lastTransitionTime"] = "2025-12-31T23:55:00Z"
-    found = pod_seen(body, 2, NOW)
+    found = parse_pod(body, 2, NOW)
     assert (found.unready_s, found.stuck_s) == (300.0, stuck_s)
 
 
 def test_terminating_pod_is_not_ready() -> None:
     body = pod_body(ready="True", containers_ready="True")
-    assert pod_seen(body, 2, NOW).ready
+    assert parse_pod(body, 2, NOW).ready
     body["metadata"]["deletionTimestamp"] = NOW
-    assert not pod_seen(body, 2, NOW).ready
+    assert not parse_pod(body, 2, NOW).ready
 
 
 @pytest.mark.parametrize(("ip", "target"), [("10.0.0.1", "10.0.0.1:2221"), ("fd00::7", "[fd00::7]:2221")])
@@ -314,7 +314,7 @@ def test_members_are_queried_at_their_ipv4_or_ipv6_pod_address(ip: str, target: 
     ("ready", "containers_ready", "lost"), [("True", "True", False), ("False", "False", False), ("False", "True", True)]
 )
 def test_unreachable_node_is_distinguished_from_an_unready_pod(ready: str, containers_ready: str, lost: bool) -> None:
-    found: PodSeen = pod_seen(pod_body(ready=ready, containers_ready=containers_ready), 2, NOW)
+    found: PodSeen = parse_pod(pod_body(ready=ready, containers_ready=containers_ready), 2, NOW)
     assert found.is_lost is lost
     assert ("node3 does not respond" in found.trouble) is lost
     assert Names("here", "orders").pod(2) == found.name
@@ -324,7 +324,7 @@ def test_unmet_readiness_gate_is_not_reported_as_a_lost_node() -> None:
     body = pod_body(ready="False", containers_ready="True")
     [readiness] = [each for each in body["status"]["conditions"] if each["type"] == "Ready"]
     readiness |= {"reason": "ReadinessGatesNotReady", "message": "the gate lb.test/healthy is shut"}
-    found = pod_seen(body, 2, NOW)
+    found = parse_pod(body, 2, NOW)
     assert not found.is_lost
     assert found.trouble == "the gate lb.test/healthy is shut"
 

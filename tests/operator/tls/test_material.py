@@ -23,10 +23,10 @@ from sybline_operator.tls.material import Material, read_material
 from sybline_operator.tls.self_signed import (
     CertificateParameters,
     authority_data,
+    find_due_renewals,
     make_authority,
     make_material,
     read_authority,
-    what_is_due,
 )
 from tests.operator.desired import NAMES, wanted
 from tests.support.certificates import DAY_S, PEM_SPELLINGS, Authority, Pair
@@ -228,7 +228,9 @@ def test_what_is_due(
 ) -> None:
     authority = make_authority(terms(), NOW)
     issued = make_material(authority, terms(), NOW)
-    found = what_is_due(authority, issued, changed, NOW + timedelta(hours=hours), is_asked=asked, may_rotate=settled)
+    found = find_due_renewals(
+        authority, issued, changed, NOW + timedelta(hours=hours), is_asked=asked, may_rotate=settled
+    )
     assert (found.authority, found.leaf) == due
 
 
@@ -243,15 +245,15 @@ def test_a_certificate_is_made_again_for_other_names_and_for_another_ca() -> Non
         terms().renew_before,
         terms().ca_duration,
     )
-    assert what_is_due(authority, issued, more, NOW, is_asked=False, may_rotate=True).leaf
-    assert what_is_due(other, issued, terms(), NOW, is_asked=False, may_rotate=True).leaf
+    assert find_due_renewals(authority, issued, more, NOW, is_asked=False, may_rotate=True).leaf
+    assert find_due_renewals(other, issued, terms(), NOW, is_asked=False, may_rotate=True).leaf
 
 
 def test_a_certificate_that_ends_with_its_ca_is_not_made_again_and_again() -> None:
     authority = make_authority(terms(duration=60, ca_duration=80), NOW)
     later = NOW + timedelta(hours=50)
     issued = make_material(authority, terms(), later)
-    due = what_is_due(authority, issued, terms(), later + timedelta(minutes=1), is_asked=False, may_rotate=False)
+    due = find_due_renewals(authority, issued, terms(), later + timedelta(minutes=1), is_asked=False, may_rotate=False)
     assert not due.leaf
 
 
@@ -274,7 +276,7 @@ def test_looked_at_in_time_no_certificate_ends_or_outlives_its_ca(
     issued = make_material(authority, given_terms, now)
     for step in steps:
         now += timedelta(hours=renew_before) * step / 101
-        due = what_is_due(authority, issued, given_terms, now, is_asked=False, may_rotate=True)
+        due = find_due_renewals(authority, issued, given_terms, now, is_asked=False, may_rotate=True)
         if due.authority:
             authority = make_authority(given_terms, now)
         if due.leaf:

@@ -123,7 +123,7 @@ class AmqpChannel:
             self._settle("requeue" if method.requeue else "reject", method.delivery_tag, multiple=multiple)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
-            self._start(self._close_at_request())
+            self._start(self._on_client_close())
         elif isinstance(method, methods.ChannelOpen):
             raise AmqpError(ReplyCode.CHANNEL_ERROR, "second 'channel.open' seen")
         elif type(method) in self._handlers:
@@ -301,15 +301,15 @@ class AmqpChannel:
         if ids == _CLOSE_IDS:
             self._client.send(self.number, methods.ChannelCloseOk())
         if ids in (_CLOSE_IDS, _CLOSE_OK_IDS):
-            self._leave()
+            self._free_number()
 
-    async def _close_at_request(self) -> None:
+    async def _on_client_close(self) -> None:
         await self._finish()
         if self._failure is not None:  # One of the last publishes has failed.
             self._client.send(self.number, self._failure)
         self._client.send(self.number, methods.ChannelCloseOk())
         self.task = None
-        self._leave()
+        self._free_number()
 
     async def _finish(self) -> None:
         """Confirm the earlier publishes, commit the acks, and requeue the other messages."""
@@ -335,7 +335,7 @@ class AmqpChannel:
             self._transaction.roll_back()
         return self.consumers.close(is_broken=is_broken)
 
-    def _leave(self) -> None:
+    def _free_number(self) -> None:
         """Free the channel number. Remaining backlog frames belong to the next channel with that number."""
         connection = self._connection
         del connection.channels[self.number]

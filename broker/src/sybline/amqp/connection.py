@@ -13,7 +13,7 @@ from sybline.amqp import handshake
 from sybline.amqp.channel import NO_METHOD, AmqpChannel, split_ids
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp.intake import AmqpIntake
-from sybline.amqp.locks import outwait_owner
+from sybline.amqp.locks import wait_for_dead_owner
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.sender import Sender
 from sybline.amqp.wire import AmqpWire
@@ -51,7 +51,7 @@ class AmqpConnection:
         self._context = context
         self._admit = admit
         self.wire = AmqpWire(self)
-        self.client = Client(context, self.wire, partial(self.fail, method_ids=NO_METHOD), outwait_owner)
+        self.client = Client(context, self.wire, partial(self.fail, method_ids=NO_METHOD), wait_for_dead_owner)
         self.intake = AmqpIntake(self.client)
         self.publisher = AmqpPublisher(self.client, self.intake)
         self.sender = Sender(self.client)
@@ -117,7 +117,7 @@ class AmqpConnection:
 
     def wait_for_turn(self, read: Callable[[], None]) -> bool:
         turns, vhost = self._context.gate.publisher.turns, self.client.login.vhost
-        if must_wait := turns.has_neighbours(vhost):
+        if must_wait := turns.has_other_active_vhost(vhost):
             turns.read_in_turn(vhost, read)
         return must_wait
 
@@ -157,9 +157,9 @@ class AmqpConnection:
             self._tuning = handshake.read_tuning(method)
             self._expected = methods.ConnectionOpen
         else:
-            self.client.spawn(self._shake_hands(method))
+            self.client.spawn(self._handshake(method))
 
-    async def _shake_hands(self, method: methods.AmqpMethod) -> None:
+    async def _handshake(self, method: methods.AmqpMethod) -> None:
         client = self.client
         await UNDER_WAY.wait_for_turn()
         try:
@@ -220,7 +220,7 @@ class AmqpConnection:
         """Check heartbeats. Idle time is counted in ticks, so a stalled event loop does not time out the client."""
         self._schedule_tick()
         wire, timeout_s = self.wire, self._tuning.heartbeat
-        self._silent_s = 0.0 if wire.has_read or wire.is_held_back else self._silent_s + self._tick_s
+        self._silent_s = 0.0 if wire.has_read or wire.is_paused_by_member else self._silent_s + self._tick_s
         self._idle_s = 0.0 if wire.has_written else self._idle_s + self._tick_s
         if timeout_s and self._idle_s + self._tick_s >= timeout_s / 2:
             wire.reply(HEARTBEAT)
@@ -287,7 +287,7 @@ class AmqpConnection:
             # A client may still be writing frames, and would get a reset instead of the close-ok if the socket closed.
             self._is_lingering = True
             await _wait_at_most(self.wire.lost, _LINGER_S)
-        await self._hang_up()
+        await self._close_socket()
 
     async def _close_after_loss(self) -> None:
         if self._context.gate.publisher.find_blocker() is not None:
@@ -311,7 +311,7 @@ class AmqpConnection:
             await _wait_at_most(self._peer_closed, CLOSE_S)
             if self._closes_crossed:
                 self.client.send(0, methods.ConnectionCloseOk())
-        await self._hang_up()
+        await self._close_socket()
 
     async def _finish_work(self, within_s: float) -> bool:
         """Handle the frames that were read, and return whether that was complete in time."""
@@ -353,7 +353,7 @@ class AmqpConnection:
             self._context.gate.consumers.disconnect(self.client.login, partial(resolve, outcomes[-1]))
         return outcomes
 
-    async def _hang_up(self) -> None:
+    async def _close_socket(self) -> None:
         self.wire.close()
         await _wait_at_most(self.wire.lost, CLOSE_S)  # The client may not be reading.
 

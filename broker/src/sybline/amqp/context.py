@@ -84,14 +84,14 @@ class Client(Actor):
         context: AmqpContext,
         wire: AmqpWire,
         fail: Callable[[Failure], None],
-        outwait_owner: Callable[["Client", QueueKey], Awaitable[None]],
+        wait_for_dead_owner: Callable[["Client", QueueKey], Awaitable[None]],
     ) -> None:
-        """`fail` closes the connection with an error. `outwait_owner` implements the method of that name."""
+        """`fail` closes the connection with an error. `wait_for_dead_owner` implements the method of that name."""
         super().__init__(context.api_context, context.gate, context.directory)
         self.context = context
         self.wire = wire
         self.fail = fail
-        self._outwait_owner = outwait_owner
+        self._outwait_owner = wait_for_dead_owner
         self.properties: Mapping[str, Any] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -125,7 +125,7 @@ class Client(Actor):
         call.caller, call.login = self.login, self.machine().login_of(self.login.consumer)
         return call
 
-    async def outwait_owner(self, queue: QueueKey) -> None:
+    async def wait_for_dead_owner(self, queue: QueueKey) -> None:
         await self._outwait_owner(self, queue)
 
 

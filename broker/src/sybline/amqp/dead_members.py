@@ -99,13 +99,13 @@ async def declare_exchange(client: Client, method: methods.ExchangeDeclare) -> m
     """
     while True:  # It repeats only if the exchange or the session has just ended.
         reply = await exchanges.declare_exchange(client, method)
-        if not _is_endangered(client, method.exchange):
+        if not _may_be_auto_deleted(client, method.exchange):
             return reply
         if not isinstance(await client.propose(KeepExchange(client.login, method.exchange)), Rejected):
             return reply
 
 
-def _is_endangered(client: Client, exchange: str) -> bool:
+def _may_be_auto_deleted(client: Client, exchange: str) -> bool:
     api_context = client.context.api_context
     lapsed_ms = api_context.log.now_ms() + limits.SUBSCRIPTION_MS
     if api_context.machine().version < KeepExchange.since or not client.vhost().may_auto_delete(exchange, lapsed_ms):

@@ -51,14 +51,14 @@ def build_start(context: AmqpContext, *, has_certificate: bool) -> methods.Conne
     return methods.ConnectionStart(0, 9, properties, b"PLAIN AMQPLAIN" + external, b"en_US")
 
 
-def _refused(why: str) -> AmqpError:
+def _login_error(why: str) -> AmqpError:
     return AmqpError(ReplyCode.ACCESS_REFUSED, f"Login was refused: {why}")
 
 
 async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credential | Proof:
     """Verify the client's password, token or certificate."""
     if client.context.needs_certificate and not client.wire.has_certificate:
-        raise _refused("this member requires a client certificate")
+        raise _login_error("this member requires a client certificate")
     gate, call = client.context.gate, client.new_call()
     try:
         if method.mechanism == "EXTERNAL" and client.context.api_context.certificates is not None:
@@ -75,7 +75,7 @@ async def log_in(client: Client, method: methods.ConnectionStartOk) -> Credentia
     except CallError as error:
         if error.code == "UNAVAILABLE":
             raise
-        raise _refused(error.text) from error
+        raise _login_error(error.text) from error
 
 
 async def update_secret(client: Client, method: methods.ConnectionUpdateSecret) -> Proof:
@@ -97,11 +97,11 @@ def _read_password(method: methods.ConnectionStartOk) -> tuple[str, str]:
         table = decode_table(method.response)
         values = [table.get("LOGIN"), table.get("PASSWORD")]
     else:
-        raise _refused(f"the mechanism {quote(method.mechanism)} is not supported; use PLAIN")
+        raise _login_error(f"the mechanism {quote(method.mechanism)} is not supported; use PLAIN")
     match values:
         case [str(username), str(password)]:
             return username, password
-    raise _refused(f"the response of {method.mechanism} must have a user name and a password")
+    raise _login_error(f"the response of {method.mechanism} must have a user name and a password")
 
 
 def describe_client(client: Client) -> ClientDetails:
@@ -167,4 +167,4 @@ async def open_session(client: Client, credential: Credential | Proof, method: m
     if login.reason is Reason.LIMIT and login.subject == VHOST_CONNECTIONS:
         text = f"access to vhost {quote(client.vhost_name)} refused: connection limit ({login.values[0]}) is reached"
         raise AmqpError(ReplyCode.NOT_ALLOWED, text)
-    raise _refused(why) if login.reason is Reason.INVALID_LOGIN else client.error(login)
+    raise _login_error(why) if login.reason is Reason.INVALID_LOGIN else client.error(login)

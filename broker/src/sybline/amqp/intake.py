@@ -61,7 +61,7 @@ class AmqpIntake:
         if has_committed or self.waiting_bytes < self._last_waiting_bytes:
             self._has_progressed, self._progress_s = True, self._now_s()
         self._last_waiting_bytes = self.waiting_bytes
-        if is_small or self._is_blocked or self._is_turn_over:
+        if is_small or self._is_blocked or self._should_release_share:
             self.release()
         if not (is_small or self._is_blocked or self._share or self._reserving):
             self._take(self._receiving.try_reserve(self._holder, self._share_bytes))
@@ -71,7 +71,7 @@ class AmqpIntake:
         self._client.wire.set_paused(self, is_paused=self._is_paused)
 
     @property
-    def _is_turn_over(self) -> bool:
+    def _should_release_share(self) -> bool:
         """Return whether to release the memory reservation to the next connection.
 
         A message that is half read keeps it, or every waiting connection would hold one. A client that interleaves its

@@ -29,21 +29,21 @@ class _Holder(NamedTuple):
     member: int | None
 
 
-async def outwait_owner(client: Client, queue: QueueKey) -> None:
+async def wait_for_dead_owner(client: Client, queue: QueueKey) -> None:
     """Wait while a queue is exclusive to a connection that may be dead, or that has ended and is being cleaned up."""
 
     async def find() -> Collection[_Holder]:
         owner = client.machine().owning_connection(queue)
         return _holders_of(client, (owner,) if owner else ())
 
-    await _outwait(client, queue, find)
+    await _wait_for_release(client, queue, find)
     with suppress(TimeoutError):
         async with asyncio.timeout(_HOLD_S_MAX):
             while client.machine().has_lost_owner(queue):  # noqa: ASYNC110 - the state has no notification
                 await asyncio.sleep(_POLL_S)
 
 
-async def outwait_consumers(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
+async def wait_for_dead_consumers(client: Client, queue: QueueKey, *, is_exclusive: bool) -> None:
     """Wait while possibly dead consumers block a new one, because either they or the new one are exclusive."""
 
     async def find() -> Collection[_Holder]:
@@ -55,7 +55,7 @@ async def outwait_consumers(client: Client, queue: QueueKey, *, is_exclusive: bo
         streams = await client.context.directory.find_streams(client.new_call(), queue)
         return {_Holder(each.consumer[-PROCESS_BYTES:], each.member) for each in streams}
 
-    await _outwait(client, queue, find)
+    await _wait_for_release(client, queue, find)
 
 
 def _holders_of(client: Client, sessions: Collection[bytes]) -> Collection[_Holder]:
@@ -63,7 +63,9 @@ def _holders_of(client: Client, sessions: Collection[bytes]) -> Collection[_Hold
     return [_Holder(each, client.machine().member_of_process(each)) for each in processes]
 
 
-async def _outwait(client: Client, queue: QueueKey, find: Callable[[], Awaitable[Collection[_Holder]]]) -> None:
+async def _wait_for_release(
+    client: Client, queue: QueueKey, find: Callable[[], Awaitable[Collection[_Holder]]]
+) -> None:
     holders = await find()
     if not holders or any(each.process == client.context.gate.multiplexer.scheduler.process for each in holders):
         return

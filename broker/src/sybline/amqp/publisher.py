@@ -53,11 +53,11 @@ class _Batch:
         if waiting[0].target.moved_from:
             self._take_moved(client, waiting)
         elif len(waiting) == 1:
-            self._take_only(client, waiting.pop())
+            self._take_single(client, waiting.pop())
         else:
             self._take_many(client, waiting)
 
-    def _take_only(self, client: Client, message: Published) -> None:
+    def _take_single(self, client: Client, message: Published) -> None:
         """Build a batch of a single message, as a fast path that skips the cost estimate."""
         key, exchange = message.target.destination
         self.messages, self.key_numbers, self.bytes = [message], [0], message.held_bytes
@@ -73,7 +73,7 @@ class _Batch:
     def _take_many(self, client: Client, waiting: deque[Published]) -> None:
         self.messages, self.key_numbers, self.bytes = [], [], 0
         starts: list[int] = []
-        takes_turns = client.context.gate.publisher.turns.has_neighbours(client.login.vhost)
+        takes_turns = client.context.gate.publisher.turns.has_other_active_vhost(client.login.vhost)
         bytes_max, count_max = (WINDOW_BYTES, WINDOW_MESSAGES) if takes_turns else (_BATCH_BYTES, _BATCH_MESSAGES_MAX)
         has_options = any(each.delivery_options is not NO_DELIVERY_OPTIONS for each in islice(waiting, count_max))
         vhost = client.vhost()

@@ -9,11 +9,11 @@ from sybline.amqp.consumer import AmqpConsumer
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader
 from sybline.amqp.context import Client
-from sybline.amqp.locks import outwait_consumers
+from sybline.amqp.locks import wait_for_dead_consumers
 from sybline.amqp.streams import read_options
 from sybline.amqp_codec import methods
 from sybline.delivery.consumer_reports import ConsumeOptions
-from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
 from sybline.service.amqp_model.names import random_name
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.errors import quote
@@ -65,7 +65,7 @@ class ReceivingMethods:
             raise AmqpError(ReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {quote(tag)}")
         is_reply_consumer = queue == limits.DIRECT_REPLY_TO
         try:
-            with checking_arguments(self._client.describe("consumer of queue", queue)):
+            with translate_argument_errors(self._client.describe("consumer of queue", queue)):
                 priority = arguments.consumer_priority(method.arguments)
                 timeout_ms = arguments.consumer_timeout_ms(method.arguments)
         except AmqpError:
@@ -108,9 +108,9 @@ class ReceivingMethods:
                 client.login, queue, options, on_change, may_stand_by=True
             )
             return owner
-        with checking_arguments(subject):
+        with translate_argument_errors(subject):
             arguments.check_queue_consumer(method.arguments)
-        await outwait_consumers(client, key, is_exclusive=method.exclusive)
+        await wait_for_dead_consumers(client, key, is_exclusive=method.exclusive)
         is_in_use = method.exclusive and await self._context.directory.count_streams(client.new_call(), key)
         self._check_access(queue)  # An auto-delete queue may have gone with its consumers.
         if is_in_use:

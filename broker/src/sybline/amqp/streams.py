@@ -6,7 +6,7 @@ from typing import Final
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.fields import encode_name, split_table
 from sybline.amqp_codec.properties import join_properties, split_properties
-from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
 from sybline.state_machine.declared.stream_starts import OFFSET, ReadOptions, read_consumer_arguments
 
 _OFFSET_ENTRY: Final = encode_name(OFFSET) + b"l"  # Always 64 bits, because .NET programs cast it to that.
@@ -17,7 +17,7 @@ _CONTENT_TYPE, _CONTENT_ENCODING, _HEADERS = 0x80, 0x40, 0x20  # In the first by
 
 def read_options(subject: str, method: methods.BasicConsume, prefetch: int) -> ReadOptions:
     """Validate a basic.consume on a stream, with RabbitMQ's reply codes."""
-    with checking_arguments(subject):
+    with translate_argument_errors(subject):
         options = read_consumer_arguments(method.arguments)
     if not prefetch:
         raise precondition_failed(f"consumer prefetch count is not set for stream {subject}")

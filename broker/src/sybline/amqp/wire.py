@@ -135,7 +135,7 @@ class AmqpWire(asyncio.Protocol):
         self._login_bytes += len(data)
         self._read(data[:room])
         if len(data) > room and not self._is_out_of_step:
-            self._lose_step(f"the handshake exceeds the limit of {limits.AMQP_LOGIN_BYTES_MAX} bytes")
+            self._fail_framing(f"the handshake exceeds the limit of {limits.AMQP_LOGIN_BYTES_MAX} bytes")
 
     def _read(self, data: bytes) -> None:
         if self._partial or len(data) < self._needed:
@@ -161,14 +161,14 @@ class AmqpWire(asyncio.Protocol):
             kind, channel, size = _unpack_head(data, at)
             # Like RabbitMQ, this tolerates clients that count only the payload.
             if size > self.frame_bytes_max:
-                self._lose_step(f"frame of {size} bytes exceeds the limit of {self.frame_bytes_max} bytes")
+                self._fail_framing(f"frame of {size} bytes exceeds the limit of {self.frame_bytes_max} bytes")
                 return
             end = at + _HEAD_BYTES + size
             if end >= length:
                 needed = end + 1 - at
                 break
             if data[end] != FRAME_END:
-                self._lose_step("the frame-end marker is missing after the declared frame size")
+                self._fail_framing("the frame-end marker is missing after the declared frame size")
                 return
             on_frame(kind, channel, data[end - size : end])
             at = end + 1
@@ -177,7 +177,7 @@ class AmqpWire(asyncio.Protocol):
             self._partial += memoryview(data)[at:]
         self._listener.on_read_end()
 
-    def _lose_step(self, why: str) -> None:
+    def _fail_framing(self, why: str) -> None:
         self._is_out_of_step = True
         self._listener.on_read_end()
         self._listener.on_framing_error(AmqpError(ReplyCode.FRAME_ERROR, why))
@@ -199,7 +199,7 @@ class AmqpWire(asyncio.Protocol):
             self._transport.resume_reading()
 
     @property
-    def is_held_back(self) -> bool:
+    def is_paused_by_member(self) -> bool:
         """Return whether this member is why nothing is read, so that silence says nothing about the client."""
         return bool(self._pauses - {self})
 

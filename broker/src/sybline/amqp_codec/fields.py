@@ -36,7 +36,7 @@ def take(data: bytes, at: int, size: int) -> bytes:
     """Return exactly `size` bytes from an offset on."""
     taken = data[at : at + size]
     if len(taken) < size:
-        raise _beyond_end(size)
+        raise _overrun_error(size)
     return taken
 
 
@@ -45,11 +45,11 @@ def take_sized(data: bytes, at: int, length_bytes: int) -> tuple[bytes, int]:
     start = at + length_bytes
     end = start + int.from_bytes(data[at:start])
     if end > len(data):
-        raise _beyond_end(length_bytes if start > len(data) else end - start)
+        raise _overrun_error(length_bytes if start > len(data) else end - start)
     return data[start:end], end
 
 
-def _beyond_end(size: int) -> MalformedData:
+def _overrun_error(size: int) -> MalformedData:
     return MalformedData(f"a field of {size} bytes extends beyond the end of its frame or table")
 
 
@@ -81,7 +81,7 @@ def split_table(data: bytes) -> dict[str, bytes]:
 
 def _decode_value(data: bytes, at: int, depth: int) -> tuple[Any, int]:
     if at >= len(data):
-        raise _beyond_end(1)
+        raise _overrun_error(1)
     code, at = data[at], at + 1
     if code == _STRING:
         raw, at = take_sized(data, at, 4)

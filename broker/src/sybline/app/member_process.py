@@ -32,7 +32,7 @@ from sybline.definitions.startup import ConfigurationApplier, load_definitions
 from sybline.delivery.in_flight import InFlight
 from sybline.delivery.polls import RecentPolls
 from sybline.replication.member import Member
-from sybline.replication.recovery.recovery_order import carry_out_file
+from sybline.replication.recovery.recovery_order import apply_order_file
 from sybline.service.context import ApiContext, CertificateInUse, MemberHealthInfo
 from sybline.storage.files import RealFiles
 from sybline.telemetry.logging import set_level
@@ -133,7 +133,7 @@ class MemberProcess:
             self._member.on_fenced(self._api.services.gate.consumers.drain_all)
             self._tasks.append(supervise(self._live.follow_file(), name="configuration file", die=end_process))
             if self._redis is not None:
-                await self._redis.store.look()  # Check Redis before anyone can request this member's status.
+                await self._redis.store.check_health()  # Check Redis before anyone can request this member's status.
                 self._tasks.append(supervise(self._redis.follow_files(), name="files for Redis", die=end_process))
             self._tasks += [
                 supervise(each.follow(), name="signing keys", die=end_process) for each in self._signing_keys
@@ -431,4 +431,4 @@ class MemberProcess:
 def _apply_recovery_order(settings: Settings) -> None:
     path = settings.member.recovery_file
     if path is not None:
-        carry_out_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))
+        apply_order_file(path, RealFiles(), settings.member.data_dir, options=journal_options(settings))

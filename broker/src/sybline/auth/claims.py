@@ -76,16 +76,16 @@ class ClaimRules:
         )
 
     def _compare(self, claims: Mapping[str, Any], groups: Sequence[str], scopes: Sequence[str]) -> str:
-        mapped = _show_some([*dict.fromkeys(each.value for each in self.roles)])
+        mapped = _show_truncated([*dict.fromkeys(each.value for each in self.roles)])
         wanted = (
             f"oidc.scope_prefix is {self.scope_prefix!a}" if self.uses_scopes else "oidc.scope_permissions is false"
         )
         parts = [
-            f"its claim {self.roles_claim} has {_show_some(groups)}, and oidc.roles maps {mapped}",
-            f"its scopes are {_show_some(scopes)}, and {wanted}",
+            f"its claim {self.roles_claim} has {_show_truncated(groups)}, and oidc.roles maps {mapped}",
+            f"its scopes are {_show_truncated(scopes)}, and {wanted}",
         ]
         if not groups:
-            parts.append(f"its claims are {_show_some([*claims])}")
+            parts.append(f"its claims are {_show_truncated([*claims])}")
         if self.uses_scopes and "scp" in claims and not self.scopes_claim:
             parts.append("to read the scopes in scp, set oidc.scopes_claim")
         if not groups and ("_claim_names" in claims or "hasgroups" in claims):
@@ -112,7 +112,7 @@ class ClaimRules:
         return Scope(kind, vhost, name, key[0] if key else NO_KEY)
 
 
-def _show_some(values: Sequence[str]) -> str:
+def _show_truncated(values: Sequence[str]) -> str:
     rest = len(values) - _SHOWN_VALUES_MAX
     return f"[{', '.join(map(show, values[:_SHOWN_VALUES_MAX]))}{f' and {rest} more' if rest > 0 else ''}]"
 

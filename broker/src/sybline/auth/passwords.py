@@ -143,7 +143,7 @@ class PasswordHasher:
         name = self._cache_key(password, stored)
         if name in self._verified:  # Another call verified it while this one was queued.
             return True
-        is_correct = hmac.compare_digest(self._derive_in_full_time(password, stored), stored.digest)
+        is_correct = hmac.compare_digest(self._derive_with_time_padding(password, stored), stored.digest)
         if is_correct:
             with self._lock:
                 self._verified[name] = None
@@ -151,7 +151,7 @@ class PasswordHasher:
                     del self._verified[next(iter(self._verified))]
         return is_correct
 
-    def _derive_in_full_time(self, password: bytes, like: PasswordHash) -> bytes:
+    def _derive_with_time_padding(self, password: bytes, like: PasswordHash) -> bytes:
         """Return the digest with the salt and cost of `like`, padding the time to that of the current cost."""
         digest = rabbitmq_hashes.derive(password, like) if like.is_imported else _scrypt(password, like)
         today = self._dummy

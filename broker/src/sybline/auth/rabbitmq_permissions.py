@@ -199,7 +199,7 @@ class RoleConverter:
         One permission covers destinations, sources and routing keys, so a name must be safe in all three uses.
         """
         both = write & read
-        destinations = self._spare(both, restricted)
+        destinations = self._exclude_exchanges(both, restricted)
         if destinations != both:
             destinations = destinations.with_names(name for name in (*self._queues, *self._exchanges) if name in both)
         if read and not write <= destinations.with_names([BY_QUEUE_NAME]):
@@ -212,7 +212,7 @@ class RoleConverter:
 
     def _name_keys(self, verb: str, exchanges: NameSet, safe: NameSet, restricted: Mapping[str, NameSet]) -> NameSet:
         """Return the routing keys of these exchanges as a role names them. Only `safe` prefixes can stay prefixes."""
-        kept = frozenset(filter(safe.covers, self._spare(exchanges, restricted).prefixes))
+        kept = frozenset(filter(safe.covers, self._exclude_exchanges(exchanges, restricted).prefixes))
         if kept != exchanges.prefixes:
             self._note(f"it may {verb} the imported exchanges that it matches, but not later ones")
         names, prefixes = set(), set(kept)
@@ -224,7 +224,7 @@ class RoleConverter:
         return NameSet(frozenset(names), frozenset(prefixes))
 
     @staticmethod
-    def _spare(names: NameSet, restricted: Iterable[str]) -> NameSet:
+    def _exclude_exchanges(names: NameSet, restricted: Iterable[str]) -> NameSet:
         """Return the set without the prefixes that would cover keys of these exchanges, or that have a slash."""
         prefixes = (
             prefix
@@ -234,15 +234,15 @@ class RoleConverter:
         return NameSet(names.names, frozenset(prefixes))
 
     def _allow(self, actions: Iterable[Action], allowed: NameSet, denied: NameSet | None = None) -> None:
-        right = {"allow": self._spell(allowed)}
+        right = {"allow": self._format_entities(allowed)}
         if denied:
-            right["deny"] = self._spell(denied)
+            right["deny"] = self._format_entities(denied)
             if len(right["deny"]) < len(_reduce(denied)):
                 return  # Without that deny, the allow would be too wide.
         if right["allow"]:
             self.rights |= dict.fromkeys((action.value for action in actions), right)
 
-    def _spell(self, names: NameSet) -> list[str]:
+    def _format_entities(self, names: NameSet) -> list[str]:
         """Return the entities of a permission, without those that a role would read as something else."""
         entities = []
         for text, suffix in _reduce(names):

@@ -143,7 +143,7 @@ class SessionStore:
         """
         await self._execute(lambda: self._redis.delete(self._key(token_hash)))
 
-    async def look(self) -> None:
+    async def check_health(self) -> None:
         """Run the health check, which alone clears `trouble`: a Redis that serves reads may still reject writes."""
         is_healthy = (bool(self.trouble) and await self._rediscover()) or await self._is_healthy(self._redis)
         if is_healthy and self.trouble:
@@ -296,7 +296,7 @@ def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, li
         pools = list(redis.nodes_manager.startup_nodes.values())
         if tls is not None:  # for the nodes that the client discovers
             defaults = redis.nodes_manager.connection_kwargs
-            defaults["connection_class"] = _sharing(tls, defaults["connection_class"])
+            defaults["connection_class"] = _with_shared_tls(tls, defaults["connection_class"])
     elif options.mode == "sentinel":
         sentinel_own = {
             "username": options.sentinel_username or None,
@@ -314,11 +314,11 @@ def _connect(options: StoreOptions, tls: ssl.SSLContext | None) -> tuple[Any, li
         pools = [redis.connection_pool]
     if tls is not None:
         for pool in pools:
-            pool.connection_class = _sharing(tls, pool.connection_class)
+            pool.connection_class = _with_shared_tls(tls, pool.connection_class)
     return redis, sentinels
 
 
-def _sharing(tls: ssl.SSLContext, connection_class: Any) -> Any:
+def _with_shared_tls(tls: ssl.SSLContext, connection_class: Any) -> Any:
     """Return a subclass whose connections use this context. `redis` has no option for that, and builds one for each."""
 
     class SharedTlsConnection(connection_class):  # type: ignore[misc]  # one of several classes of redis

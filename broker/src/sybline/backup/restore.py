@@ -41,7 +41,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, RaiseVersion, ResetAccess, SuspendExpiry
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse
 from sybline.storage.files import RealFiles, replace_file
-from sybline.storage.identity import Identity, draw_member
+from sybline.storage.identity import Identity, generate_member_id
 from sybline.storage.journal import COMMAND, CONFIGURATION, Entry, Journal
 from sybline.storage.restore import DirectoryNotEmpty, StagedRestore, staging
 
@@ -72,7 +72,7 @@ class Restoration:
             BackupError: nothing was restored.
         """
         settings, files = self.loaded.settings, RealFiles()
-        identity = Identity(settings.member.cluster_id, settings.member.id or draw_member(files))
+        identity = Identity(settings.member.cluster_id, settings.member.id or generate_member_id(files))
         own = member_settings(settings, None, earlier_secrets=())
         alone = first_configuration(
             [MemberInfo(identity.member, own.name, own.address, voter=True)],

@@ -71,7 +71,7 @@ class Pruning:
         If no remaining one is verified, this verifies them, the newest first.
         """
         listed = by_cluster_uid(self._repository.backups(self._cluster_uid)).get(self._cluster_uid, [])
-        expired = self._past_policy(listed, policy)
+        expired = self._expired_by_policy(listed, policy)
         if not expired:
             return []
         keys = {each.key for each in expired}
@@ -83,9 +83,9 @@ class Pruning:
         if verified is None:
             self.result.problems.append("no backup is deleted, because none is known to restore")
             return []
-        return [each for each in self._past_policy(listed, policy) if each.key != verified.key]
+        return [each for each in self._expired_by_policy(listed, policy) if each.key != verified.key]
 
-    def _past_policy(self, listed: Sequence[Listed], policy: RetentionPolicy) -> list[Listed]:
+    def _expired_by_policy(self, listed: Sequence[Listed], policy: RetentionPolicy) -> list[Listed]:
         unpinned = [each for each in listed if not self.marks.has(each.id, "pinned")]
         good = [each for each in unpinned if each.manifest and self.marks.health(each.manifest) != "damaged"]
         count = policy.keep or 1
@@ -109,7 +109,7 @@ class Pruning:
         readable = [(each, each.manifest) for each in listed if each.manifest]
         stored = self._repository.chunks(self._cluster_uid)
         for each, manifest in readable:
-            if self.marks.health(manifest) == "verified" and _is_listed_whole(manifest, stored):
+            if self.marks.health(manifest) == "verified" and _has_all_chunks(manifest, stored):
                 return each
         verifier = Verifier(self._repository, self.marks, lambda *_: None, self._notify)
         for each, manifest in readable if may_verify else ():
@@ -220,7 +220,7 @@ def pin(repository: Repository, backup: Listed, notify: Callable[[str], None]) -
         raise BackupError(f"backup {backup.id} was deleted before it could be pinned")
 
 
-def _is_listed_whole(manifest: Manifest, stored: Mapping[str, ObjectInfo]) -> bool:
+def _has_all_chunks(manifest: Manifest, stored: Mapping[str, ObjectInfo]) -> bool:
     """Return whether no chunk was lost, truncated or archived since a backup was verified."""
     overhead = EncryptionKey.overhead_bytes if manifest.key_id else 0
     return all(

@@ -118,7 +118,7 @@ class S3Store(ObjectStore):
         parts: list[bytes] = []
         try:
             for _ in range(_BODY_ATTEMPTS):
-                if self._read_on(key, parts, bytes_max):
+                if self._resume_read(key, parts, bytes_max):
                     return b"".join(parts)[:bytes_max]
         except _ERRORS as error:
             if _code(error) == "NoSuchKey":
@@ -127,7 +127,7 @@ class S3Store(ObjectStore):
             raise kind(self._failed("read", key, error)) from None
         raise StoreUnavailable(f"cannot read {self.location}/{key}: the connection was cut {_BODY_ATTEMPTS} times")
 
-    def _read_on(self, key: str, parts: list[bytes], bytes_max: int) -> bool:
+    def _resume_read(self, key: str, parts: list[bytes], bytes_max: int) -> bool:
         """Append the rest of an object to `parts`. Return False if the connection was cut after some progress."""
         before = size = sum(map(len, parts))
         response = self._client.get_object(**self._place(key), **({"Range": f"bytes={size}-"} if size else {}))

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
-from sybline.storage.data_directory import make_durably
+from sybline.storage.data_directory import create_directory_durably
 from sybline.storage.files import RealFiles
 
 # A network file system reports these while its server is away.
@@ -84,8 +84,8 @@ class DirectoryStore(ObjectStore):
     def put(self, key: str, data: bytes) -> None:
         path = self._root / key
         temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")  # two backups may store the same key
-        with self._reporting("write", key, WriteFailed):
-            make_durably(self._files, path.parent)
+        with self._translate_errors("write", key, WriteFailed):
+            create_directory_durably(self._files, path.parent)
             try:
                 with contextlib.closing(self._files.create(temporary)) as file:
                     file.write_at(0, [data])
@@ -96,7 +96,7 @@ class DirectoryStore(ObjectStore):
             self._files.sync_directory(path.parent)
 
     def get(self, key: str, bytes_max: int) -> bytes:
-        with self._reporting("read", key):
+        with self._translate_errors("read", key):
             try:
                 with contextlib.closing(self._files.open(self._root / key)) as file:
                     return file.read_at(0, min(bytes_max, file.size()))
@@ -104,13 +104,13 @@ class DirectoryStore(ObjectStore):
                 raise MissingObject(f"{self._root / key} is missing") from None
 
     def delete(self, key: str) -> None:
-        with self._reporting("delete", key):
+        with self._translate_errors("delete", key):
             (self._root / key).unlink(missing_ok=True)
 
     def list_objects(self, folder: str) -> dict[str, ObjectInfo]:
         if not self._root.is_dir():
             raise BackupError(f"{self._root} is not a directory")
-        with self._reporting("list", folder):
+        with self._translate_errors("list", folder):
             return dict(self._walk(folder))
 
     def _walk(self, folder: str) -> Iterator[tuple[str, ObjectInfo]]:
@@ -124,7 +124,7 @@ class DirectoryStore(ObjectStore):
                     yield f"{folder}/{entry.name}", ObjectInfo(found.st_size, found.st_mtime)
 
     @contextlib.contextmanager
-    def _reporting(self, verb: str, key: str, kind: type[BackupError] = BackupError) -> Iterator[None]:
+    def _translate_errors(self, verb: str, key: str, kind: type[BackupError] = BackupError) -> Iterator[None]:
         try:
             yield
         except OSError as error:

@@ -80,7 +80,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         return self._declared[queue].name
 
     @contextmanager
-    def _using(self, queue: str) -> Iterator[BlockingBroker]:
+    def _declared_queue_client(self, queue: str) -> Iterator[BlockingBroker]:
         """Provide the client for calls on a queue that was declared earlier.
 
         Raises:
@@ -101,7 +101,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         """Bind a queue to a routing key or a pattern of an exchange."""
         exchange, declared = exchange or "amq.direct", self._declared[queue]
         binding = binding_of(exchange, self._type_of(exchange), routing_key)
-        with self._using(queue) as broker:
+        with self._declared_queue_client(queue) as broker:
             if binding.exchange:
                 _create_topic_exchange(broker, exchange, routing_key)
             broker.bind(declared.name, binding.key, exchange=binding.exchange)
@@ -158,7 +158,7 @@ class SyblineChannel(virtual.Channel):  # type: ignore[misc]  # kombu is not che
         A task that should not wait for its eta in this process is requeued until then.
         """
         declared = self._declared[queue]
-        with self._using(queue) as broker:
+        with self._declared_queue_client(queue) as broker:
             info = broker.queue_info(declared.name)
             _reject_stream(queue, info, (60, 20), "Channel.basic_consume")
             if declared.holds_results and (info.options.expires_ms or 0) > results.ABANDONED_MS:

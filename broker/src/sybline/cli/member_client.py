@@ -214,7 +214,7 @@ class MemberClient:
         except CallFailed as error:
             if not may_use_password(error):
                 raise
-            self._connection.login.show_password()
+            self._connection.login.use_basic_auth()
 
     async def renew_session(self) -> None:
         """Renew the session of a saved login if that is due and possible.

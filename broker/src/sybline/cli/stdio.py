@@ -43,17 +43,17 @@ class Reader:
         """
         rest = memoryview(body)
         while rest:
-            await self._until_room()
+            await self._wait_until_writable()
             written = os.write(self._descriptor, rest[: select.PIPE_BUF])
             rest = rest[written:]
-        await self._until_empty()
+        await self._wait_until_empty()
 
-    async def _until_room(self) -> None:
+    async def _wait_until_writable(self) -> None:
         backoff = _Backoff()
         while not self._events.poll(0):  # an error counts as room: the write reports it
             await backoff.next()
 
-    async def _until_empty(self) -> None:
+    async def _wait_until_empty(self) -> None:
         backoff = _Backoff()
         while True:
             has_gone = any(event & _GONE for _, event in self._events.poll(0))  # poll first: it may read, then exit

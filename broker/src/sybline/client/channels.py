@@ -34,7 +34,7 @@ _uses_grpc = _parent_used_grpc = False
 
 
 @forks.on_fork
-def _leave_grpc_alone() -> None:
+def _disable_grpc_after_fork() -> None:
     """Stop using the gRPC library in a forked child if the parent process used it.
 
     Its calls hang in the child, and cleaning up the parent's channels may abort the process. So they are leaked on

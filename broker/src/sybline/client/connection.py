@@ -136,12 +136,14 @@ class Connection(LoopBound):
                 while True:
                     async with login.lock:
                         if login.metadata is None:
-                            await self._retry(partial(self._enter, partial(self.log_in, ends_s=ends_s)), deadline)
+                            await self._retry(
+                                partial(self._try_login_step, partial(self.log_in, ends_s=ends_s)), deadline
+                            )
                         assert login.metadata is not None
                         if vhost in self._vhosts:
                             self.is_login_rejected = False
                             return SessionChannel(self.members.get().channel, login.metadata, vhost_metadata(vhost))
-                    await self._retry(partial(self._enter, partial(self._confirm, vhost, ends_s)), deadline)
+                    await self._retry(partial(self._try_login_step, partial(self._confirm, vhost, ends_s)), deadline)
         except TimeoutError:  # another task is logging in, with a later deadline
             raise self._unavailable(None) from None
 
@@ -340,7 +342,7 @@ class Connection(LoopBound):
         text = f"no member completed the call in time{tls}: {error.details()}"
         return UnavailableError(text, reason or error.code().name, retryable=True)
 
-    async def _enter(self, step: Callable[[], Awaitable[None]]) -> None:
+    async def _try_login_step(self, step: Callable[[], Awaitable[None]]) -> None:
         """Make one attempt at a step of the login, and fail over if another member may do better."""
         channel = self.members.get().channel
         try:

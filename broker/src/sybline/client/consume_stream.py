@@ -171,7 +171,7 @@ class ConsumeStream:
         self.is_paused = False
         self.has_pending.set()
 
-    def hand_over(self, successor: "ConsumeStream", kept: set[int]) -> None:
+    def transfer_to(self, successor: "ConsumeStream", kept: set[int]) -> None:
         """Transfer the messages that survived a resume to the new stream, along with their unconfirmed acks."""
         if self.failures is not None:  # The resume itself has stored the acks that were sent.
             self.failures.keep(kept)

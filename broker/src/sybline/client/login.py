@@ -173,7 +173,7 @@ class Login:
         self.forget_session()
         return token
 
-    def show_password(self) -> None:
+    def use_basic_auth(self) -> None:
         """Send the password with each call until the next login. Unlike a login, that needs no leader.
 
         In this mode, a member knows only its bootstrap administrator.

@@ -83,10 +83,10 @@ class PublishStream:
 
     def _seal_frame(self) -> None:
         """Queue the open frame for sending."""
-        self._full.append(self._close_open())
+        self._full.append(self._swap_open_frame())
         self._may_send.set()
 
-    def _close_open(self) -> Frame:
+    def _swap_open_frame(self) -> Frame:
         """Replace the open frame with an empty one, and return it."""
         frame, self._open = self._open, Frame()
         self._bytes += frame.size
@@ -95,18 +95,18 @@ class PublishStream:
     def _take_frame(self) -> Frame | None:
         """Return the next frame to send, or None if there is none or it must wait for a confirm."""
         if self._full and len(self._sent) < FRAMES_IN_FLIGHT_MAX:
-            if self._sent and (self._goes_alone(self._full[0]) or self._goes_alone(self._sent[0])):
+            if self._sent and (self._must_send_alone(self._full[0]) or self._must_send_alone(self._sent[0])):
                 return None
             frame = self._full.popleft()
         elif self._open.bodies and not self._sent:
-            frame = self._close_open()
+            frame = self._swap_open_frame()
         else:
             return None
         self._number(frame)
         self._sent.append(frame)
         return frame
 
-    def _goes_alone(self, frame: Frame) -> bool:
+    def _must_send_alone(self, frame: Frame) -> bool:
         """Return whether a frame must be sent alone, because a member may reject it by closing the stream."""
         return _is_oversized(frame) or (frame.is_extended and not self._takes_extended)
 
@@ -191,7 +191,7 @@ class PublishStream:
         error = PublishError(text, _TOO_OLD, retryable=True)
         # The version of the cluster may have risen just now, in which case an earlier stream may have stored it.
         is_unknown = self._sent[0].writes > 1
-        self._fail_sent(_after_sending(BrokerError(text, _TOO_OLD)) if is_unknown else error)
+        self._fail_sent(_unknown_outcome_error(BrokerError(text, _TOO_OLD)) if is_unknown else error)
         if self._open.is_extended:
             self._seal_frame()
         for frame in self._full:
@@ -207,7 +207,7 @@ class PublishStream:
 
     def _fail_all(self, error: BrokerError, *, if_sent: BrokerError) -> None:
         self._fail_sent(if_sent)
-        for frame in (*self._full, self._close_open()):
+        for frame in (*self._full, self._swap_open_frame()):
             if frame.fail(error):
                 self.keep_error(error)
         self._full.clear()
@@ -246,7 +246,7 @@ class PublishStream:
                 with suppress(UnavailableError):
                     await self._serve(await self._connection.session(self._timeout))
             except BrokerError as error:
-                self._fail_all(error, if_sent=_after_sending(error))
+                self._fail_all(error, if_sent=_unknown_outcome_error(error))
             if oldest.is_done:
                 pause_s = PAUSE_S[0]
             elif not self._timeout and pause_s > PAUSE_S[0]:  # the program wants no retries
@@ -329,7 +329,7 @@ def _describe_too_old(error: grpc.aio.AioRpcError, address: str) -> str:
     return (error.details() or "") if read_reason(error) == _TOO_OLD else f"{address} runs an earlier release"
 
 
-def _after_sending(error: BrokerError) -> BrokerError:
+def _unknown_outcome_error(error: BrokerError) -> BrokerError:
     """Return the error for messages that an earlier stream may have stored."""
     text = f"whether the message is stored is unknown, and it cannot be sent again: {error}"
     if isinstance(error, AccessError):

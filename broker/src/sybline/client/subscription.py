@@ -215,7 +215,7 @@ class Subscription:
             for task in late:
                 task.cancel()
             await asyncio.gather(*late, return_exceptions=True)
-        self._give_up(self._resumable)
+        self._abandon_resume(self._resumable)
 
     # --- streams ---
     async def _run(self) -> None:
@@ -266,7 +266,7 @@ class Subscription:
             self._closing.set()  # by `close`, or by the end of the event loop
         else:
             self._error = task.exception()
-            self._give_up(self._resumable)
+            self._abandon_resume(self._resumable)
         self._wakeup.set()
 
     async def _serve(self, stream: ConsumeStream) -> None:
@@ -296,7 +296,7 @@ class Subscription:
         )
         call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true")))
         stream.is_open = self._has_served = True
-        stream.on_silence = partial(self._leave_silent_member, stream, session)
+        stream.on_silence = partial(self._fail_over_from_silent_member, stream, session)
         if (former := self._resumable) is not None:
             stream.granted, stream.is_paused = 0, True
             asyncio.get_running_loop().call_later(
@@ -326,7 +326,7 @@ class Subscription:
     def _recover(self, stream: ConsumeStream, session: SessionChannel, error: grpc.aio.AioRpcError) -> None:
         reason = from_rpc(error).reason
         if reason == "READER_IN_USE":
-            self._give_up(self._resumable)
+            self._abandon_resume(self._resumable)
             if not self._is_standby:
                 log.warning("stream %r: another instance has this reader's name; waiting until it ends", self.queue)
             self._is_standby = True
@@ -342,11 +342,11 @@ class Subscription:
         stream.suspend()
         self.is_suspended = True
         if self._closing.is_set() and not stream.is_paused:
-            self._give_up(stream)
+            self._abandon_resume(stream)
         elif not self.cursor.is_named:  # A reader has no leases that could expire.
-            asyncio.get_running_loop().call_later(SUSPENDED_S, self._give_up, stream)
+            asyncio.get_running_loop().call_later(SUSPENDED_S, self._abandon_resume, stream)
 
-    def _give_up(self, stream: ConsumeStream | None) -> None:
+    def _abandon_resume(self, stream: ConsumeStream | None) -> None:
         """Stop trying to resume a stream. Its messages are lost once its RPC has ended."""
         if stream is not None and stream is self._resumable:
             if stream.is_suspended:
@@ -354,7 +354,7 @@ class Subscription:
             self._resumable, self.is_suspended = None, False
             self._wakeup.set()
 
-    def _leave_silent_member(self, stream: ConsumeStream, session: SessionChannel) -> None:
+    def _fail_over_from_silent_member(self, stream: ConsumeStream, session: SessionChannel) -> None:
         """Resume elsewhere. The RPC stays open, because a member that is only slow would requeue its messages."""
         self._connection.members.fail_over(session.channel)
         self._connection.members.retire(session.channel)  # Its address may be that of a load balancer.
@@ -367,11 +367,11 @@ class Subscription:
             stream.failures = Failures()
         if former is not None:
             if not former.is_over and given.HasField("kept"):
-                former.hand_over(stream, read_ranges(given.kept))
+                former.transfer_to(stream, read_ranges(given.kept))
             elif given.kept.ids:  # The program was told that they are lost. Closing the stream requeues them.
                 stream.is_ending.set()
             former.close()
-            self._give_up(former)
+            self._abandon_resume(former)
             stream.unpause()
             self._apply_prefetch()
         self._resumable = stream if given.id else None

@@ -38,7 +38,7 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
         cluster_id=settings.member.cluster_id,
         member=SEED_ID if is_seed else settings.member.id,
         bootstrap=is_seed or settings.member.bootstrap,
-        voters_awaited=_read_voters_awaited(settings.member.bootstrap_seed_file) if is_seed else 0,
+        voters_awaited=_read_required_voters(settings.member.bootstrap_seed_file) if is_seed else 0,
         name=name,
         address=_own_address(settings),
         data_dir=settings.member.data_dir,
@@ -68,7 +68,7 @@ def _is_seed(path: Path | None, name: str) -> bool:
     return trim(path.read_text(encoding="utf-8")) == name
 
 
-def _read_voters_awaited(seed_file: Path | None) -> int:
+def _read_required_voters(seed_file: Path | None) -> int:
     """Return how many voters a seed's cluster needs before it accepts messages, or 0 if it needs none.
 
     The number has its own file, because release 0.1.0 accepts only the member name in the seed file.

@@ -46,7 +46,7 @@ class FollowedStore:
         """Poll the files and the store until cancelled, and reconnect when the files change."""
         while True:
             await self._pause.wait(limits.SETTINGS_CHECK_S)
-            await self.store.look()
+            await self.store.check_health()
             if await asyncio.to_thread(self._watched.check):
                 log.info("redis_files_in_force")
                 await self.store.reconnect(*self._watched.made)

@@ -326,7 +326,9 @@ def define(
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
     queues, roles = [*queues], [*roles]
     transient = _find_transient(queues)
-    queues = [queue for queue in queues if queue.name not in transient or _is_lasting(queue, settings.state_version)]
+    queues = [
+        queue for queue in queues if queue.name not in transient or _is_declared_durable(queue, settings.state_version)
+    ]
     empty_roles = {role.name for role in roles if not role.rights}
     return Definitions(
         queues={queue.name: define_queue(queue, settings.state_version) for queue in queues},
@@ -356,7 +358,7 @@ def define(
     )
 
 
-def _is_lasting(queue: queues_pb2.Queue, state_version: int) -> bool:
+def _is_declared_durable(queue: queues_pb2.Queue, state_version: int) -> bool:
     """Return whether an auto-delete queue was declared durable, as provisioning tools do."""
     is_temporary = queue.options.exclusive or queue.dead_letter_queue or queue.name.startswith("amq.")
     is_durable = bool(queue.definition.type) and queue.definition.durable

@@ -30,7 +30,7 @@ from sybline.service.validation import (
     check_routing_key,
     check_user_name,
     check_vhost_name,
-    checking_expressions,
+    translate_expression_errors,
 )
 from sybline.state_machine.accounts.expressions import check_expressions, check_topic_expressions
 from sybline.state_machine.commands import Expressions, Permission, TopicExpressions
@@ -90,7 +90,7 @@ def _check_exchange(name: str, exchange: Definition) -> None:
 
 
 def _check_permissions(name: str, user: Definition) -> None:
-    with checking_expressions(name):
+    with translate_expression_errors(name):
         if "permissions" in user:
             check_expressions(Expressions(**user["permissions"]))
         for exchange, topic in user.get("topic_permissions", {}).items():

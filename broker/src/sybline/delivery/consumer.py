@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
-from sybline.delivery.cutting import cut_messages
+from sybline.delivery.cutting import split_by_messages
 from sybline.delivery.fetch import Fetch
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.shared_credit import SharedCredit
@@ -64,7 +64,7 @@ class _Settlement:
         self.retry_until_s = 0.0
 
 
-class _Pace:
+class _RateEstimate:
     """Estimates how many messages a consumer handles in the time that one lease takes.
 
     An idle consumer may take that many at once, even if others are idle too. It saves a lease and a response for each
@@ -128,7 +128,7 @@ class Consumer:
         self.unacked = 0
         self._shared: SharedCredit | None = None
         self._reserved = 0
-        self._pace = _Pace(clock)
+        self._pace = _RateEstimate(clock)
         self._has_asked = False
         self._is_paused = False  # Its last lease command was not applied.
         self._leases: deque[Sequence[Delivery]] = deque()  # Granted, and not yet taken by the adapter.
@@ -215,10 +215,10 @@ class Consumer:
 
     def offer(self) -> None:
         """Register with the scheduler, if this consumer can accept messages."""
-        if self.wants_more() and not self._stands_by():
+        if self.wants_more() and not self._enter_standby_if_inactive():
             self._multiplexer.scheduler.offer(self.key, self)
 
-    def _stands_by(self) -> bool:
+    def _enter_standby_if_inactive(self) -> bool:
         """Return whether another consumer is the queue's active one, and if so, wait for this one's turn (F-9)."""
         active = self._machine().active_consumer(self.key)
         if active is None or active == self.holder.consumer:
@@ -235,7 +235,7 @@ class Consumer:
 
     def ask(self, share: int, available: int) -> LeaseMessages | None:
         """Reserve credit and return the lease command; see `Taker`."""
-        if not self.wants_more() or not self.check_access() or self._stands_by():
+        if not self.wants_more() or not self.check_access() or self._enter_standby_if_inactive():
             return None
         if not (self.unacked or self._reserved):
             share = max(share, min(available, self._pace.messages_per_lease))
@@ -321,20 +321,20 @@ class Consumer:
             is_final = self._machine().version >= Ack.fields_since["is_final"]
             commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), True, is_final))
         if commands:
-            weighed = [part for command in commands for part in self._cut(command)]
+            weighed = [part for command in commands for part in self._split_commands(command)]
             settlement = _Settlement(self._tag, len(weighed), ranges)
             self._settlements.append(settlement)
             for command, weight in weighed:
                 self._submit(settlement, command, weight)
 
-    def _cut(self, command: Ack | Nack | Discard) -> list[tuple[Ack | Nack | Discard, int]]:
+    def _split_commands(self, command: Ack | Nack | Discard) -> list[tuple[Ack | Nack | Discard, int]]:
         """Return commands of bounded work, each with the number of ranges that it may affect without naming them."""
         if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
             return [(command, 0)]
         held = len(self._machine().leased_keys(self.key, self.holder.consumer))
         if type(command) is Ack and max(held, len(command.ranges)) <= BATCH_WEIGHT_MAX:  # Long runs are cheap to ack.
             return [(command, held)]
-        return [(each, BATCH_WEIGHT_MAX) for each in cut_messages(command)]
+        return [(each, BATCH_WEIGHT_MAX) for each in split_by_messages(command)]
 
     def _submit(self, settlement: _Settlement, command: Ack | Nack | Discard, weight: int) -> None:
         self._multiplexer.submit(command, partial(self._on_settled, settlement, command, weight), weight=weight)

@@ -15,7 +15,7 @@ from sybline.auth.tokens import hash_token, new_consumer, new_token
 from sybline.clock import Clock
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
-from sybline.delivery.cutting import cut_consumers, cut_keys
+from sybline.delivery.cutting import split_by_consumers, split_by_keys
 from sybline.delivery.multiplexer import Multiplexer, resolve, unwrap
 from sybline.delivery.resumption import Resumption
 from sybline.delivery.vhost_counts import VhostCounts
@@ -111,7 +111,7 @@ class Consumers:
             return None
         command = ResumeConsumer(consumer.holder, consumer.queue, login, former, held, LEASE_MS)
         with ExitStack() as undo:
-            undo.callback(self.suspend, consumer, _leave_to_renewal)
+            undo.callback(self.suspend, consumer, _ignore_outcome)
             reply = await self._log.propose(command, deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
             if isinstance(reply, Rejected):
                 return reply
@@ -171,7 +171,7 @@ class Consumers:
         finally:
             self._subscribing.discard(command.consumer)
             if not consumer.is_subscribed:  # If it has subscribed after all, the next renewal ends that.
-                self.close(consumer, _leave_to_renewal, is_broken=True)
+                self.close(consumer, _ignore_outcome, is_broken=True)
         return reply if isinstance(reply, Rejected) else None
 
     async def _open_session(self, holder: Caller, queue: str) -> Rejected | None:
@@ -185,7 +185,7 @@ class Consumers:
         try:
             reply = await self._log.propose(command, deadline_s=deadline_s)
         except asyncio.CancelledError:
-            self._multiplexer.submit(CloseSession(holder), _leave_to_renewal)
+            self._multiplexer.submit(CloseSession(holder), _ignore_outcome)
             raise
         return reply if isinstance(reply, Rejected) else None
 
@@ -208,7 +208,7 @@ class Consumers:
             consumer.close(on_closed, is_broken=is_broken)
             return
         # The same entry first commits its acks, because the end of the subscription may delete the queue.
-        consumer.close(_leave_to_renewal, is_broken=is_broken)
+        consumer.close(_ignore_outcome, is_broken=is_broken)
         command = Unsubscribe(consumer.key, consumer.holder.consumer, self._linger_ms(consumer, is_broken=is_broken))
         self._multiplexer.submit(command, on_closed)
 
@@ -272,12 +272,12 @@ class Consumers:
         for holder, (queue, has_gone) in subscribed.items():
             consumer = self._open.get(holder)
             if not has_gone and (consumer is None or consumer.is_draining):
-                self._multiplexer.submit(Unsubscribe(queue, holder, limits.SUBSCRIPTION_LINGER_MS), _leave_to_renewal)
+                self._multiplexer.submit(Unsubscribe(queue, holder, limits.SUBSCRIPTION_LINGER_MS), _ignore_outcome)
         for login in machine.connections_of_process(self._process):
             if login.consumer not in self._connected:
-                self._multiplexer.submit(CloseSession(login), _leave_to_renewal)
+                self._multiplexer.submit(CloseSession(login), _ignore_outcome)
         if subscribed or self._connected or any(each.is_named for each in self._open.values()):
-            self._multiplexer.begin(RenewSubscriptions(self._process), _leave_to_renewal, RENEW_S)
+            self._multiplexer.begin(RenewSubscriptions(self._process), _ignore_outcome, RENEW_S)
         for holder, consumer in self._open.items():
             if holder in subscribed or holder in self._subscribing or consumer.is_draining or consumer.is_poller:
                 continue
@@ -307,29 +307,29 @@ class Consumers:
                 self._suspended[holder.consumer] = suspended[holder.consumer]
                 held.append((holder.consumer, 0))
             elif holder.consumer not in self._open:  # Its CloseSession failed, or overtook its last lease command.
-                self._multiplexer.submit(CloseSession(holder), _leave_to_renewal, weight=ranges)
+                self._multiplexer.submit(CloseSession(holder), _ignore_outcome, weight=ranges)
             elif machine.version < RenewAll.since:
                 renew = Renew(holder, self._open[holder.consumer].queue, LEASE_MS)
-                self._multiplexer.submit(renew, _leave_to_renewal, RENEW_S)
+                self._multiplexer.submit(renew, _ignore_outcome, RENEW_S)
             elif ranges > BATCH_WEIGHT_MAX and machine.version >= RenewAll.fields_since["end_key"]:
                 consumer = holder.consumer
-                intervals = cut_keys(machine.leased_keys(self._open[consumer].key, consumer))
+                intervals = split_by_keys(machine.leased_keys(self._open[consumer].key, consumer))
                 renewals += [RenewAll(self._process, consumer, consumer, LEASE_MS, *keys) for keys in intervals]
                 held.append((consumer, 0))
             else:
                 held.append((holder.consumer, ranges))
-        renewals += [RenewAll(self._process, first, last, LEASE_MS) for first, last in cut_consumers(sorted(held))]
-        self._spread(renewals)
+        renewals += [RenewAll(self._process, first, last, LEASE_MS) for first, last in split_by_consumers(sorted(held))]
+        self._spread_renewals(renewals)
 
-    def _spread(self, renewals: list[RenewAll]) -> None:
+    def _spread_renewals(self, renewals: list[RenewAll]) -> None:
         """Propose renewals over half their period, so that the commands of clients are applied between them."""
         for number, command in enumerate(renewals):
-            begin = partial(self._multiplexer.begin, command, _leave_to_renewal, RENEW_S)
+            begin = partial(self._multiplexer.begin, command, _ignore_outcome, RENEW_S)
             if number:
                 asyncio.get_running_loop().call_later(RENEW_S / 2 * number / len(renewals), begin)
             else:
                 begin()
 
 
-def _leave_to_renewal(_outcome: Outcome) -> None:
+def _ignore_outcome(_outcome: Outcome) -> None:
     """Ignore an outcome: the next renewal retries a failed command, and without a renewal the leases expire."""

@@ -9,7 +9,7 @@ from sybline.delivery.batcher import BATCH_WEIGHT_MAX
 from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 
 
-def cut_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
+def split_by_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
     """Yield the first and last id of each interval of sorted consumers, which are given with their numbers of ranges.
 
     No interval includes a consumer with 0 ranges, which is renewed separately.
@@ -27,7 +27,7 @@ def cut_consumers(held: Sequence[tuple[bytes, int]]) -> Iterator[tuple[bytes, by
         yield part[0], part[-1]
 
 
-def cut_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
+def split_by_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
     """Yield the first key and the end of each interval of one consumer's ranges.
 
     They are equally large: a message that is renewed alone would count as delivered alone if its lease expired (N-5).
@@ -37,7 +37,7 @@ def cut_keys(keys: Collection[int]) -> Iterator[tuple[int, int]]:
     return pairwise([*(ordered[len(keys) * number // parts] for number in range(parts)), (1 << 64) - 1])
 
 
-def cut_messages(command: Ack | Nack | Discard) -> Iterator[Ack | Nack | Discard]:
+def split_by_messages(command: Ack | Nack | Discard) -> Iterator[Ack | Nack | Discard]:
     """Yield commands that together have the effect of this one. One range that it names may be many in the state."""
     delays = command.delays_ms if isinstance(command, Nack) else ()
     parts: list[list[tuple[PositionRange, int]]] = []  # With the number of the range that each comes from.

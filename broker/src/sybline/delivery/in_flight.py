@@ -54,7 +54,7 @@ class Reservation:
         freed = self._size - size
         if freed > 0:
             self._size = size
-            self._semaphore.give_up(self._session, freed)
+            self._semaphore.release_bytes(self._session, freed)
 
     def release(self) -> None:
         """Release all bytes. This is idempotent."""
@@ -118,7 +118,7 @@ class ByteSemaphore:
             raise Overloaded(self._name)
         return granted.result()
 
-    def give_up(self, session: Holder, size: int) -> None:
+    def release_bytes(self, session: Holder, size: int) -> None:
         """Free bytes of a session. Only `Reservation` calls this."""
         self._count(session, -size)
         if self._waiters:

@@ -33,11 +33,11 @@ def poll_note(queue: QueueKey, consumer: bytes) -> bytes:
 
 
 def poll_query_note(queue: QueueKey, consumer: bytes) -> bytes:
-    """Return the note that asks the leader whether another consumer polls. `is_yes` parses the reply."""
+    """Return the note that asks the leader whether another consumer polls. `has_other_poller` parses the reply."""
     return _ASKED + _pad_consumer(consumer) + queue.encode()
 
 
-def is_yes(reply: bytes) -> bool:
+def has_other_poller(reply: bytes) -> bool:
     """Return whether the leader knows of another poller."""
     return reply == _YES
 

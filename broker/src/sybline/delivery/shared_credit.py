@@ -4,7 +4,7 @@ from collections import OrderedDict
 from typing import Protocol
 
 
-class Sharer(Protocol):
+class CreditSharer(Protocol):
     """A consumer that shares credit."""
 
     @property
@@ -20,7 +20,7 @@ class SharedCredit:
 
     def __init__(self) -> None:
         self.limit = 0  # 0 means none.
-        self._sharers: OrderedDict[Sharer, None] = OrderedDict()  # The one whose turn is next comes first.
+        self._sharers: OrderedDict[CreditSharer, None] = OrderedDict()  # The one whose turn is next comes first.
         self._is_exhausted = False  # A consumer has found no room, and so has stopped waiting.
 
     def set_limit(self, messages: int) -> None:
@@ -28,14 +28,14 @@ class SharedCredit:
         self.limit = messages
         self.on_freed()
 
-    def add(self, sharer: Sharer) -> None:
+    def add(self, sharer: CreditSharer) -> None:
         self._sharers[sharer] = None
 
-    def remove(self, sharer: Sharer) -> None:
+    def remove(self, sharer: CreditSharer) -> None:
         del self._sharers[sharer]
         self.on_freed()
 
-    def take(self, sharer: Sharer, wanted: int) -> int:
+    def take(self, sharer: CreditSharer, wanted: int) -> int:
         """Return how many messages a consumer may request. If any, it moves to the back of the round-robin order."""
         if not self.limit:
             return wanted

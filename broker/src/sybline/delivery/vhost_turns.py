@@ -37,7 +37,7 @@ class _Waiting(NamedTuple):
     cost: int
 
 
-class _Line:
+class _AdmissionQueue:
     """The FIFO queue of one virtual host's waiting publishes."""
 
     def __init__(self, publish: Publish, waiting_bytes_max: int) -> None:
@@ -118,7 +118,7 @@ class VhostTurns:
         self._machine = machine
         self._now_s = clock.monotonic_s
         self._waiting_bytes_max = waiting_bytes_max
-        self._lines: dict[int, _Line] = {}
+        self._lines: dict[int, _AdmissionQueue] = {}
         self._traffic: dict[int, int] = {}
         self._active_until_s: dict[int, float] = {}
         self._survey_s = 0.0
@@ -136,23 +136,23 @@ class VhostTurns:
         self._lines = {vhost: line for vhost, line in self._lines.items() if line.in_flight or line.reads}
         self.publish = self._publish_in_turn if self._active_until_s or self._lines else self._publish
 
-    def has_neighbours(self, vhost: int) -> bool:
+    def has_other_active_vhost(self, vhost: int) -> bool:
         """Return whether another virtual host is active."""
         return len(self._active_until_s) > (vhost in self._active_until_s)
 
     def _publish_in_turn(self, command: Enqueue, on_outcome: OnOutcome, deadline_s: float) -> None:
-        if self.has_neighbours(vhost := command.caller.vhost):
-            self._line_of(vhost).add(command, on_outcome, deadline_s)
+        if self.has_other_active_vhost(vhost := command.caller.vhost):
+            self._queue_of(vhost).add(command, on_outcome, deadline_s)
             return
         if vhost in self._lines:
             self._lines.pop(vhost).advance(has_window=False)
         self._publish(command, on_outcome, deadline_s)
 
     def read_in_turn(self, vhost: int, read: Callable[[], None]) -> None:
-        """Call `read` later; see `_Line.add_read`."""
-        self._line_of(vhost).add_read(read)
+        """Call `read` later; see `_AdmissionQueue.add_read`."""
+        self._queue_of(vhost).add_read(read)
 
-    def _line_of(self, vhost: int) -> _Line:
+    def _queue_of(self, vhost: int) -> _AdmissionQueue:
         if (line := self._lines.get(vhost)) is None:
-            line = self._lines[vhost] = _Line(self._publish, self._waiting_bytes_max)
+            line = self._lines[vhost] = _AdmissionQueue(self._publish, self._waiting_bytes_max)
         return line

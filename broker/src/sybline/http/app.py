@@ -148,7 +148,7 @@ class _MetricsMiddleware:
         method = scope["method"]
         status = 500  # Stays 500 if no response is started.
 
-        async def send_noted(message: Message) -> None:
+        async def send_and_record(message: Message) -> None:
             nonlocal status
             if message["type"] == "http.response.start":
                 status = message["status"]
@@ -156,7 +156,7 @@ class _MetricsMiddleware:
 
         started_s = self._metrics.http_started(method)
         try:
-            await self._app(scope, receive, send_noted)
+            await self._app(scope, receive, send_and_record)
         finally:
             route = scope.get("route")
             path = route.path if isinstance(route, Route) else UNMATCHED

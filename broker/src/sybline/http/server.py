@@ -270,13 +270,13 @@ class HttpServer:
             return
         self._acceptor.close()
         self._acceptor = None
-        await self._end_openings()
+        await self._finish_pending_accepts()
         for task in self._housekeeping:
             task.cancel()
         self._housekeeping = []
         await self._server.shutdown()
 
-    async def _end_openings(self) -> None:
+    async def _finish_pending_accepts(self) -> None:
         """Wait until accepted sockets have become connections, which the server then closes. Cancel the slow ones.
 
         The others must not be cancelled: uvloop does not notify the protocol of a connection that is cancelled while it

@@ -87,10 +87,10 @@ async def close_connections_of_user(request: ManagementRequest) -> Response:
 
 def _name_connection(request: ManagementRequest, nodes: dict[int, str], session: bytes) -> str:
     connection = request.machine.connection_of(session)
-    return "" if connection is None else _join_ends(nodes, connection.info.address, connection.info.member)
+    return "" if connection is None else _format_endpoints(nodes, connection.info.address, connection.info.member)
 
 
-def _join_ends(nodes: dict[int, str], address: str, member: int) -> str:
+def _format_endpoints(nodes: dict[int, str], address: str, member: int) -> str:
     return f"{address} -> {node_of(nodes, member)}"
 
 
@@ -152,7 +152,7 @@ async def list_consumers(request: ManagementRequest) -> Response:
 def _show_channel_of(nodes: dict[int, str], info: ConsumerInfo, *, is_visible: bool) -> Json:
     """Return the channel of a consumer. Typed clients need every field, so a hidden or unknown one is empty."""
     host, port = host_and_port(info.address) if is_visible else ("", 0)
-    connection = _join_ends(nodes, info.address, info.member) if is_visible and info.protocol else ""
+    connection = _format_endpoints(nodes, info.address, info.member) if is_visible and info.protocol else ""
     number = info.options.channel if connection and info.options else 0
     return {
         "name": f"{connection} ({number})" if number else "",

@@ -213,5 +213,5 @@ class RequestActor(Actor):
     def new_call(self) -> Call:
         return self._request.new_call()
 
-    async def outwait_owner(self, queue: QueueKey) -> None:
+    async def wait_for_dead_owner(self, queue: QueueKey) -> None:
         """Return immediately: a request never owns a queue, so it has nothing to wait for."""

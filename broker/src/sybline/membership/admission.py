@@ -70,7 +70,7 @@ def judge(context: AdmissionContext, peer: Introduction) -> Rejection | None:
         )
         return Rejection(RejectionKind.OTHER, text)
     if peer.is_blank and configuration.cluster_uid:
-        return _check_blank(configuration, peer)
+        return _check_empty_disk(configuration, peer)
     if peer.member in context.known or not configuration.members:
         return None
     if configuration.ids == (own.member,):
@@ -88,7 +88,7 @@ def judge(context: AdmissionContext, peer: Introduction) -> Rejection | None:
     return None  # it may know a newer configuration than this member
 
 
-def _check_blank(configuration: Configuration, peer: Introduction) -> Rejection | None:
+def _check_empty_disk(configuration: Configuration, peer: Introduction) -> Rejection | None:
     """Check a member with an empty disk after the cluster has formed.
 
     It has no configuration to show, so it must be known here.

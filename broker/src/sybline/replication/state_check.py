@@ -88,7 +88,7 @@ class StateCheck:
             self._lift_fence()
         if node.is_ready_leader and node.others and not self.is_fenced:
             self._intervals += 1
-            if self._should_rest():
+            if self._should_pause():
                 return
             self._intervals = 0
             self._end_round()
@@ -96,7 +96,7 @@ class StateCheck:
             self._broadcast(request)
             self._join(request)
 
-    def _should_rest(self) -> bool:
+    def _should_pause(self) -> bool:
         last = self._round
         if last is None or not last.is_unanimous or self._intervals >= BUSY_INTERVALS:
             return False
@@ -164,7 +164,7 @@ class StateCheck:
         self._counters.state_checks += 1
         self.is_disputed = not ended.is_unanimous and self._majority_digest(ended) != ended.digests[self._node.member]
         if not (ended.is_unanimous or self._is_reported):
-            log.warning("state_mismatch", **self._keep_evidence(ended))
+            log.warning("state_mismatch", **self._save_slice(ended))
         self._is_reported = not ended.is_unanimous
 
     # --- the verdict ---
@@ -194,7 +194,7 @@ class StateCheck:
         self._round, self.is_fenced, self.is_disputed = None, True, False
         self._counters.state_divergences += 1
         self._write(self._evidence.mark)
-        log.error("state_diverged", **self._keep_evidence(lost))
+        log.error("state_diverged", **self._save_slice(lost))
         self._node.demand_snapshot("the state differs from that of the majority", is_state_diverged=True)
         self._changed()
 
@@ -204,7 +204,7 @@ class StateCheck:
         self._changed()
 
     # --- evidence ---
-    def _keep_evidence(self, ended: _Round) -> dict[str, object]:
+    def _save_slice(self, ended: _Round) -> dict[str, object]:
         """Save this member's slice as text, and return the fields of the log line."""
         index, parts = ended.request.index, ended.state_slice.parts
         digests = {str(member): digest.hex()[:16] for member, digest in sorted(ended.digests.items())}

@@ -202,7 +202,7 @@ def _invalid_pattern(rejected: Rejected) -> CallError:
     return call_error("INVALID_ARGUMENT", text, *values, reason=rejected.reason.name, field="routing_key")
 
 
-def _full_of(unit: str) -> _Mapper:
+def _queue_full_mapper(unit: str) -> _Mapper:
     """Return the mapper for a queue that has reached its limit of messages or bytes."""
 
     def build(rejected: Rejected) -> CallError:
@@ -225,7 +225,7 @@ def _full_of(unit: str) -> _Mapper:
 
 def _messages_full(rejected: Rejected) -> CallError:
     if rejected.values:
-        return _full_of("messages")(rejected)
+        return _queue_full_mapper("messages")(rejected)
     text, name = "queue is full: stream {} may not grow while disk space is low", rejected.subject
     return call_error(
         "RESOURCE_EXHAUSTED", text, name, reason="QUEUE_FULL", retry_after_s=_RETRY_AFTER_S, metadata={"queue": name}
@@ -236,7 +236,7 @@ def _bytes_full(rejected: Rejected) -> CallError:
     """Return the error for a queue's byte limit. It is not retryable if the messages exceed even the empty queue."""
     most, _, asked = rejected.values
     if int(asked) <= int(most):
-        return _full_of("bytes")(rejected)
+        return _queue_full_mapper("bytes")(rejected)
     text = "messages of {} bytes exceed the size of queue {}, which is {} bytes"
     metadata = {"queue": rejected.subject}
     return call_error(
@@ -272,7 +272,7 @@ def _other_owner(rejected: Rejected) -> CallError:
     return _text("FAILED_PRECONDITION", text)(rejected)
 
 
-def _naming_option(template: str) -> _Mapper:
+def _option_mapper(template: str) -> _Mapper:
     """Return the mapper for a rejection whose subject is a queue, and whose value is one of its options."""
 
     def build(rejected: Rejected) -> CallError:
@@ -373,10 +373,10 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.USER_PROTECTED: _text(
         "FAILED_PRECONDITION", "user {0} cannot be managed: a controller manages neither itself nor a user with ROOT"
     ),
-    Reason.OPTION_FIXED: _naming_option("the option {1} of queue {0} is fixed; to change it, create another queue"),
+    Reason.OPTION_FIXED: _option_mapper("the option {1} of queue {0} is fixed; to change it, create another queue"),
     Reason.OPTIONS_CHANGED: _text("ABORTED", "other calls keep changing the options of queue {0}; try again"),
     Reason.QUEUE_LOCKED: _text("FAILED_PRECONDITION", "queue {0} is exclusive to another consumer"),
-    Reason.FETCH_NOT_ALLOWED: _naming_option("queue {0} has the option {1}, so it delivers only by a streaming RPC"),
+    Reason.FETCH_NOT_ALLOWED: _option_mapper("queue {0} has the option {1}, so it delivers only by a streaming RPC"),
     Reason.VHOST_NOT_FOUND: _text("NOT_FOUND", "the virtual host was deleted"),
     Reason.DEFAULT_VHOST: _text("FAILED_PRECONDITION", "the default virtual host cannot be deleted"),
     Reason.VHOST_FULL: _vhost_full,

@@ -16,7 +16,7 @@ from sybline.service.context import ApiContext
 from sybline.service.error_mapping import unknown_user_named
 from sybline.service.errors import CallError, call_error
 from sybline.service.gate import Gate
-from sybline.service.validation import check_binding_key, check_user_name, checking_expressions
+from sybline.service.validation import check_binding_key, check_user_name, translate_expression_errors
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import check_expressions, check_topic_expressions
 from sybline.state_machine.accounts.listing import ListedRole, ListedUser
@@ -34,7 +34,7 @@ _ASSIGN_ATTEMPTS: Final = 3
 
 
 @contextmanager
-def _unless_concurrent(*reasons: Reason) -> Iterator[None]:
+def _ignore_concurrent_change(*reasons: Reason) -> Iterator[None]:
     """Accept the rejections that a concurrent request to another member causes."""
     try:
         yield
@@ -68,7 +68,7 @@ class PermissionOperations:
         roles = [] if keeps_roles else self._find_translated(user)
         had_some = bool(roles) or user.permissions.expressions is not None
         if expressions is not None:
-            with checking_expressions(name):
+            with translate_expression_errors(name):
                 check_expressions(expressions)
             self._check_no_hidden_topics(call, user, roles)
         if roles:
@@ -92,7 +92,7 @@ class PermissionOperations:
         command = SetTopicPermissions(call.caller, name, exchange, wanted)
         current = (await self._find_user(call, command)).permissions.topics.get(exchange)
         if wanted is not None:
-            with checking_expressions(name):
+            with translate_expression_errors(name):
                 check_topic_expressions(wanted, name)
         if wanted != current:
             await self._accounts.change_user(call, command)
@@ -130,14 +130,14 @@ class PermissionOperations:
             user = await self._find_user(call, SetPermissions(call.caller, name, expressions))
             earlier = self._find_translated(user)
             self._check_no_hidden_topics(call, user, earlier)
-            with checking_expressions(name):
+            with translate_expression_errors(name):
                 role = build_shared_role(expressions)
             if replaced := [each for each in earlier if each.name != role.name]:
                 await self._gate.admit(call, Action.UNASSIGN_ROLE)
             raw = write_role_document(role.name, role.permissions)
             for left in reversed(range(_ASSIGN_ATTEMPTS)):  # Another member may delete the role as unused in between.
                 await self._accounts.put_role(call, role.name, raw, role.permissions, structs.astuple(expressions))
-                with _unless_concurrent(*([Reason.ROLE_NOT_FOUND] if left else [])):
+                with _ignore_concurrent_change(*([Reason.ROLE_NOT_FOUND] if left else [])):
                     await self._accounts.assign_role(call, name, role.name)
                     break
             await self._unassign(call, name, replaced)
@@ -150,7 +150,7 @@ class PermissionOperations:
 
     async def _unassign(self, call: Call, user: str, roles: Iterable[ListedRole]) -> None:
         for role in roles:
-            with _unless_concurrent(Reason.ROLE_NOT_ASSIGNED, Reason.ROLE_NOT_FOUND):
+            with _ignore_concurrent_change(Reason.ROLE_NOT_ASSIGNED, Reason.ROLE_NOT_FOUND):
                 await self._accounts.unassign_role(call, user, role.name)
 
     async def delete_unused_roles(self, call: Call) -> None:
@@ -163,5 +163,5 @@ class PermissionOperations:
                 if role.expressions and not role.users and role.name.startswith(SHARED_ROLE_PREFIX):
                     step = Call(call.context, clock, clock.monotonic_s())  # Each has its own deadline.
                     step.caller = caller
-                    with _unless_concurrent(Reason.ROLE_ASSIGNED, Reason.ROLE_NOT_FOUND):
+                    with _ignore_concurrent_change(Reason.ROLE_ASSIGNED, Reason.ROLE_NOT_FOUND):
                         await self._accounts.delete_role(step, role.name)

@@ -336,7 +336,7 @@ def check_assignment(request: mq_pb2.AssignRoleRequest | mq_pb2.UnassignRoleRequ
 
 
 @contextmanager
-def checking_expressions(user: str) -> Iterator[None]:
+def translate_expression_errors(user: str) -> Iterator[None]:
     """Convert the ValueError of an unusable expression."""
     try:
         yield

@@ -28,7 +28,7 @@ from sybline.storage.generation import Recovered, list_generation, recover_gener
 from sybline.storage.identity import (
     ExpectedOwner,
     Identity,
-    draw_member,
+    generate_member_id,
     load_identity,
     read_identity,
     save_identity,
@@ -72,7 +72,7 @@ class DataDirectory:
             DirectoryInUse: another process has opened it.
             CorruptData: it is damaged or incomplete, or belongs to another member.
         """
-        make_durably(files, root)
+        create_directory_durably(files, root)
         with contextlib.ExitStack() as undo:
             lock = files.lock(root / "LOCK")
             undo.callback(lock.close)
@@ -282,14 +282,14 @@ def _identify(files: Files, root: Path, expected: ExpectedOwner) -> Identity:
     path = root / "IDENTITY"
     if files.exists(path):
         return load_identity(files, path, expected)
-    member = draw_member(files) if expected.member is None else expected.member
+    member = generate_member_id(files) if expected.member is None else expected.member
     return Identity(expected.cluster_id, member)
 
 
-def make_durably(files: Files, path: Path) -> None:
+def create_directory_durably(files: Files, path: Path) -> None:
     """Create a directory and its parents durably."""
     if not files.exists(path):
-        make_durably(files, path.parent)
+        create_directory_durably(files, path.parent)
         files.make_directory(path)
         files.sync_directory(path.parent)
 

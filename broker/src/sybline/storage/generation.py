@@ -34,7 +34,7 @@ from sybline.storage.errors import CorruptData, ForeignData
 from sybline.storage.files import ReadableFile, ReadableFiles
 from sybline.storage.identity import FileOwner
 from sybline.storage.log.log_index import LogIndex, TermRuns
-from sybline.storage.log.records import BATCH, CONFIGURATION, ENTRY, TRUNC, find_later_promise, scan_records
+from sybline.storage.log.records import BATCH, CONFIGURATION, ENTRY, TRUNC, find_later_durable_mark, scan_records
 from sybline.storage.log.segment import (
     HEADER_BYTES,
     RESERVE_NAME,
@@ -75,7 +75,7 @@ class Recovered:
     damage: tuple[CorruptData, ...] = ()  # what a running member can repair (ADR-0034)
 
 
-def is_kept_name(name: str) -> bool:
+def is_snapshot_file_name(name: str) -> bool:
     """Return whether a snapshot may contain a file of this name: a part of a checkpoint or of the log."""
     return (
         parse_segment_name(name) is not None
@@ -139,14 +139,14 @@ def recover_generation(
     """
     names = list_generation(files, path)
     checkpoint, pages = usable_checkpoint(files, path, owner, names.checkpoints, load_state)
-    log, older = _divide(path, names, checkpoint)
+    log, older = _split_log_and_cold(path, names, checkpoint)
     if log[-1] < last_segment:
         raise CorruptData(path, 0, f"segment {last_segment} is missing, the last one is {log[-1]}")
     replay = _Replay(files, path, owner, complete)
     for sequence in log:
         replay.load_segment(sequence)
     recovered = replace(replay.finish(), checkpoint=checkpoint)
-    _check_together(path, recovered)
+    _check_consistency(path, recovered)
     chosen, missing = choose_cold(path, older, checkpoint.needed)
     rebuild = partial(_rebuild, files, path, owner, complete)
     cold, damage = open_tier(files, path, owner, chosen, rebuild, checkpoint)
@@ -156,7 +156,9 @@ def recover_generation(
     return replace(recovered, cold=tuple(cold), stale=tuple(stale), damage=(*pages, *missing, *damage))
 
 
-def _divide(path: Path, names: GenerationNames, checkpoint: CheckpointInfo) -> tuple[list[int], list[ColdName]]:
+def _split_log_and_cold(
+    path: Path, names: GenerationNames, checkpoint: CheckpointInfo
+) -> tuple[list[int], list[ColdName]]:
     """Return the segments of the log, and the files that may be cold.
 
     The newest checkpoint says where the log begins.
@@ -173,7 +175,7 @@ def _divide(path: Path, names: GenerationNames, checkpoint: CheckpointInfo) -> t
     return log, older + names.cold
 
 
-def verify_alone(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
+def verify_single_file(files: ReadableFiles, path: Path, owner: FileOwner, name: ColdName) -> None:
     """Read and verify every record of one file, without comparing it with other files.
 
     Raises:
@@ -222,7 +224,7 @@ def _check_length(segment: Segment, after: SegmentHeader) -> None:
         )
 
 
-def _check_together(path: Path, recovered: Recovered) -> None:
+def _check_consistency(path: Path, recovered: Recovered) -> None:
     """Check that checkpoint and log fit together and lead to the last entry without a gap."""
     checkpoint, first = recovered.checkpoint, recovered.index.first
     last = recovered.terms.last
@@ -310,7 +312,7 @@ class _Replay:
         seed = segment.header.seed
         end = scan_records(file, seed=seed, start=HEADER_BYTES, end=size, visit=visit)
         segment.length = end
-        promise = find_later_promise(file, seed=seed, position=end, end=size)
+        promise = find_later_durable_mark(file, seed=seed, position=end, end=size)
         if promise is not None:
             raise CorruptData(segment.path, end, f"a record is damaged, although {promise} bytes were fsynced")
         self._tail_end = size

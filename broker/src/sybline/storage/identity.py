@@ -50,7 +50,7 @@ class ExpectedOwner:
     first: Configuration = NO_MEMBERS  # has `member` among its voters; empty for a member that joins a cluster
 
 
-def draw_member(files: Files) -> int:
+def generate_member_id(files: Files) -> int:
     """Return a random member id. The chance of a collision is about 1 in 10**14 for each earlier member."""
     drawn = files.random32() << 32 | files.random32()
     numbers = limits.DRAWN_MEMBER_ID_END - limits.DRAWN_MEMBER_ID_MIN

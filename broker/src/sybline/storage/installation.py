@@ -20,7 +20,7 @@ from sybline.storage.cold.cold_file import ColdFile, ColdName, parse_sidecar_nam
 from sybline.storage.cold.cold_store import Work
 from sybline.storage.errors import BadSnapshot, CorruptData, LogRangeError
 from sybline.storage.files import NO_SPACE, File, Files
-from sybline.storage.generation import is_kept_name, verify_cold
+from sybline.storage.generation import is_snapshot_file_name, verify_cold
 from sybline.storage.identity import FileOwner
 from sybline.storage.incremental import complete_generation
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
@@ -145,7 +145,7 @@ class Installation:
         return rest
 
     def _plan(self, header: SnapshotHeader) -> None:
-        foreign = [name for name, _ in header.files if not is_kept_name(name) and name != PARTIAL_NAME]
+        foreign = [name for name, _ in header.files if not is_snapshot_file_name(name) and name != PARTIAL_NAME]
         if foreign:
             raise BadSnapshot(f"the snapshot has an unexpected file, {foreign[0]!r}")
         self._parts = [(self.path / name, size) for name, size in reversed(header.files)]

@@ -18,10 +18,16 @@ from sybline.membership.configuration import NO_MEMBERS
 from sybline.storage.checkpoints.checkpoint import checkpoint_name, load_root, write_root
 from sybline.storage.checkpoints.page_files import change_page_file_owner, page_file_name
 from sybline.storage.cold.cold_file import COLD_HEADER_BYTES, parse_cold_name, parse_sidecar_name
-from sybline.storage.data_directory import STAGING_NAME, Current, create_group_files, generation_name, make_durably
+from sybline.storage.data_directory import (
+    STAGING_NAME,
+    Current,
+    create_directory_durably,
+    create_group_files,
+    generation_name,
+)
 from sybline.storage.errors import BadSnapshot, CorruptData
 from sybline.storage.files import Files
-from sybline.storage.generation import is_kept_name, recover_generation
+from sybline.storage.generation import is_snapshot_file_name, recover_generation
 from sybline.storage.identity import FileOwner, Identity, save_identity
 from sybline.storage.log.segment import HEADER_BYTES, parse_segment_name
 from sybline.storage.snapshot import verify_received
@@ -50,7 +56,7 @@ class StagedRestore:
         Raises:
             BadSnapshot: no snapshot has a file of this name.
         """
-        if not is_kept_name(name):
+        if not is_snapshot_file_name(name):
             raise BadSnapshot(f"the snapshot has an unexpected file, {name!r}")
         self._files.make_directory(self._generation.parent)
         self._files.make_directory(self._generation)
@@ -104,7 +110,7 @@ def staging(files: Files, target: Path, reusable: Collection[str] = ()) -> Itera
         DirectoryInUse: a member or another restore uses the directory.
         DirectoryNotEmpty: it has other files.
     """
-    make_durably(files, target)
+    create_directory_durably(files, target)
     with contextlib.closing(files.lock(target / "LOCK")):
         names = {name for name in files.names(target) if not name.startswith(".")} - {"LOCK", "lost+found"}
         own = {STAGING_NAME, _GROUP} if files.exists(target / STAGING_NAME / "IDENTITY") else {STAGING_NAME}

@@ -44,13 +44,13 @@ def configure_logging(*, level: str, member: int | None, stream: TextIO) -> None
             foreign_pre_chain=shared,
             processors=[
                 structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-                withhold_secrets,
-                _put_in_order,
+                redact_secrets,
+                _order_fields,
                 structlog.processors.JSONRenderer(default=_describe),
             ],
         )
     )
-    handler.addFilter(_shows_no_header)
+    handler.addFilter(_filter_header_leak)
     logging.getLogger().handlers[:] = [handler]
     set_level(level)
     logging.captureWarnings(True)
@@ -65,7 +65,7 @@ def set_level(level: str) -> None:
         logging.getLogger(name).setLevel(max(number, logging.WARNING))
 
 
-def _shows_no_header(record: logging.LogRecord) -> bool:
+def _filter_header_leak(record: logging.LogRecord) -> bool:
     """Return False for gRPC's line about a header that is not UTF-8, because it shows the value, such as a token.
 
     Any client can cause that line, and its traceback, without a login. The call is rejected as invalid.
@@ -88,12 +88,12 @@ def _processors(member: int | None) -> list[Processor]:
     ]
 
 
-def withhold_secrets(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+def redact_secrets(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     """Replace the values of fields that are named like secrets or message bodies."""
     return {name: _shown(name, value) for name, value in event.items()}
 
 
-def _put_in_order(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+def _order_fields(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     return {**{name: event[name] for name in _FIRST if name in event}, **event}
 
 

@@ -94,7 +94,7 @@ def check_validity(info: CertificateInfo, now_s: float, path: Path) -> None:
         raise TlsFileError(f"{path}: the certificate expired on {_show(info.not_after_s)}")
 
 
-def check_signs(certificate: x509.Certificate, path: Path) -> None:
+def check_can_sign(certificate: x509.Certificate, path: Path) -> None:
     """Check that gRPC can sign with a certificate's key. OpenSSL accepts more, and a CA may have such a key.
 
     Raises:

@@ -20,7 +20,7 @@ class TlsFileError(InvalidContentError):
         self.texts = texts
 
 
-class Refusals:
+class ErrorCollector:
     """Collects the errors of several checks, so that all are reported at once.
 
     Each check runs in its own `with` block, which suppresses TlsFileError. `check` raises the collected errors.
@@ -80,7 +80,7 @@ def read_files(files: TlsFiles) -> Pem:
     Raises:
         TlsFileError: files cannot be read, or are too large; the text names them all.
     """
-    contents, refusals = {}, Refusals()
+    contents, refusals = {}, ErrorCollector()
     for path in dict.fromkeys((files.certificate, files.key, files.ca, files.trusted, files.login or files.ca)):
         with refusals:
             contents[path] = read_file(path)

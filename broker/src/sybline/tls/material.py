@@ -17,15 +17,15 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from sybline.tls.certificates import (
     CertificateInfo,
+    check_can_sign,
     check_key,
-    check_signs,
     check_validity,
     describe,
     encode_certificates,
     parse_certificates,
     parse_key,
 )
-from sybline.tls.files import Pem, Refusals, TlsFileError, TlsFiles
+from sybline.tls.files import ErrorCollector, Pem, TlsFileError, TlsFiles
 
 HANDSHAKE_ROUNDS_MAX: Final = 8  # flights of messages; TLS 1.3 needs two
 
@@ -57,7 +57,7 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
     Raises:
         TlsFileError: the content cannot be used; the texts name each file and the reason.
     """
-    refusals = Refusals()
+    refusals = ErrorCollector()
     with refusals:
         chain = parse_certificates(pem.certificate, files.certificate)
     with refusals:
@@ -76,7 +76,7 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
         check_validity(info, now_s, files.certificate)
     with refusals:
         if usage.name == "clients":  # gRPC serves them; members talk to each other through OpenSSL
-            check_signs(leaf, files.certificate)
+            check_can_sign(leaf, files.certificate)
     with refusals:
         key = check_key(pem.key, leaf, files.key)
     with refusals:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from sybline.clock import Clock
-from sybline.tls.files import Refusals, TlsFiles
+from sybline.tls.files import ErrorCollector, TlsFiles
 from sybline.tls.grpc_credentials import GrpcCredentials
 from sybline.tls.material import Usage
 from sybline.tls.peers import PeerTls
@@ -46,7 +46,7 @@ class MemberTls:
         peers = Usage("peers", ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED, plan.identities)
         self._clients = TlsStore(plan.clients, clients, clock)
         self._peers = TlsStore(plan.peers, peers, clock)
-        refusals = Refusals()
+        refusals = ErrorCollector()
         for store in self.stores:
             with refusals:
                 store.load()
@@ -73,7 +73,7 @@ class MemberTls:
 
     def start(self, die: Die) -> None:
         """Start to watch the files."""
-        self._watch = supervise(self._keep_fresh(), name="tls files", die=die)
+        self._watch = supervise(self._watch_files(), name="tls files", die=die)
 
     def stop(self) -> None:
         """Stop watching the files; may be called without a start."""
@@ -84,7 +84,7 @@ class MemberTls:
         """Check the files at once."""
         self._pause.end()
 
-    async def _keep_fresh(self) -> None:
+    async def _watch_files(self) -> None:
         while True:
             await self._pause.wait(self._plan.check_s)
             for store in self.stores:

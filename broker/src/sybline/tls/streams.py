@@ -30,7 +30,7 @@ class TlsStream:
         self.has_ended = False  # The client has sent close_notify, or something invalid.
         self.failure = ""  # What was invalid.
 
-    def shake_hands(self, data: bytes, on_done: Callable[[], None]) -> None:
+    def do_handshake(self, data: bytes, on_done: Callable[[], None]) -> None:
         """Continue the handshake when the listener's time budget allows it.
 
         Call `on_done` once it is complete or has failed.
@@ -131,7 +131,7 @@ class _TlsTransport(asyncio.Protocol, asyncio.Transport):
     def data_received(self, data: bytes) -> None:
         tls = self._tls
         if tls.is_handshaking:
-            tls.shake_hands(data, self._on_handshake)
+            tls.do_handshake(data, self._on_handshake)
             return
         if plain := tls.decrypt(data):
             self._protocol.data_received(plain)

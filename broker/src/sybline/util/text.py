@@ -24,10 +24,10 @@ def trim(text: str) -> str:
 
 def trim_path(text: str) -> Path:
     """Return a path from an argument or variable, trimmed unless the untrimmed path exists."""
-    return Path(text if _is_there(Path(text)) else trim(text))
+    return Path(text if _exists(Path(text)) else trim(text))
 
 
-def _is_there(path: Path) -> bool:
+def _exists(path: Path) -> bool:
     try:
         return path.exists()
     except OSError:  # the name is too long, or its directory may not be read

@@ -61,33 +61,33 @@ class WatchedFiles(Generic[Content, Made]):
         try:
             content = self._read()
         except InvalidContentError as error:
-            self._refuse(error)
+            self._reject(error)
             return False
         # Rejected content is retried, because the cause may be transient, such as the clock or another file.
         is_open = self.refusal is not None or content != self._used
-        return is_open and self._try(content)
+        return is_open and self._try_apply(content)
 
-    def _try(self, content: Content) -> bool:
+    def _try_apply(self, content: Content) -> bool:
         """Apply content unless the files changed meanwhile, in which case the next check sees the whole change."""
         try:
             made = self._make(content)
         except InvalidContentError as error:
-            if self._is_still(content):
-                self._refuse(error)
+            if self._is_unchanged(content):
+                self._reject(error)
             return False
-        if not self._is_still(content):
+        if not self._is_unchanged(content):
             return False
         self.adopt(content, made)
         self.replaced += 1
         return True
 
-    def _is_still(self, content: Content) -> bool:
+    def _is_unchanged(self, content: Content) -> bool:
         try:
             return self._read() == content
         except InvalidContentError:
             return False
 
-    def _refuse(self, error: InvalidContentError) -> None:
+    def _reject(self, error: InvalidContentError) -> None:
         if self.refusal is not None and str(error) == str(self.refusal):
             return
         self.refusal = error

@@ -13,7 +13,7 @@ from typing import Final
 
 from sybline_operator.cluster.backup_requests import Requests
 from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_ours, is_object_error, refusal
-from sybline_operator.cluster.jobs import JobSeen, component_of, see_job
+from sybline_operator.cluster.jobs import JobSeen, component_of, observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
@@ -76,13 +76,13 @@ class Backups:
                 self._delete_schedule(component)
             return _NOT_ASKED
         jobs: list[JobSeen] = []
-        with self._noting_rejection(BACKUP):
+        with self._record_rejection(BACKUP):
             jobs = self._list_jobs()
             self._serve_requests(backup, jobs, is_available=is_available, too_old=too_old)
-            self._follow_up(jobs)
+            self._clean_up(jobs)
         verifying = verify_cron_job(self._wanted, backup, has_backup=bool(self._before.get("lastSuccess")))
         for component, desired in ((BACKUP, cron_job(self._wanted, backup)), (VERIFY, verifying)):
-            with self._noting_rejection(component):
+            with self._record_rejection(component):
                 if not desired["spec"]["schedule"]:
                     self._delete_schedule(component)
                 elif is_bootstrapped:
@@ -100,7 +100,7 @@ class Backups:
         return self._report(jobs, self._before.get("maxAgeSeconds"), is_verified=is_verified)
 
     @contextlib.contextmanager
-    def _noting_rejection(self, component: str) -> Iterator[None]:
+    def _record_rejection(self, component: str) -> Iterator[None]:
         try:
             yield
         except ApiError as error:
@@ -132,7 +132,7 @@ class Backups:
         jobs = [job for job in found if job["metadata"]["name"] != names.restore_job]
         selectors = map(names.component_selector, sorted({component_of(job) for job in jobs}))
         pods = [pod for selector in selectors for pod in api.list("v1", "Pod", names.namespace, selector)]
-        return [see_job(api, job, pods, self._now) for job in jobs]
+        return [observe_job(api, job, pods, self._now) for job in jobs]
 
     def _apply_schedule(self, desired: Json, jobs: Sequence[JobSeen]) -> None:
         apply_if_changed(self._api, self._names, desired)
@@ -174,7 +174,7 @@ class Backups:
                 running = name
                 report("Running", "Running", "", job=name)
 
-    def _follow_up(self, jobs: Sequence[JobSeen]) -> None:
+    def _clean_up(self, jobs: Sequence[JobSeen]) -> None:
         """Expire the requests whose backups are gone, and end the Jobs that only a sidecar keeps running."""
         awaited = {self._names.backup_job(each["metadata"]["uid"]) for each in self._requests.unfinished}
         for job in jobs:
@@ -221,7 +221,7 @@ def too_old_for_backups(seen: Observed) -> str:
 
 
 def _is_stuck_with_old_spec(job: JobSeen, desired: Json) -> bool:
-    return job.phase == "Running" and bool(job.problem) and not job.is_made_like(desired)
+    return job.phase == "Running" and bool(job.problem) and not job.matches_template(desired)
 
 
 def _result(job: JobSeen) -> Json:

@@ -84,7 +84,7 @@ class BrokerSession:
         if not at:
             await connection.session()
         elif not connection.login.has_own_session:
-            connection.login.show_password()
+            connection.login.use_basic_auth()
         try:
             return await connection.ask(method, request, at=at, ends_s=asyncio.get_running_loop().time() + timeout_s)
         except grpc.aio.AioRpcError as error:

@@ -36,7 +36,7 @@ def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str,
             continue
         labels = body["metadata"].get("labels", {})
         claim = replace(
-            claim_seen(body),
+            parse_claim(body),
             is_labelled=names.selector.items() <= labels.items(),
             deleting=is_being_deleted(body, there),
         )
@@ -46,7 +46,7 @@ def read_claims(api: KubernetesApi, names: Names, size: str, there: Mapping[str,
     return found
 
 
-def claim_seen(body: Json) -> ClaimSeen:
+def parse_claim(body: Json) -> ClaimSeen:
     """Convert a claim from JSON."""
     metadata, spec, status = body["metadata"], body["spec"], body.get("status", {})
     return ClaimSeen(
@@ -64,7 +64,7 @@ def claim_seen(body: Json) -> ClaimSeen:
     )
 
 
-def growth(claim_uid: str, size: str) -> Json:
+def resize_patch(claim_uid: str, size: str) -> Json:
     """Return the patch that requests a new size for the claim with this uid."""
     return {"metadata": {"uid": claim_uid}, "spec": {"resources": {"requests": {"storage": size}}}}
 
@@ -84,7 +84,9 @@ def _dry_run_expansion(api: KubernetesApi, names: Names, claim: ClaimSeen, size:
     A dry run checks the StorageClass, quotas and policies, and needs no permission to read StorageClasses.
     """
     try:
-        api.patch("v1", "PersistentVolumeClaim", names.namespace, claim.name, growth(claim.uid, size), dry_run=True)
+        api.patch(
+            "v1", "PersistentVolumeClaim", names.namespace, claim.name, resize_patch(claim.uid, size), dry_run=True
+        )
     except ApiError as error:
         if not is_object_error(error):  # The failure says nothing about this claim.
             raise

@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from sybline_operator.cluster import recovery_record
 from sybline_operator.cluster.broker_admin import BrokerAdmin
-from sybline_operator.cluster.claims import growth
+from sybline_operator.cluster.claims import resize_patch
 from sybline_operator.cluster.idempotent_apply import delete_ours
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
@@ -53,12 +53,12 @@ def execute_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, want
     """
     name = type(step).__name__
     reach(f"before-{name}")
-    text = _do(step, api, admin, wanted, seen)
+    text = _dispatch_step(step, api, admin, wanted, seen)
     reach(f"after-{name}")
     return text
 
 
-def _do(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: Observed) -> str:
+def _dispatch_step(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wanted, seen: Observed) -> str:
     names = wanted.names
     match step:
         case PermitFounding():
@@ -93,7 +93,7 @@ def _do(step: Step, api: KubernetesApi, admin: BrokerAdmin | None, wanted: Wante
             api.delete("v1", "PersistentVolumeClaim", names.namespace, step.claim, uid=step.uid)
             return f"Deleted the disk {step.claim} of a member that has left"
         case ExpandClaim():
-            patch = growth(step.uid, step.size)
+            patch = resize_patch(step.uid, step.size)
             api.patch("v1", "PersistentVolumeClaim", names.namespace, step.claim, patch)
             return f"Requested {step.size} for the disk {step.claim}"
         case ReplaceWorkload():
@@ -121,7 +121,7 @@ def _restart(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Observe
         try:
             if api.evict(where, step.pod, uid=step.uid):
                 return text
-            if not _refuses_every_drain(api, wanted, seen):
+            if not _blocks_all_evictions(api, wanted, seen):
                 return ""
         except ApiError as error:
             # Either a second budget covers the pods, which blocks drains as well, or the operator still has the RBAC
@@ -132,7 +132,7 @@ def _restart(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Observe
     return text
 
 
-def _refuses_every_drain(api: KubernetesApi, wanted: Wanted, seen: Observed) -> bool:
+def _blocks_all_evictions(api: KubernetesApi, wanted: Wanted, seen: Observed) -> bool:
     """Return whether the budget allows no eviction although all pods are ready, so that the wait might never end.
 
     A member may lag until it is restarted, or the budget may belong to another owner. No drain can evict a member then,

@@ -23,7 +23,7 @@ _NO_REFUSAL: Final = (
 )
 
 
-def is_refusal(error: ApiError) -> bool:
+def is_rejection(error: ApiError) -> bool:
     """Return whether the API server rejects the object: it is not valid, or a quota or a policy forbids it."""
     return 400 <= error.status < 500 and error.status not in _NO_REFUSAL
 
@@ -33,7 +33,7 @@ def is_object_error(error: ApiError) -> bool:
 
     If a webhook is down, the object may still have been written. If the API server itself fails, reads fail, too.
     """
-    return is_refusal(error) or (error.status >= 500 and not error.is_read)
+    return is_rejection(error) or (error.status >= 500 and not error.is_read)
 
 
 def refusal(write: Callable[[], object]) -> ApiError | None:

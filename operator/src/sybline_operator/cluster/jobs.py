@@ -38,7 +38,7 @@ class JobSeen:
     def component(self) -> str:
         return component_of(self.body)
 
-    def is_made_like(self, desired: Json) -> bool:
+    def matches_template(self, desired: Json) -> bool:
         """Return whether its pods are those of a Job or a Job template that was built from the current spec."""
         hashes = {each["metadata"].get("annotations", {}).get(TEMPLATE_ANNOTATION) for each in (self.body, desired)}
         return len(hashes) == 1
@@ -55,7 +55,7 @@ def component_of(job: Json) -> str:
     return str(labels.get("app.kubernetes.io/component", BACKUP))
 
 
-def see_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> JobSeen:
+def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -> JobSeen:
     """Return the outcome of a Job. List `pods` after reading it; they may include those of other Jobs.
 
     Raises:

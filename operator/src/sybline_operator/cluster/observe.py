@@ -25,7 +25,7 @@ from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at
 from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.cluster.services import read_services
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import is_more, lasted_s, seconds_between
+from sybline_operator.kubernetes_values import condition_age_s, is_more, seconds_between
 from sybline_operator.manifests.common import is_being_deleted, is_ours
 from sybline_operator.manifests.configuration import CONFIG_KEY
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
@@ -101,14 +101,14 @@ def observe(
             recovery=read_recovery(api, names, status, now),
             settings_file=_settings_file(api, names),
             has_seed=seed is not None,
-            locked_out=_locked_out(names, credentials, admin) if targets else "",
+            locked_out=_describe_lockout(names, credentials, admin) if targets else "",
             foreign_object=foreign_object,
             bootstrapped_uid=bootstrapped_uid,
             last_backup=_last_backup(status),
             endpoints=read_endpoints([*services.values()]),
             is_open=names.client_service in services and is_open(services[names.client_service]),
             was_open=was_open(status),
-            degraded_s=lasted_s(status, "Degraded", "True", now),
+            degraded_s=condition_age_s(status, "Degraded", "True", now),
             degraded_as=next(
                 (each["reason"] for each in status.get("conditions", ()) if each["type"] == "Degraded"), ""
             ),
@@ -208,11 +208,11 @@ def _pods(names: Names, found: Iterable[Json], now: str) -> tuple[PodSeen, ...]:
     for pod in found:
         ordinal = names.ordinal(pod["metadata"]["name"])
         if ordinal is not None:
-            pods.append(pod_seen(pod, ordinal, now))
+            pods.append(parse_pod(pod, ordinal, now))
     return tuple(sorted(pods, key=lambda pod: pod.ordinal))
 
 
-def pod_seen(pod: Json, ordinal: int, now: str) -> PodSeen:
+def parse_pod(pod: Json, ordinal: int, now: str) -> PodSeen:
     """Convert a pod of the StatefulSet from JSON."""
     status = pod.get("status", {})
     container = container_status(pod, BROKER)
@@ -299,7 +299,7 @@ def read_credentials(secret: Json | None) -> Credentials | None:
     return Credentials(trim(name), password.removesuffix("\n").removesuffix("\r"))
 
 
-def _locked_out(names: Names, credentials: Credentials | None, admin: BrokerAdmin | None) -> str:
+def _describe_lockout(names: Names, credentials: Credentials | None, admin: BrokerAdmin | None) -> str:
     """Return why members reject the operator's login and how to fix it, or "" if none has rejected it."""
     if credentials is None:
         return f"the Secret {names.admin_secret} does not have the username and the password of an administrator"

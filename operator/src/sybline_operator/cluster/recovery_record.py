@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import lasted_s
+from sybline_operator.kubernetes_values import condition_age_s
 from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.configuration import ORDER_KEY
 from sybline_operator.names import Names
@@ -37,7 +37,7 @@ def read_recovery(api: KubernetesApi, names: Names, status: Json, now: str) -> R
         is_ordered=ORDER_KEY in data,
         is_unreadable=found is not None and record is None and not cancelled_request,
         cancelled_request=cancelled_request,
-        without_quorum_s=lasted_s(status, "QuorumHealthy", "False", now),
+        without_quorum_s=condition_age_s(status, "QuorumHealthy", "False", now),
         completed=reported.get("request", "") if reported.get("phase") == COMPLETED else "",
     )
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.cluster.idempotent_apply import is_object_error
-from sybline_operator.cluster.jobs import see_job
+from sybline_operator.cluster.jobs import observe_job
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach
 from sybline_operator.json_object import Json
@@ -89,13 +89,13 @@ class Restore:
         if not is_ours(found, names):
             return Plan(waiting=f"the Job {names.restore_job} has another owner", refusal=Refusal.FOREIGN_OBJECT)
         pods = api.list("v1", "Pod", names.namespace, names.component_selector(RESTORE))
-        job = see_job(api, found, pods, self._now)
+        job = observe_job(api, found, pods, self._now)
         if job.phase == "Completed" and job.result:
             self._finish(claim, job.result)
             return Plan(waiting="the first disk is ready")
         is_due = job.phase == "Failed" and seconds_between(job.finished_at, self._now) > limits.RESTORE_RETRY_S
         # If the pod with the result is gone, another Job reports the same result without changing the disk.
-        if is_due or job.phase == "Completed" or not job.is_made_like(desired):
+        if is_due or job.phase == "Completed" or not job.matches_template(desired):
             job.delete(api)
         if job.problem:
             return Plan(waiting=f"the restore fails and is retried: {job.problem}", refusal=Refusal.RESTORE_FAILED)

@@ -15,7 +15,7 @@ MADE_OF_ANNOTATION: Final = "sybline.io/made-of"
 
 
 @dataclass(frozen=True, slots=True)
-class MadeOf:
+class TemplateSummary:
     """The inputs of one pod template. A new field needs a default, because older annotations lack it."""
 
     spec: str  # Digest of the user's spec. If only the template differs, the operator has changed.
@@ -31,16 +31,16 @@ class MadeOf:
         return json.dumps(asdict(self), sort_keys=True, separators=(",", ":"))
 
 
-def read_made_of(annotation: str) -> MadeOf | None:
+def read_template_summary(annotation: str) -> TemplateSummary | None:
     """Parse an annotation, ignoring fields of later versions. Return None if it is invalid."""
-    known = {field.name for field in fields(MadeOf)}
+    known = {field.name for field in fields(TemplateSummary)}
     try:
-        return MadeOf(**{key: value for key, value in json.loads(annotation).items() if key in known})
+        return TemplateSummary(**{key: value for key, value in json.loads(annotation).items() if key in known})
     except (AttributeError, TypeError, ValueError):  # a user edited it
         return None
 
 
-def made_of(wanted: Wanted, settings: Json) -> MadeOf:
+def made_of(wanted: Wanted, settings: Json) -> TemplateSummary:
     """Summarise the desired template. `settings` are the broker settings that need a restart."""
     spec = wanted.spec
     scheduling = spec.scheduling.model_dump(exclude_defaults=True)
@@ -70,7 +70,7 @@ def made_of(wanted: Wanted, settings: Json) -> MadeOf:
         **({"definitions": definitions} if definitions else {}),
         **{section: settings[section] for section in spec.optional_ports},
     }
-    return MadeOf(
+    return TemplateSummary(
         spec=digest(written),
         image=wanted.image,
         resources=spec.resources,

@@ -228,10 +228,10 @@ def _rules_for(peers: list[Json] | None, ports: list[Json]) -> list[Json]:
     """Return the rules for peers in the spec. An empty list allows no peer; in a NetworkPolicy it would allow all."""
     if peers is None:
         return [{"ports": ports}]
-    return [{"from": [_strict(peer) for peer in peers], "ports": ports}] if peers else []
+    return [{"from": [_normalize_cidr(peer) for peer in peers], "ports": ports}] if peers else []
 
 
-def _strict(peer: Json) -> Json:
+def _normalize_cidr(peer: Json) -> Json:
     """Normalise 192.0.2.5/24 to 192.0.2.0/24, because Kubernetes 1.36 rejects the first form."""
     block = peer.get("ipBlock")
     if not block:

@@ -80,7 +80,7 @@ def _inspect_disks(goal: Goal, seen: Observed) -> Plan | None:
     if seen.has_seed:
         if unknown or first not in seen.statuses:
             return repair_pods(goal, seen) or Plan(waiting=f"{first} bootstraps the cluster")
-        return _renew_first(seen)
+        return _replace_first_disk(seen)
     if unknown:
         return repair_pods(goal, seen) or Plan(waiting=_describe_unknown_disks(unknown, seen))
     return Plan(PermitFounding())
@@ -88,7 +88,7 @@ def _inspect_disks(goal: Goal, seen: Observed) -> Plan | None:
 
 def _describe_unknown_disks(claims: Sequence[str], seen: Observed) -> str:
     """Describe disks that may hold messages. Deletion is not advised while their members may still respond."""
-    asked = [claim for claim in claims if _may_answer_soon(seen.names.pod_of(claim), seen)]
+    asked = [claim for claim in claims if _may_respond_soon(seen.names.pod_of(claim), seen)]
     if asked:
         return f"inspecting {', '.join(asked)}"
     return (
@@ -97,14 +97,14 @@ def _describe_unknown_disks(claims: Sequence[str], seen: Observed) -> str:
     )
 
 
-def _may_answer_soon(name: str, seen: Observed) -> bool:
+def _may_respond_soon(name: str, seen: Observed) -> bool:
     pod = seen.pod_named(name)
     if pod is None:  # the controller creates all pods at once, so a pod that is missing later was rejected
         return seen.workload is not None and not seen.workload.is_generation_observed
     return name not in seen.statuses and pod.unready_s < limits.START_S
 
 
-def _renew_first(seen: Observed) -> Plan:
+def _replace_first_disk(seen: Observed) -> Plan:
     """Give the first pod a new disk. On the old one its member waits to be added, and never bootstraps the cluster."""
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))

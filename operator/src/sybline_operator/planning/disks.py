@@ -83,10 +83,10 @@ def _smaller(size: str, seen: Observed) -> list[ClaimSeen]:
 
 def _in_use(seen: Observed) -> list[ClaimSeen]:
     """Return the disks of present and desired pods by ordinal. Disks that scaling down left are not included."""
-    if seen.workload is None and not seen.lasting_pods:  # all pods were deleted, and all come back
+    if seen.workload is None and not seen.retained_pods:  # all pods were deleted, and all come back
         return [claim for claim in seen.claims.values() if claim.is_growable]
     wanted = range(seen.workload.replicas) if seen.workload is not None else ()
-    ordinals = sorted({*wanted, *(pod.ordinal for pod in seen.lasting_pods)})
+    ordinals = sorted({*wanted, *(pod.ordinal for pod in seen.retained_pods)})
     found = (seen.claims.get(seen.names.claim(ordinal)) for ordinal in ordinals)
     return [claim for claim in found if claim is not None and claim.is_growable]
 
@@ -98,14 +98,14 @@ def owner_patches(wanted: Wanted, seen: Observed) -> Iterator[tuple[str, Json]]:
         if claim.deleting:
             continue
         owners = [each for each in claim.owners if each["kind"] not in (KIND, "StatefulSet")]
-        if wanted.spec.storage.retention.on_delete == "Delete" and _is_of_a_member(claim, seen):
+        if wanted.spec.storage.retention.on_delete == "Delete" and _belongs_to_member(claim, seen):
             owners.append(owner)
         if {each["uid"] for each in owners} != {each["uid"] for each in claim.owners}:
             about = {"uid": claim.uid, "resourceVersion": claim.version, "ownerReferences": owners}
             yield claim.name, {"metadata": about}
 
 
-def _is_of_a_member(claim: ClaimSeen, seen: Observed) -> bool:
+def _belongs_to_member(claim: ClaimSeen, seen: Observed) -> bool:
     """Return whether the disk belongs or belonged to a member. Other disks were created by users.
 
     Before the cluster is bootstrapped, its pods may have found disks of another program under their names.

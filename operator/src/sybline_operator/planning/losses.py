@@ -1,6 +1,6 @@
 """Computes how many nodes, disks and pods a cluster can lose now. Pure.
 
-`tolerance` feeds the status, and `pods_needed` the disruption budget. `may_take_clients` admits clients only once a
+`tolerance` feeds the status, and `pods_needed` the disruption budget. `may_accept_clients` admits clients only once a
 message would be replicated.
 """
 
@@ -36,7 +36,7 @@ class Tolerance:
         }
 
 
-def promised(members: int) -> int:
+def nominal_tolerance(members: int) -> int:
     """Return how many losses a cluster of this size tolerates if each member has its own node."""
     return (members - 1) // 2
 
@@ -58,13 +58,13 @@ def shared_nodes(seen: Observed) -> dict[str, list[MemberSeen]]:
     """Return the nodes that have more than one voter, with these voters."""
     found: dict[str, list[MemberSeen]] = {}
     for voter in seen.voters:
-        found.setdefault(_place(voter, seen), []).append(voter)
+        found.setdefault(_node_of(voter, seen), []).append(voter)
     return {node: voters for node, voters in sorted(found.items()) if len(voters) > 1}
 
 
 def _nodes(voters: Iterable[MemberSeen], needed: int, seen: Observed) -> int:
     """Return how many nodes may fail while enough voters stay. The nodes with the most voters fail first."""
-    on_each = sorted(Counter(_place(voter, seen) for voter in voters).values(), reverse=True)
+    on_each = sorted(Counter(_node_of(voter, seen) for voter in voters).values(), reverse=True)
     left, gone = sum(on_each), 0
     for lost in on_each:
         left -= lost
@@ -74,7 +74,7 @@ def _nodes(voters: Iterable[MemberSeen], needed: int, seen: Observed) -> int:
     return gone
 
 
-def _place(voter: MemberSeen, seen: Observed) -> str:
+def _node_of(voter: MemberSeen, seen: Observed) -> str:
     """Return the node of a member. If it is not known, the member counts as alone on its node."""
     pod = seen.pod_named(voter.name)
     return pod.node if pod is not None and pod.node else voter.name
@@ -84,7 +84,7 @@ def _count(number: int, what: str) -> str:
     return f"{number or 'no'} {what}{'s' if number > 1 else ''}"
 
 
-def may_take_clients(replicas: int, seen: Observed) -> bool:
+def may_accept_clients(replicas: int, seen: Observed) -> bool:
     """Return whether clients may reach the members.
 
     A new cluster begins with one voter, so its messages would be on one disk only. Clients therefore wait until a
@@ -112,7 +112,7 @@ def pods_needed(replicas: int, seen: Observed) -> int | None:
     never arrive does not count. Pods that are not ready need no special rule: Kubernetes allows their eviction while
     enough others are ready.
     """
-    if any(seen.would_lose_the_quorum_with(pod.name) for pod in seen.pods):
+    if any(seen.would_lose_needed_disk(pod.name) for pod in seen.pods):
         return len(seen.pods)
     membership = seen.membership
     if membership is None:
@@ -129,7 +129,7 @@ def pods_needed(replicas: int, seen: Observed) -> int | None:
     pods += _ready_without_member(membership, seen)
     if not membership.committed:
         return pods
-    slack = promised(len(membership.voters)) - _unnoticed(membership, seen)
+    slack = nominal_tolerance(len(membership.voters)) - _count_hidden_unhealthy(membership, seen)
     return pods - max(0, slack)
 
 
@@ -138,7 +138,7 @@ def _ready_without_member(membership: MembershipSeen, seen: Observed) -> int:
     return sum(pod.ready and not membership.named(pod.name) for pod in seen.pods)
 
 
-def _unnoticed(membership: MembershipSeen, seen: Observed) -> int:
+def _count_hidden_unhealthy(membership: MembershipSeen, seen: Observed) -> int:
     """Count the unhealthy or lagging voters that Kubernetes misses, because their pods are ready or absent."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     return sum(

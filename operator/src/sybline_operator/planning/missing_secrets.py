@@ -39,6 +39,6 @@ def describe_lost_secret(name: str, seen: Observed) -> str:
     # All members have the same peer secret. When the last running pod is deleted, no member uses the old one any more.
     if name != seen.names.peer_secret or len(running) != 1:
         return text
-    if seen.would_lose_the_quorum_with(running[0]):
+    if seen.would_lose_needed_disk(running[0]):
         return text
     return f"{text}; or delete the pod {running[0]}, the only one that runs: then a new Secret is created"

@@ -299,7 +299,7 @@ class Observed:
         return tuple(member for member in self.members if self.names.ordinal(member.name) is not None)
 
     @property
-    def lasting_pods(self) -> tuple[PodSeen, ...]:
+    def retained_pods(self) -> tuple[PodSeen, ...]:
         """Return the pods that scaling down does not remove."""
         if self.workload is None:
             return tuple(pod for pod in self.pods if not pod.terminating)
@@ -338,7 +338,7 @@ class Observed:
         claim = self.claims.get(self.names.claim_of(pod))
         return claim is not None and claim.deleting
 
-    def would_lose_the_quorum_with(self, pod: str) -> bool:
+    def would_lose_needed_disk(self, pod: str) -> bool:
         """Return whether terminating a pod would delete a disk that the cluster needs."""
         return self.is_claim_deleting(pod) and self.needs_disk_of(pod)
 

@@ -13,7 +13,7 @@ from sybline_operator import limits
 from sybline_operator.planning import disks, recovery
 from sybline_operator.planning.bootstrap import next_bootstrap_step
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.losses import may_take_clients
+from sybline_operator.planning.losses import may_accept_clients
 from sybline_operator.planning.observation import IdentitySeen, MemberSeen, MembershipSeen, Observed
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.repair import repair_pods
@@ -64,7 +64,7 @@ def make_plan(goal: Goal, seen: Observed) -> Plan:
     if membership is None:
         return _without_quorum(seen)
     if seen.bootstrapped_uid and membership.cluster_uid != seen.bootstrapped_uid:
-        return _refuse_cluster(seen, membership)
+        return _reject_foreign_cluster(seen, membership)
     if not membership.committed:
         return Plan(waiting="a membership change is in progress")
     for rule in _RULES:
@@ -105,7 +105,7 @@ def _lacks_quorum_for_long(seen: Observed) -> bool:
     return min(without_s, max((pod.running_s for pod in seen.pods), default=0.0)) >= limits.START_S
 
 
-def _refuse_cluster(seen: Observed, membership: MembershipSeen) -> Plan:
+def _reject_foreign_cluster(seen: Observed, membership: MembershipSeen) -> Plan:
     text = (
         f"the members that respond belong to cluster {membership.cluster_uid}, not to {seen.bootstrapped_uid}, which "
         "was bootstrapped here: find out why; if they were recovered by hand, empty status.clusterUid"
@@ -124,10 +124,10 @@ def _expand(goal: Goal, seen: Observed) -> Plan | None:
     step = disks.next_step(goal.storage_size, seen)
     if step is not None:
         return Plan(step)
-    return _hindered(goal, seen) if seen.membership is None else None
+    return _report_blocked_expansion(goal, seen) if seen.membership is None else None
 
 
-def _hindered(goal: Goal, seen: Observed) -> Plan | None:
+def _report_blocked_expansion(goal: Goal, seen: Observed) -> Plan | None:
     text = disks.expansion_blocker(goal.storage_size, seen)
     return Plan(waiting=text, refusal=Refusal.DISK_CANNOT_GROW) if text else None
 
@@ -135,7 +135,7 @@ def _hindered(goal: Goal, seen: Observed) -> Plan | None:
 def _await_expansion(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     """Wait for disks last, because no other step depends on them."""
     waited_for = disks.waited_for(goal.storage_size, seen)
-    return _hindered(goal, seen) or (Plan(waiting=waited_for) if waited_for else None)
+    return _report_blocked_expansion(goal, seen) or (Plan(waiting=waited_for) if waited_for else None)
 
 
 # --- members ---
@@ -149,9 +149,9 @@ def _repair_addresses(goal: Goal, seen: Observed, membership: MembershipSeen) ->
     return None
 
 
-def _take_messages(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _enable_publishes(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     """Let a new cluster accept publishes if it still awaits voters, but has enough because `replicas` was lowered."""
-    if membership.voters_awaited and may_take_clients(goal.replicas, seen):
+    if membership.voters_awaited and may_accept_clients(goal.replicas, seen):
         return Plan(TakeMessages(membership.version))
     return None
 
@@ -254,7 +254,7 @@ def _await_learners(goal: Goal, seen: Observed, membership: MembershipSeen) -> P
     return _await_learner(learners[0], seen) if learners else None
 
 
-def _refill(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
+def _add_before_removing(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     """Add the members that will stay before other members leave. Otherwise too few may be left for a quorum."""
     plan = _grow(goal, seen, membership)
     return plan if plan is not None and plan.step is not None else None
@@ -280,7 +280,7 @@ def _shrink(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | No
         _, member = min(surplus, key=lambda pair: (pair[1].is_fit, -pair[0]))
         if member.voter and member.is_fit and len(membership.voters) <= goal.replicas:
             return None  # its copy is needed until the members that will stay have joined
-        return _leave_for_good(member, goal, seen, membership)
+        return _remove_permanently(member, goal, seen, membership)
     if goal.delete_claims:
         for claim in sorted(seen.claims):
             found, ordinal = seen.claims[claim], seen.names.ordinal_of_claim(claim)
@@ -293,12 +293,12 @@ def _shrink(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | No
     return None
 
 
-def _leave_for_good(member: MemberSeen, goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan:
+def _remove_permanently(member: MemberSeen, goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan:
     """Remove a member, unless the cluster would then need a disk that is being deleted."""
     left = replace(membership, members=tuple(m for m in membership.members if m.id != member.id))
     then = replace(seen, membership=left)
     staying = (name for ordinal in range(goal.replicas) if left.named(name := seen.names.pod(ordinal)))
-    going = [name for name in staying if then.would_lose_the_quorum_with(name)]
+    going = [name for name in staying if then.would_lose_needed_disk(name)]
     if member.voter and going:
         text = (
             f"{member.name} cannot leave: the disk of {going[0]} is being deleted, but would be needed; when 3 members "
@@ -345,7 +345,7 @@ def _grow(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None
             )
             plan = Plan(waiting=text, refusal=Refusal.FOREIGN_DISK)
         elif found is not None and (owner := _owner_of(found, membership)):
-            plan = _refuse_disk_of(owner, name, seen)
+            plan = _reject_member_disk(owner, name, seen)
         elif found is not None:
             return Plan(AddMember(name, membership.version))
         else:
@@ -361,7 +361,7 @@ def _owner_of(found: IdentitySeen, membership: MembershipSeen) -> MemberSeen | N
     return next((member for member in membership.members if member.id == found.id), None)
 
 
-def _refuse_disk_of(owner: MemberSeen, name: str, seen: Observed) -> Plan:
+def _reject_member_disk(owner: MemberSeen, name: str, seen: Observed) -> Plan:
     """Reject a new pod that has the disk of a member. Advise to delete the disk only if that member has its own."""
     text = f"the disk of {name} belongs to member {owner.name}, but has another name: it is in use, keep it"
     if seen.own_status(owner.id, owner.name) is not None:
@@ -410,11 +410,11 @@ def _shrink_or_roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> P
 
 
 _RULES: tuple[_Rule, ...] = (
-    _take_messages,
+    _enable_publishes,
     _repair_addresses,
     _replace_lost_disks,
     _promote,
-    _refill,
+    _add_before_removing,
     _replace_copies,
     _shrink_or_roll,
     _grow_or_roll,

@@ -266,7 +266,7 @@ def next_step(requested: str, seen: Observed) -> Plan | None:
     return Plan(BeginRecovery(_record(loss, seen)))
 
 
-def why_refused(requested: str, seen: Observed) -> str:
+def why_rejected(requested: str, seen: Observed) -> str:
     """Return why a request is rejected, or "" if it is not, or there is none."""
     if seen.recovery.is_unreadable:
         return f"the ConfigMap {seen.names.recovery_config_map} was not written by the operator: delete it"
@@ -299,11 +299,11 @@ def _record(loss: Loss, seen: Observed) -> RecoveryRecord:
         cluster_uid=status.cluster_uid,
         last_term=status.last_log_term,
         last_index=status.last_index,
-        fence=tuple(_victims(survivor, seen)),
+        fence=tuple(_fence_targets(survivor, seen)),
     )
 
 
-def _victims(survivor: Survivor, seen: Observed) -> Iterator[FenceTarget]:
+def _fence_targets(survivor: Survivor, seen: Observed) -> Iterator[FenceTarget]:
     """Yield the pods and members to fence, each with the uids of its current pod and disk."""
     pods = {pod.name: pod.uid for pod in seen.pods}
     configured = {member.name for member in survivor.status.configured}
@@ -328,7 +328,7 @@ def _continue_recovery(record: RecoveryRecord, seen: Observed) -> Plan | None:
     if doomed := _warn_of_last_disk(record.pod, seen):
         return Plan(waiting=doomed, refusal=Refusal.DISK_DELETED)
     if seen.recovery.is_ordered:
-        return _lead_alone(record, seen)
+        return _start_sole_voter(record, seen)
     # Fence only while the survivor responds. Otherwise the last good disk may be among those that are deleted.
     return _fence(record, seen) if record.pod in seen.statuses else None
 
@@ -376,7 +376,7 @@ def _fence(record: RecoveryRecord, seen: Observed) -> Plan:
     return Plan(OrderRecovery(record))
 
 
-def _lead_alone(record: RecoveryRecord, seen: Observed) -> Plan | None:
+def _start_sole_voter(record: RecoveryRecord, seen: Observed) -> Plan | None:
     pod = seen.pod_named(record.pod)
     if pod is None or pod.terminating:
         return Plan(waiting=f"{record.pod} is restarted")

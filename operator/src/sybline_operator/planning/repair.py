@@ -18,10 +18,10 @@ def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
         return Plan(SetReplicas(known, "pods of members are missing"))
     applied = seen.workload.template_hash
     may_write = applied != goal.template_hash and goal.may_repair
-    if may_write and _lacks_refused_pods(seen, seen.workload):
+    if may_write and _has_rejected_pods(seen, seen.workload):
         return Plan(WriteTemplate(goal.restart_why))
     for pod in seen.pods:
-        if not _is_stuck(pod, goal, seen) or seen.would_lose_the_quorum_with(pod.name):
+        if not _is_stuck(pod, goal, seen) or seen.would_lose_needed_disk(pod.name):
             continue
         if (may_write or pod.template == applied) and _may_start_again(pod, goal):
             continue
@@ -35,7 +35,7 @@ def repair_pods(goal: Goal, seen: Observed) -> Plan | None:
     return None
 
 
-def _lacks_refused_pods(seen: Observed, workload: WorkloadSeen) -> bool:
+def _has_rejected_pods(seen: Observed, workload: WorkloadSeen) -> bool:
     """Return whether pods are missing because the API server rejects them, for example because of a quota.
 
     A pod that was only just deleted is missing as well, but then the cluster has not been degraded for long.

@@ -12,7 +12,7 @@ from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.made_of import MadeOf, read_made_of
+from sybline_operator.manifests.made_of import TemplateSummary, read_template_summary
 from sybline_operator.planning.observation import Observed, PodSeen, WorkloadSeen
 from sybline_operator.resource.spec import Restarts, Window
 
@@ -34,7 +34,7 @@ class DesiredTemplate:
     """The desired pod template, as its hash and summary."""
 
     hash: str
-    made_of: MadeOf
+    made_of: TemplateSummary
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,14 +82,14 @@ def assess_restart(
     if workload is None:
         return None
     is_written = workload.template_hash == wish.hash
-    outdated = [pod for pod in seen.lasting_pods if pod.template != wish.hash]
+    outdated = [pod for pod in seen.retained_pods if pod.template != wish.hash]
     if is_written and not outdated:
         return None
-    before = _made_before(wish, workload, outdated)
+    before = _previous_summary(wish, workload, outdated)
     cause = Cause.SPEC if before is None or before.spec != wish.made_of.spec else Cause.OPERATOR
     is_approved = approved_with == wish.hash
     is_open = is_in_window(rules.windows, now)
-    is_reverted = bool(seen.lasting_pods) and not outdated  # writing the template restarts no member
+    is_reverted = bool(seen.retained_pods) and not outdated  # writing the template restarts no member
     by_itself = rules.policy == "Automatic" and not rules.windows
     return PendingRestart(
         cause=cause,
@@ -106,26 +106,28 @@ def assess_restart(
     )
 
 
-def _made_before(wish: DesiredTemplate, workload: WorkloadSeen, outdated: Sequence[PodSeen]) -> MadeOf | None:
+def _previous_summary(
+    wish: DesiredTemplate, workload: WorkloadSeen, outdated: Sequence[PodSeen]
+) -> TemplateSummary | None:
     """Return the template summary of the oldest outdated pod, or that of the previous template.
 
     The current template alone is not enough, because an upgrade of the operator during a user's change would stop that
     change. If the pods have the current template, use its description, because different specs may lead to the same
     pods.
     """
-    applied = read_made_of(workload.made_of)
+    applied = read_template_summary(workload.made_of)
     behind = [pod for pod in outdated if pod.template != workload.template_hash and not pod.terminating]
     for pod in sorted(behind, key=lambda pod: -pod.running_s):
-        made = read_made_of(pod.made_of)
+        made = read_template_summary(pod.made_of)
         if made is None or made.spec == wish.made_of.spec:
             continue
         if applied is None or replace(made, spec=applied.spec) != applied:
             return made
     is_written = workload.template_hash == wish.hash
-    return read_made_of(outdated[0].made_of) if is_written else applied
+    return read_template_summary(outdated[0].made_of) if is_written else applied
 
 
-def describe_changes(before: MadeOf | None, after: MadeOf) -> tuple[str, ...]:
+def describe_changes(before: TemplateSummary | None, after: TemplateSummary) -> tuple[str, ...]:
     """Return a readable list of the differences between two templates."""
     if before is None:
         return ("an earlier version of the operator created the pods, and did not describe their parts",)
@@ -144,7 +146,7 @@ def describe_changes(before: MadeOf | None, after: MadeOf) -> tuple[str, ...]:
     return tuple(changes) or ("the operator's own part of the pod template",)
 
 
-def _affects_scheduling(before: MadeOf | None, after: MadeOf) -> bool:
+def _affects_scheduling(before: TemplateSummary | None, after: TemplateSummary) -> bool:
     return before is None or (before.resources, before.scheduling, before.extras) != (
         after.resources,
         after.scheduling,

@@ -17,13 +17,13 @@ def roll(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     assert workload is not None
     if workload.template_hash != goal.template_hash:
         return Plan(WriteTemplate(goal.restart_why)) if goal.may_restart else None
-    outdated = [pod for pod in seen.lasting_pods if pod.template != workload.template_hash]
+    outdated = [pod for pod in seen.retained_pods if pod.template != workload.template_hash]
     if not outdated or not goal.may_restart:
         return None
     if any(seen.pod_named(member.name) is None for member in seen.own_members):
         return Plan(waiting="a pod is missing")
     unready = [pod for pod in outdated if not pod.ready and not pod.terminating and not pod.is_lost]
-    for pod in seen.lasting_pods:
+    for pod in seen.retained_pods:
         # Do not wait for a new pod without a node. One that has a node shows whether the template works.
         if not pod.ready and pod not in unready and (pod.node or membership.named(pod.name)):
             return waits_for_pod(f"{pod.name} is not ready", pod)
@@ -38,7 +38,7 @@ def _await_session_store(seen: Observed, template: str) -> Plan | None:
 
     The other members still accept logins, or at least have cached sessions, which a restart would drop.
     """
-    for pod in seen.lasting_pods:
+    for pod in seen.retained_pods:
         status = seen.statuses.get(pod.name)
         if pod.template == template and status is not None and (why := status.session_store_unreachable_because):
             return Plan(waiting=f"{pod.name} cannot use Redis: {why}", refusal=Refusal.SESSION_STORE_UNREACHABLE)
@@ -52,7 +52,7 @@ def _restart_next(outdated: list[PodSeen], seen: Observed, membership: Membershi
     followers.sort(key=lambda pod: (m := members.get(pod.name)) is not None and m.is_fit)
     pod = (followers or outdated)[0]
     member = members.get(pod.name)
-    if seen.would_lose_the_quorum_with(pod.name):
+    if seen.would_lose_needed_disk(pod.name):
         text = f"{pod.name} cannot be restarted: its disk is needed, but would be deleted with the pod"
         return Plan(waiting=text, refusal=Refusal.NOT_SAFE_TO_STOP)
     restart = RestartPod(pod.name, pod.uid, why)
@@ -106,7 +106,7 @@ def await_pods(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan |
 
 def announce_restart(goal: Goal, seen: Observed, membership: MembershipSeen) -> Plan | None:
     """Report a restart that waits for approval or for a window."""
-    if goal.may_restart or all(pod.template == goal.template_hash for pod in seen.lasting_pods):
+    if goal.may_restart or all(pod.template == goal.template_hash for pod in seen.retained_pods):
         return None
     return Plan(refusal=Refusal.RESTART_WAITS)
 

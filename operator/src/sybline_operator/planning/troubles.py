@@ -7,7 +7,7 @@ from typing import Final
 
 from sybline_operator import limits
 from sybline_operator.manifests.workload import amqp_port_of, image_of
-from sybline_operator.planning.losses import promised, shared_nodes, tolerance, tolerated_by_placement
+from sybline_operator.planning.losses import nominal_tolerance, shared_nodes, tolerance, tolerated_by_placement
 from sybline_operator.planning.observation import NO_DISK_YET, MemberSeen, Observed, PodSeen
 from sybline_operator.planning.reasons import Refusal
 
@@ -44,13 +44,13 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
     found = [
         *([Trouble(Refusal.LOGIN_REFUSED, seen.locked_out)] if seen.locked_out else []),
         *_disks_deleted(seen, replicas),
-        *_publishes_refused(seen),
-        *_logins_refused(seen),
-        *_settings_refused(seen),
+        *_publishes_rejected(seen),
+        *_logins_rejected(seen),
+        *_settings_rejected(seen),
         *_too_old_for_amqp(seen),
         *sorted((*_pods(seen, replicas), *_damage(seen)), key=_urgency),
-        *_unfit(seen),
-        *_short(seen),
+        *_unhealthy_voters(seen),
+        *_resource_alarms(seen),
         *([] if may_share_nodes else _nodes_shared(seen)),
     ]
     return found or list(_fewer_voters(seen, replicas))
@@ -91,7 +91,7 @@ def _must_stay(pod: str, seen: Observed) -> bool:
     """Return whether the cluster needs the disk that is deleted with a pod. A recovery wants fenced disks deleted."""
     record = seen.recovery.record
     is_fenced = record is not None and pod in {victim.pod for victim in record.fence}
-    return seen.would_lose_the_quorum_with(pod) and not is_fenced
+    return seen.would_lose_needed_disk(pod) and not is_fenced
 
 
 def _most_disks_deleted(seen: Observed) -> list[Trouble]:
@@ -121,14 +121,14 @@ def _spare_disks_deleted(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.DISK_DELETED, text)
 
 
-def _publishes_refused(seen: Observed) -> Iterator[Trouble]:
+def _publishes_rejected(seen: Observed) -> Iterator[Trouble]:
     """Yield why members reject publishes."""
     said = {status.publishes_refused_because for status in seen.statuses.values()} - {""}
     for text in sorted(said):
         yield Trouble(Refusal.PUBLISHES_REFUSED, f"publishes are rejected: {_with_name(text, seen)}")
 
 
-def _short(seen: Observed) -> Iterator[Trouble]:
+def _resource_alarms(seen: Observed) -> Iterator[Trouble]:
     """Yield the members that have a resource alarm, unless the reason for rejected publishes names it already."""
     said = [_with_name(status.publishes_refused_because, seen) for status in seen.statuses.values()]
     for pod, status in seen.statuses.items():
@@ -140,7 +140,7 @@ def _short(seen: Observed) -> Iterator[Trouble]:
 
 def _nodes_shared(seen: Observed) -> Iterator[Trouble]:
     """Yield which members share a node, if the cluster therefore survives the loss of fewer nodes."""
-    borne, wanted = tolerated_by_placement(seen), promised(len(seen.voters))
+    borne, wanted = tolerated_by_placement(seen), nominal_tolerance(len(seen.voters))
     if borne >= wanted:
         return
     shared = shared_nodes(seen)
@@ -158,13 +158,13 @@ def _nodes_shared(seen: Observed) -> Iterator[Trouble]:
 
 def _fewer_voters(seen: Observed, replicas: int) -> Iterator[Trouble]:
     """Report a lower failure tolerance than `replicas` promises. Call it only if no other problem explains that."""
-    if seen.membership is None or tolerance(seen).disks >= promised(replicas):
+    if seen.membership is None or tolerance(seen).disks >= nominal_tolerance(replicas):
         return
     text = f"{len(seen.voters)} of {replicas} members vote: the others are joining, see status.members"
     yield Trouble(DegradedReason.FEWER_VOTERS, text)
 
 
-def _logins_refused(seen: Observed) -> Iterator[Trouble]:
+def _logins_rejected(seen: Observed) -> Iterator[Trouble]:
     """Yield why members reject logins, grouping members with the same reason."""
     reasons = {pod: status.session_store_unreachable_because for pod, status in seen.statuses.items()}
     for why in sorted(set(reasons.values()) - {""}):
@@ -175,7 +175,7 @@ def _logins_refused(seen: Observed) -> Iterator[Trouble]:
         yield Trouble(Refusal.SESSION_STORE_UNREACHABLE, text)
 
 
-def _settings_refused(seen: Observed) -> Iterator[Trouble]:
+def _settings_rejected(seen: Observed) -> Iterator[Trouble]:
     """Yield the members that reject their file, except those to be restarted: it may name files of the new pods."""
     workload = seen.workload
     outdated = {pod.name for pod in seen.pods if workload is not None and pod.template != workload.template_hash}
@@ -252,15 +252,15 @@ def trouble_of(pod: PodSeen, seen: Observed) -> Trouble | None:
         advice = (
             "do not delete the pod: its claim was deleted, so the disk would be deleted, too"
             if _must_stay(pod.name, seen)
-            else f"check whether that node is off; {_of_its_disk(pod, seen, by_force=True)}"
+            else f"check whether that node is off; {_advise_on_claim(pod, seen, by_force=True)}"
         )
         return Trouble(Refusal.NODE_LOST, f"{pod.trouble}; {advice}")
     if not pod.node and "olume" in pod.trouble and "node affinity" in pod.trouble:
-        return _of_a_tied_pod(pod, seen)
-    return Trouble(Refusal.POD_CANNOT_START, _of_an_unbound_claim(pod, seen) or pod.trouble)
+        return _explain_volume_affinity(pod, seen)
+    return Trouble(Refusal.POD_CANNOT_START, _explain_unbound_claim(pod, seen) or pod.trouble)
 
 
-def _of_an_unbound_claim(pod: PodSeen, seen: Observed) -> str:
+def _explain_unbound_claim(pod: PodSeen, seen: Observed) -> str:
     """Explain an unbound claim, which the scheduler does not, or return "" if the pod waits for no disk."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     if claim is None or claim.bound or NO_DISK_YET not in pod.trouble:
@@ -276,7 +276,7 @@ def _of_an_unbound_claim(pod: PodSeen, seen: Observed) -> str:
     )
 
 
-def _of_a_tied_pod(pod: PodSeen, seen: Observed) -> Trouble:
+def _explain_volume_affinity(pod: PodSeen, seen: Observed) -> Trouble:
     """Explain an unscheduled pod whose disk only some nodes can use.
 
     The scheduler counts the nodes by the first filter that rejects them, and does not name them. Deleting the disk is
@@ -297,18 +297,18 @@ def _of_a_tied_pod(pod: PodSeen, seen: Observed) -> Trouble:
         text = f"{there}, which may have no room for the pod: {look}, and keep the disk"
         return Trouble(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
     if is_cordoned or "taint" in pod.trouble:  # A cordon is also a taint.
-        return Trouble(Refusal.DISK_UNREACHABLE, f"{_of_a_cordoned_node(pod, seen)} ({pod.trouble})")
-    text = f"{there}, which is gone or excluded by spec.scheduling: {look}; {_of_its_disk(pod, seen)}"
+        return Trouble(Refusal.DISK_UNREACHABLE, f"{_explain_cordoned_node(pod, seen)} ({pod.trouble})")
+    text = f"{there}, which is gone or excluded by spec.scheduling: {look}; {_advise_on_claim(pod, seen)}"
     return Trouble(Refusal.DISK_UNREACHABLE, f"{text} ({pod.trouble})")
 
 
-def _of_a_cordoned_node(pod: PodSeen, seen: Observed) -> str:
+def _explain_cordoned_node(pod: PodSeen, seen: Observed) -> str:
     """Return advice about the node with the disk of a missing pod. Usually the node was only drained."""
     claim = seen.claims.get(seen.names.claim_of(pod.name))
     node = claim.node if claim is not None else ""
     if not node:
         back = "its disk is on a node that accepts no pods now: run `kubectl uncordon` for the node that was drained"
-        return f"{back}; {_of_its_disk(pod, seen)}"
+        return f"{back}; {_advise_on_claim(pod, seen)}"
     there = f"its disk is on {node}, which accepts no pods now"
     if others := [other.name for other in seen.pods if other.ready and other.node == node]:
         # The node runs, so the disk is not lost.
@@ -317,10 +317,10 @@ def _of_a_cordoned_node(pod: PodSeen, seen: Observed) -> str:
             f"does: run `kubectl uncordon {node}`, wait until all members serve, then move one of them as this status "
             "will say"
         )
-    return f"{there}: after a drain, run `kubectl uncordon {node}`; {_of_its_disk(pod, seen)}"
+    return f"{there}: after a drain, run `kubectl uncordon {node}`; {_advise_on_claim(pod, seen)}"
 
 
-def _of_its_disk(pod: PodSeen, seen: Observed, *, by_force: bool = False) -> str:
+def _advise_on_claim(pod: PodSeen, seen: Observed, *, by_force: bool = False) -> str:
     """Advise when a missing pod's claim may be deleted. `by_force` means that the kubelet cannot stop the pod."""
     if seen.membership is None or seen.needs_disk_of(pod.name):
         return "do not delete its claim, because its disk may have messages that no other disk has"
@@ -357,16 +357,16 @@ def _damage(seen: Observed) -> Iterator[Trouble]:
                 yield Trouble(Refusal.STATE_DISPUTED if integrity.state_disputed else DegradedReason.DATA_DAMAGED, text)
 
 
-def _unfit(seen: Observed) -> Iterator[Trouble]:
+def _unhealthy_voters(seen: Observed) -> Iterator[Trouble]:
     """Yield the voters that are unhealthy or lag although their pods are ready."""
     ready = {pod.name for pod in seen.pods if pod.ready}
     for member in seen.voters:
-        text = _weakness(member)
+        text = _describe_health(member)
         if text and member.name in ready:
             yield Trouble(DegradedReason.MEMBERS_UNFIT, f"{member.name} {text}")
 
 
-def _weakness(member: MemberSeen) -> str:
+def _describe_health(member: MemberSeen) -> str:
     if member.unhealthy_because:
         return f"is unhealthy: {member.unhealthy_because}"
     if not member.healthy:

@@ -84,7 +84,7 @@ def _restart_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> C
     and no setting changes that.
     """
 
-    async def watch_on(**asked: Any) -> AsyncIterator[Any]:
+    async def watch_with_restarts(**asked: Any) -> AsyncIterator[Any]:
         async with aclosing(watch_objects(**asked)) as news:  # type: ignore[type-var]  # it is a generator
             async for event in news:
                 if event["type"] == "ERROR" and event["object"].get("code") != HTTPStatus.GONE:
@@ -93,7 +93,7 @@ def _restart_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> C
                     event = {"type": "ERROR", "object": {**event["object"], "code": HTTPStatus.GONE}}
                 yield event
 
-    return watch_on
+    return watch_with_restarts
 
 
 watching.watch_objs = _restart_after_errors(watching.watch_objs)

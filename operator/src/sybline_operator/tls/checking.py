@@ -12,7 +12,7 @@ from typing import Final
 
 from cryptography import x509
 
-from sybline.tls.certificates import check_signs, parse_certificates
+from sybline.tls.certificates import check_can_sign, parse_certificates
 from sybline.tls.files import Pem, TlsFileError, TlsFiles
 from sybline.tls.material import Usage, build_material
 from sybline.tls.signing import names_of
@@ -43,7 +43,7 @@ def check_usable(material: Material, *, identity: str, hosts: Sequence[str], now
     if not material.anchors:
         raise TlsFileError(f"{CERTIFICATE_KEY}: was not issued by any of the CAs in {CA_KEY}")
     leaf, *_ = parse_certificates(material.certificate, Path(CERTIFICATE_KEY))
-    check_signs(leaf, Path(CERTIFICATE_KEY))  # gRPC serves the same certificate to clients
+    check_can_sign(leaf, Path(CERTIFICATE_KEY))  # gRPC serves the same certificate to clients
     lacking = [host for host in hosts if not has_name(leaf, host)]
     if lacking:
         raise TlsFileError(f"{CERTIFICATE_KEY}: lacks the names {', '.join(lacking)}")

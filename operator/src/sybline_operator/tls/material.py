@@ -140,9 +140,9 @@ def _anchors(leaf: x509.Certificate, chain: list[x509.Certificate], authorities:
         above = [each for each in rest if is_signed_by(below, each)]
         reached += above
         rest = [each for each in rest if each not in above]
-    return frozenset(ca for ca in authorities if any(_comes_from(below, ca) for below in reached))
+    return frozenset(ca for ca in authorities if any(_is_issued_by(below, ca) for below in reached))
 
 
-def _comes_from(below: x509.Certificate, ca: Ca) -> bool:
+def _is_issued_by(below: x509.Certificate, ca: Ca) -> bool:
     certificate = x509.load_pem_x509_certificate(ca.pem)
     return below == certificate or is_signed_by(below, certificate)

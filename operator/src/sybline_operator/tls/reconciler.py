@@ -30,7 +30,7 @@ from sybline_operator.status import Condition
 from sybline_operator.tls.material import CA_KEY, Ca, Material, read_authorities, read_material
 from sybline_operator.tls.members import Probe, probing_context
 from sybline_operator.tls.replacement import Composed, MemberTls, Replacement, plan_replacement
-from sybline_operator.tls.sources import Given, Source, SourceRefused, put
+from sybline_operator.tls.sources import Given, Source, SourceUnusable, put
 
 CONDITION: Final = "TLSReady"
 
@@ -55,7 +55,7 @@ class Report:
 
 
 @dataclass(frozen=True, slots=True)
-class _NotGiven:
+class _SourceFailure:
     reason: Refusal
     text: str
 
@@ -85,7 +85,7 @@ class CertificateReconciler:
         self._may_write = may_write
         self._found: Json | None = None  # the Secret that pods mount, as it was read
         self._composed: Composed | None = None
-        self._given: Given | _NotGiven = _NotGiven(Refusal.CERTIFICATE_MISSING, "not checked yet")
+        self._given: Given | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
 
     def prepare(self) -> None:
         """Read the current material, and the material that the source gives."""
@@ -95,7 +95,7 @@ class CertificateReconciler:
         self._found = self._api.get("v1", "Secret", names.namespace, names.tls_secret)
         if self._found is not None and not is_ours(self._found, names):
             text = f"the Secret {names.tls_secret} exists already and was not created by this operator"
-            self._given = _NotGiven(Refusal.CERTIFICATE_REFUSED, text)
+            self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, text)
             return
         self._composed = _read_composed(self._found)
         applied = self._composed.material if self._composed is not None else None
@@ -103,12 +103,12 @@ class CertificateReconciler:
         try:
             self._delete_certificate()
             self._given = source.material(applied, may_write=self._may_write)
-        except SourceRefused as error:
-            self._given = _NotGiven(error.reason, str(error))
+        except SourceUnusable as error:
+            self._given = _SourceFailure(error.reason, str(error))
         except ApiError as error:
             if error.status != HTTPStatus.NOT_FOUND and not is_object_error(error):
                 raise
-            self._given = _NotGiven(Refusal.CERTIFICATE_REFUSED, str(error))
+            self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, str(error))
 
     def new_admin(self, targets: Sequence[str], credentials: Credentials) -> GrpcAdmin | None:
         """Return an admin client that uses the current TLS material.
@@ -130,9 +130,9 @@ class CertificateReconciler:
         if not self._wanted.spec.tls.enabled:
             return Report(Condition(CONDITION, False, "Disabled", "connections are in plain text"), None)
         found = self._probe_members(seen)
-        members = {name: _placed(tls, name, seen) for name, tls in found.items()}
+        members = {name: _with_pod_state(tls, name, seen) for name, tls in found.items()}
         replacement, trouble = self._advance(members)
-        is_quiet = replacement is None or replacement.is_done or _waits_for_lost(replacement, seen)
+        is_quiet = replacement is None or replacement.is_done or _waits_for_lost_nodes(replacement, seen)
         return self._report(replacement, members, trouble, is_quiet=is_quiet)
 
     # --- members ---
@@ -143,7 +143,7 @@ class CertificateReconciler:
         """
         if self._composed is None:
             return {}
-        names = [pod.name for pod in seen.lasting_pods if pod.node]
+        names = [pod.name for pod in seen.retained_pods if pod.node]
         names += [member.name for member in seen.own_members]
         running = {pod.name: pod.ip for pod in seen.pods if pod.running}
         addresses = {name: running.get(name, "") for name in names}
@@ -259,7 +259,7 @@ class CertificateReconciler:
         }
         shown = {name: sorted(mark.serial for mark in seen.shown) for name, seen in members.items()}
         return Report(
-            fact=self._fact(plan, trouble),
+            fact=self._build_condition(plan, trouble),
             status=status,
             secrets={"tls": names.tls_secret, "clientCAConfigMap": names.client_ca_config_map},
             serials={name: ", ".join(serials) for name, serials in shown.items()},
@@ -273,10 +273,10 @@ class CertificateReconciler:
             return "Waiting for a certificate" if self._composed is None else "Serving"
         return f"Waiting {plan.waiting}" if plan.waiting else (plan.act or "Serving")
 
-    def _fact(self, plan: Replacement | None, trouble: str) -> Condition:
+    def _build_condition(self, plan: Replacement | None, trouble: str) -> Condition:
         if trouble:
             return Condition(CONDITION, False, Refusal.CERTIFICATE_REFUSED, trouble)
-        if isinstance(self._given, _NotGiven):
+        if isinstance(self._given, _SourceFailure):
             return Condition(CONDITION, False, self._given.reason, self._given.text)
         if self._composed is None:
             text = "no certificate has been issued yet"
@@ -302,13 +302,13 @@ def verifying_authorities(given: Material, applied: Material) -> frozenset[Ca]:
     return given.authorities if is_given else applied.authorities
 
 
-def _waits_for_lost(plan: Replacement, seen: Observed) -> bool:
+def _waits_for_lost_nodes(plan: Replacement, seen: Observed) -> bool:
     """Return whether the plan waits only for pods on unreachable nodes. Their next event starts a pass."""
     lost = {pod.name for pod in seen.pods if pod.is_lost}
     return plan.act is None and bool(plan.behind) and plan.behind.keys() <= lost
 
 
-def _placed(found: MemberTls, name: str, seen: Observed) -> MemberTls:
+def _with_pod_state(found: MemberTls, name: str, seen: Observed) -> MemberTls:
     """Return `found` with the state of the member's pod and vote added."""
     membership = seen.membership
     votes = membership is None or any(each.voter for each in membership.named(name))

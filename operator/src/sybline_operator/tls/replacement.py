@@ -77,7 +77,7 @@ def plan_replacement(
             return _extend(source, composed, now_s)
         return _finish(source, composed, members, now_s - clients_follow_s)
     # The certificate has expired and no client accepts it, so replacing it at once breaks nothing.
-    if not _serves(current, now_s):
+    if not _is_still_valid(current, now_s):
         both = source.trusting(source.authorities | current.authorities)
         return Replacement(Act.REPLACE, Composed(both, now_s))
     if missing:
@@ -89,7 +89,7 @@ def plan_replacement(
     return _switch_ca(source, composed, members, now_s=now_s, early_s=now_s - clients_follow_s)
 
 
-def _serves(material: Material, now_s: float) -> bool:
+def _is_still_valid(material: Material, now_s: float) -> bool:
     """Return whether members and clients still accept the certificate."""
     return now_s < _expires_s(material)
 

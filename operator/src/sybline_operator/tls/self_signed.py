@@ -91,7 +91,7 @@ class Due:
     leaf: bool
 
 
-def what_is_due(
+def find_due_renewals(
     authority: Authority,
     issued: Material | None,
     terms: CertificateParameters,

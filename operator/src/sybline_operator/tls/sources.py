@@ -26,7 +26,7 @@ from sybline_operator.tls.material import Material, certificate_id, read_materia
 from sybline_operator.tls.self_signed import CertificateParameters, Due
 
 
-class SourceRefused(Exception):
+class SourceUnusable(Exception):
     """The source has no material that members could use. They keep the current material."""
 
     def __init__(self, reason: Refusal, text: str) -> None:
@@ -60,7 +60,7 @@ class Source:
         """Return the material that members should get; `applied` is their present material.
 
         Raises:
-            SourceRefused: the source has no material that members could use.
+            SourceUnusable: the source has no material that members could use.
             ApiError: the API server rejects the request.
         """
         tls = self._wanted.spec.tls
@@ -68,28 +68,28 @@ class Source:
             case "CertManager":
                 if may_write:
                     apply_if_changed(self._api, self._wanted.names, certificates.certificate(self._wanted))
-                return Given(self._ordered())
+                return Given(self._from_cert_manager())
             case "Secret":
                 return Given(self._usable(tls.secret_name, "create it, or name another one"))
             case _:
                 return self._sign(applied, may_write=may_write)
 
     # --- Secrets that cert-manager or the user fills ---
-    def _ordered(self) -> Material:
+    def _from_cert_manager(self) -> Material:
         """Return the issuer's certificate. One of another issuer does not count, because it is not renewed."""
         name, issuer = self._wanted.names.issued_secret, self._wanted.spec.tls.issuer_ref
         assert issuer is not None
-        state, found = self._order_state(), self._secret(name)
+        state, found = self._certificate_status(), self._secret(name)
         if found is not None and _annotations(found).get(ISSUER_ANNOTATION) != issuer.name:
             text = f"the issuer {issuer.name} has issued no certificate yet, so the present one is not renewed: {state}"
-            raise SourceRefused(Refusal.CERTIFICATE_MISSING, text)
+            raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
         return self._usable(name, state)
 
     def _usable(self, name: str, if_missing: str) -> Material:
         found = self._secret(name)
         if found is None:
             text = f"the Secret {name} does not exist: {if_missing}"
-            raise SourceRefused(Refusal.CERTIFICATE_MISSING, text)
+            raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
         try:
             material = read_material(found.get("data", {}))
             check_usable(
@@ -100,10 +100,10 @@ class Source:
             )
         except TlsFileError as error:
             text = f"the Secret {name} is not used: {error}"
-            raise SourceRefused(Refusal.CERTIFICATE_UNUSABLE, text) from error
+            raise SourceUnusable(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return material
 
-    def _order_state(self) -> str:
+    def _certificate_status(self) -> str:
         """Return cert-manager's message about our Certificate."""
         names = self._wanted.names
         found = self._api.get(
@@ -123,7 +123,7 @@ class Source:
 
     # --- our own CA ---
     def _sign(self, applied: Material | None, *, may_write: bool) -> Given:
-        names, terms, now = self._wanted.names, self._terms(), self._now
+        names, terms, now = self._wanted.names, self._parameters(), self._now
         ca_found, issued_found = self._secret(names.ca_secret), self._secret(names.issued_secret)
         authority, request = self._authority(ca_found)
         issued, kept = _issued(issued_found), ""
@@ -131,18 +131,23 @@ class Source:
             asked = self._wanted.spec.tls.rotate_ca
             due = Due(authority=True, leaf=True)
             if authority is not None:
-                what_is_due = partial(
-                    self_signed.what_is_due, authority, issued, terms, now, is_asked=bool(asked) and asked != request
+                find_due_renewals = partial(
+                    self_signed.find_due_renewals,
+                    authority,
+                    issued,
+                    terms,
+                    now,
+                    is_asked=bool(asked) and asked != request,
                 )
-                due = what_is_due(may_rotate=issued is not None and issued.is_same(applied))
+                due = find_due_renewals(may_rotate=issued is not None and issued.is_same(applied))
                 if due.authority and ca_found is not None and not is_ours(ca_found, names):
-                    due, kept = what_is_due(may_rotate=False), _not_ours(names.ca_secret)
+                    due, kept = find_due_renewals(may_rotate=False), _not_ours(names.ca_secret)
             if authority is None or due.authority:
                 authority, request = self._new_authority(terms, ca_found, asked), asked
             if due.leaf:
                 issued = self._new_leaf(authority, terms, issued_found)
         if issued is None:
-            raise SourceRefused(Refusal.CERTIFICATE_MISSING, "no certificate has been created yet")
+            raise SourceUnusable(Refusal.CERTIFICATE_MISSING, "no certificate has been created yet")
         return Given(issued, request, kept)
 
     def _authority(self, found: Json | None) -> tuple[Authority | None, str]:
@@ -154,7 +159,7 @@ class Source:
         except TlsFileError as error:
             name = self._wanted.names.ca_secret
             text = f"the Secret {name} is not used: {error}; if you delete it, the operator creates a new CA"
-            raise SourceRefused(Refusal.CERTIFICATE_UNUSABLE, text) from error
+            raise SourceUnusable(Refusal.CERTIFICATE_UNUSABLE, text) from error
         return authority, annotations.get(certificates.REQUEST_ANNOTATION, "")
 
     def _new_authority(self, terms: CertificateParameters, found: Json | None, request: str) -> Authority:
@@ -184,9 +189,9 @@ class Source:
     def _check_ours(self, found: Json, name: str) -> None:
         """Fail instead of overwriting a Secret that the operator did not create, because its key would be lost."""
         if not is_ours(found, self._wanted.names):
-            raise SourceRefused(Refusal.CERTIFICATE_REFUSED, _not_ours(name))
+            raise SourceUnusable(Refusal.CERTIFICATE_REFUSED, _not_ours(name))
 
-    def _terms(self) -> CertificateParameters:
+    def _parameters(self) -> CertificateParameters:
         tls, names = self._wanted.spec.tls, self._wanted.names
         return CertificateParameters(
             subject="Sybline member",

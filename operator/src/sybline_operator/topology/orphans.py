@@ -14,7 +14,7 @@ from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.claims import read_claim
 from sybline_operator.topology.observed import Topology, Vhost, read_owner_data
 from sybline_operator.topology.resources import Owned, Resource, namespace_of
-from sybline_operator.topology.restored_users import hold_back
+from sybline_operator.topology.restored_users import disable_restored_user
 from sybline_operator.topology.user_privileges import demote
 
 
@@ -118,7 +118,8 @@ def _collect_user(topology: Topology, owned: Owned, owner: accounts_pb2.Owner, f
     if delete:
         demote(topology, topology.users[name])
     elif final is None and read_owner_data(owner).get("onDelete") == "Delete":
-        hold_back(topology, topology.users[name])  # The SyblineCluster was recreated, so the resource may still come.
+        # The SyblineCluster was recreated, so the resource may still come.
+        disable_restored_user(topology, topology.users[name])
         return Event("UserDisabled", f"Disabled user {name}, because {owned.owner} is gone", "Warning")
     if owner.name:
         request = accounts_pb2.ReleaseUserRequest(username=name, expected_owner=owner.name, delete=delete)

@@ -41,7 +41,7 @@ from sybline_operator.topology.resources import (
     Resource,
     namespace_of,
 )
-from sybline_operator.topology.restored_users import hold_back
+from sybline_operator.topology.restored_users import disable_restored_user
 from sybline_operator.topology.status import Reporter
 from sybline_operator.topology.user_privileges import undo_promotion
 from sybline_operator.topology.user_secret import Listeners
@@ -125,7 +125,7 @@ class _Reconcile:
         try:
             wanted = {each.target for each in resources if each.kind == USER_KIND}
             for name in sorted(self._topology.users.keys() - wanted):  # first, because their logins may be revoked
-                self._hold_back(name)
+                self._disable_restored(name)
             return min(self._apply_due(resources), self._collect_orphans(resources))
         except ClusterUnavailable:  # The next reconcile reports it, unless it was only an election.
             return limits.REQUEUE_S
@@ -191,7 +191,7 @@ class _Reconcile:
             progress.checked.clear()
             progress.next_s = None
         is_stale = False
-        for resource in self._take_turns(resources):
+        for resource in self._iterate_due(resources):
             mark = self._mark(resource)
             if self._index.clock() >= self._ends_s:
                 return 0.0  # List again, so that newer changes go first.
@@ -205,7 +205,7 @@ class _Reconcile:
                 and problem.reason is not Reason.WAITING
             ):
                 self._failed_users.add(resource.owner)
-                self._hold_back(resource.target)
+                self._disable_restored(resource.target)
             if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
                 is_stale = True
                 continue
@@ -231,7 +231,7 @@ class _Reconcile:
         about = self._topology.cluster["metadata"]
         return resource.version, about["uid"], about["generation"]
 
-    def _take_turns(self, resources: list[Resource]) -> Iterator[Resource]:
+    def _iterate_due(self, resources: list[Resource]) -> Iterator[Resource]:
         """Yield the due resources: new objects, edits, new users, those without a change, and the slow ones."""
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
         due = sorted((each for each in live if self._mark(each) not in self._round.checked), key=_rank)
@@ -358,7 +358,7 @@ class _Reconcile:
         return str(ca)
 
     # --- objects without a resource ---
-    def _hold_back(self, name: str) -> None:
+    def _disable_restored(self, name: str) -> None:
         """Disable a restored user.
 
         This needs no listing of its namespace, because applying its resource enables it again.
@@ -368,7 +368,7 @@ class _Reconcile:
             return
         self._may_act()
         try:
-            if not hold_back(self._topology, user):
+            if not disable_restored_user(self._topology, user):
                 return
             reason, text = "UserDisabled", f"The restored user {name} is disabled, because no SyblineUser is applied"
         except Rejected as error:

@@ -18,7 +18,7 @@ _DISABLED_HERE: Final = "disabled"  # In an owner's data: the operator has disab
 _DISABLED_IN: Final = "vhost"  # In an owner's data: where it did so, unless that is the default virtual host.
 
 
-def hold_back(topology: Topology, user: pb.User) -> bool:
+def disable_restored_user(topology: Topology, user: pb.User) -> bool:
     """Disable a user from a backup, and return False if that was done before, so that it can be undone."""
     name, data, cluster_uid = user.name, read_owner_data(user.owner), topology.cluster["status"]["clusterUid"]
     if data.get(HELD_IN) == cluster_uid:
@@ -43,8 +43,8 @@ def hold_back(topology: Topology, user: pb.User) -> bool:
     return True
 
 
-def let_in(topology: Topology, user: pb.User, password_version: str) -> None:
-    """Undo `hold_back` for a user that has its Secret's password now, and end the sessions of an older password."""
+def enable_restored_user(topology: Topology, user: pb.User, password_version: str) -> None:
+    """Enable a restored user that has its Secret's password now, and end the sessions of an older password."""
     if user.password_version != password_version:
         topology.broker.call("Accounts.EndSessions", pb.EndSessionsRequest(username=user.name))
     data = read_owner_data(user.owner)

@@ -16,7 +16,7 @@ from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.topology import Scope, UserSpec
 from sybline_operator.topology.observed import Outcome, Topology
 from sybline_operator.topology.resources import NotReady, Reason, Resource
-from sybline_operator.topology.restored_users import DISABLED, let_in
+from sybline_operator.topology.restored_users import DISABLED, enable_restored_user
 from sybline_operator.topology.user_privileges import ROOT, apply_privileges, check_adoption, check_tags
 from sybline_operator.topology.user_secret import Listeners, UserSecret, read_given_password
 
@@ -101,7 +101,7 @@ def _unassign(topology: Topology, user: pb.User, roles: list[tuple[str, str]]) -
         )
 
 
-def _keep_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
+def _confine_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
     """Remove a user's roles in other virtual hosts, and describe them. Its password would reach them.
 
     Raises:
@@ -131,7 +131,7 @@ def apply_user(
     vhost, listed = topology.find_vhost(resource.vhost).name, topology.users.get(name)
     found = topology.find_user(name, vhost)
     secret = UserSecret(api, resource, spec, vhost)
-    elsewhere = [] if listed is None else _keep_to_vhost(topology, resource, listed, vhost)
+    elsewhere = [] if listed is None else _confine_to_vhost(topology, resource, listed, vhost)
     is_bound = bool(spec.service_account_name)  # Its password is "", which removes the one that it had.
     drift = [*elsewhere, *_find_drift(topology, found, resource, has_secret=is_bound or bool(secret.password))]
     restored = found if found is not None and topology.is_from_backup(found.owner) else None
@@ -153,7 +153,7 @@ def apply_user(
         reach("after-secret-written")
         send(password, secret.version)
     if restored is not None:
-        let_in(topology, restored, secret.version)
+        enable_restored_user(topology, restored, secret.version)
         _send(topology, resource, vhost, None, password, secret.version)
     privileges = apply_privileges(topology, resource, listed or pb.User(name=name), outcome)
     if found is not None and found.owner.name != resource.owner and not resource.was_applied:
@@ -200,7 +200,7 @@ def _send(
     if restored is not None:  # Its password may have been revoked since the backup.
         request.owner.data, request.grace_ms = restored.owner.data, 0
     topology.broker.call("Accounts.ApplyUser", request, vhost=vhost)
-    # A later resource may name the same user, and `hold_back` must find its virtual host.
+    # A later resource may name the same user, and `disable_restored_user` must find its virtual host.
     roles = [role for role in before.roles if not vhost or role == DISABLED]
     topology.users[name] = pb.User(name=name, owner=request.owner, roles=roles, vhosts=[vhost] if vhost else [])
 

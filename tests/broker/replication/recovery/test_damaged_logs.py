@@ -5,14 +5,19 @@ from pathlib import Path
 
 import pytest
 
-from sybline.replication.recovery.forced_configuration import Outlook, RecoveryRefused, compare, make_sole_voter
+from sybline.replication.recovery.forced_configuration import (
+    RecoveryRefused,
+    SurvivorComparison,
+    compare,
+    make_sole_voter,
+)
 from sybline.replication.recovery.inspection import read_survivor, verify
 from sybline.storage.journal import NO_OP
 from tests.simulation.disk import SimulatedDisk
 from tests.support.damaged_journal import ENTRIES, OPTIONS, ROOT, files_of, flip_entry, start, stored_log
 
 
-def damaged(*lost: tuple[int, ...], voters: int = 3) -> tuple[SimulatedDisk, Outlook]:
+def damaged(*lost: tuple[int, ...], voters: int = 3) -> tuple[SimulatedDisk, SurvivorComparison]:
     """Return a directory for each member, in which these entries are damaged."""
     disk, survivors = SimulatedDisk(random.Random(1)), []
     for member, indexes in enumerate(lost, 1):

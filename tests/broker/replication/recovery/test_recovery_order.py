@@ -17,7 +17,7 @@ from sybline.membership.configuration import (
     without,
 )
 from sybline.replication.recovery.inspection import Survivor, read_survivor
-from sybline.replication.recovery.recovery_order import BadOrder, RecoveryOrder, carry_out, carry_out_file, load_order
+from sybline.replication.recovery.recovery_order import BadOrder, RecoveryOrder, apply_order_file, carry_out, load_order
 from sybline.storage.errors import CorruptData
 from sybline.storage.journal import COMMAND, CONFIGURATION, Entry, Journal, JournalOptions
 from tests.simulation.disk import Crashed, SimulatedDisk
@@ -189,12 +189,12 @@ def test_a_file_that_is_not_exactly_an_order_is_logged_and_ignored(tmp_path: Pat
         load_order(path)
     steps = files.steps
     with capture_logs() as logs:
-        carry_out_file(path, files, DATA, options=OPTIONS)
+        apply_order_file(path, files, DATA, options=OPTIONS)
     assert [each["event"] for each in logs] == ["recovery_order_unreadable"]
     assert files.steps == steps
 
 
 def test_without_a_file_nothing_is_logged(tmp_path: Path) -> None:
     with capture_logs() as logs:
-        carry_out_file(tmp_path / "none", stored(), DATA, options=OPTIONS)
+        apply_order_file(tmp_path / "none", stored(), DATA, options=OPTIONS)
     assert logs == []

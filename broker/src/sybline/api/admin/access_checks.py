@@ -17,7 +17,7 @@ from sybline.v1 import accounts_pb2 as pb
 _NAME_BYTES_MAX: Final = 2 * limits.QUEUE_NAME_BYTES_MAX + 1  # EXCHANGE/KEY
 
 
-def read_question(request: pb.CheckAccessRequest) -> Question:
+def read_access_check(request: pb.CheckAccessRequest) -> Question:
     """Validate a request. An action that takes no name has the same verdict for all."""
     if request.action not in GENERAL_QUESTIONS:
         raise invalid("action", "there is no action {}; `sybline roles --help` lists them", request.action)

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from sybline.api.accounts import AccountMethods
-from sybline.api.admin.access_checks import explain_verdict, read_question
+from sybline.api.admin.access_checks import explain_verdict, read_access_check
 from sybline.api.admin.identities import show_identity
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.permissions import show_permissions
@@ -75,8 +75,8 @@ class AccountAdministration:
             username=caller.account,
             roles=user.roles,
             vhost=self._api_context.vhost_name(caller.vhost),
-            rights=list(map(_show_right, vhost.permissions_of(caller.user))),
-            token_ends_in_ms=self._left_ms(await self._gate.token_until_ms(call)),
+            rights=list(map(_show_permission, vhost.permissions_of(caller.user))),
+            token_ends_in_ms=self._remaining_ms(await self._gate.token_until_ms(call)),
             session=caller.consumer.hex(),
             cluster_id=self._cluster_id,
             tags=[each for each in user.tags if self._machine().has_tag(user.name, each)],
@@ -91,7 +91,7 @@ class AccountAdministration:
         await self._gate.catch_up(call)
         verdicts = []
         for each in checks:
-            verdicts.append(self._machine().decide(call.caller, read_question(each)) is None)
+            verdicts.append(self._machine().decide(call.caller, read_access_check(each)) is None)
             await asyncio.sleep(0)  # Each may match costly expressions.
         return verdicts
 
@@ -99,17 +99,17 @@ class AccountAdministration:
         """Extend the call's token to the lifetime of a new one (S-12)."""
         if self._stored is not None and is_external(call.caller.consumer):
             until_ms = await self._stored.renew(require_token(call), self._token_ms())
-            return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(until_ms)).SerializeToString()
+            return pb.RenewSessionResponse(token_ends_in_ms=self._remaining_ms(until_ms)).SerializeToString()
         reply = await self._gate.execute(call, RenewSession(call.caller, require_token(call), self._token_ms()))
         assert isinstance(reply, SessionOpened)
-        return pb.RenewSessionResponse(token_ends_in_ms=self._left_ms(reply.expires_ms)).SerializeToString()
+        return pb.RenewSessionResponse(token_ends_in_ms=self._remaining_ms(reply.expires_ms)).SerializeToString()
 
     async def check_access(self, call: Call, request: pb.CheckAccessRequest) -> bytes:
         """Return whether a user may perform an action, with an explanation."""
         user = call.caller.user if request.username in ("", call.caller.account) else request.username
         if user != call.caller.user:
             check_user_name(user)
-        question = read_question(request)
+        question = read_access_check(request)
         await self._gate.catch_up(call)
         if user != call.caller.user:
             self._gate.check(call, Perform(Action.LIST_ACCOUNTS))
@@ -226,7 +226,7 @@ class AccountAdministration:
             pb.Role(
                 name=name,
                 built_in=roles[name].is_built_in,
-                rights=map(_show_right, roles[name].permissions),
+                rights=map(_show_permission, roles[name].permissions),
                 users=roles[name].users,
                 expressions=roles[name].expressions,
             )
@@ -236,7 +236,7 @@ class AccountAdministration:
 
     async def put_role(self, call: Call, request: pb.PutRoleRequest) -> bytes:
         """Create a role or replace its permissions (A-6), which are validated like a role document."""
-        raw, document = parse_rights(request.name, request.rights)
+        raw, document = parse_role_permissions(request.name, request.rights)
         check_role_document("".join(request.expressions))
         if len(request.expressions) not in (0, 3):
             raise invalid("expressions", "expressions must be empty, or have three entries: configure, write and read")
@@ -298,7 +298,7 @@ class AccountAdministration:
         return pb.Session(
             id=session.consumer.hex(),
             username=session.user,
-            ends_in_ms=self._left_ms(session.live_until_ms) if connection is None else 0,
+            ends_in_ms=self._remaining_ms(session.live_until_ms) if connection is None else 0,
             used_ms_ago=max(0, now_ms - session.used_ms),
             held=(
                 pb.HeldMessages(
@@ -316,11 +316,11 @@ class AccountAdministration:
         )
 
     # --- helpers ---
-    def _left_ms(self, until_ms: int) -> int:
+    def _remaining_ms(self, until_ms: int) -> int:
         return max(0, until_ms - self._log.now_ms())
 
 
-def parse_rights(role: str, rights: Iterable[pb.Right]) -> tuple[str, RoleDocument]:
+def parse_role_permissions(role: str, rights: Iterable[pb.Right]) -> tuple[str, RoleDocument]:
     """Validate the permissions of a role like a role document, and return its text and content."""
     permissions = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in rights]
     if unknown := [each.action for each in permissions if each.action not in _ACTIONS]:
@@ -333,7 +333,7 @@ def parse_rights(role: str, rights: Iterable[pb.Right]) -> tuple[str, RoleDocume
         raise invalid("rights", error.template, *error.values) from error
 
 
-def _show_right(permission: Permission) -> pb.Right:
+def _show_permission(permission: Permission) -> pb.Right:
     return pb.Right(action=permission.action, allow=permission.allow, deny=permission.deny)
 
 

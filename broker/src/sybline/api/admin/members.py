@@ -70,7 +70,7 @@ class Members:
     async def list_members(self, call: Call, request: admin.ListMembersRequest) -> bytes:
         """Return this member's own view, or the leader's."""
         if request.own_view:
-            await self._admit_also_without_leader(call)
+            await self._authorize_leaderless(call)
             view = self._log.membership()
         else:
             await self._gate.admit_to(call, SEE_CLUSTER)
@@ -80,7 +80,7 @@ class Members:
 
     async def member_status(self, call: Call, _: admin.MemberStatusRequest) -> bytes:
         """Return the local status of this member."""
-        await self._admit_also_without_leader(call)
+        await self._authorize_leaderless(call)
         view, status, health_info = self._log.membership(), self._log.status(), self._health_info()
         configuration = view.configuration
         own = configuration.get(view.member)
@@ -140,7 +140,7 @@ class Members:
 
     async def may_stop(self, call: Call, request: admin.MayStopRequest) -> bytes:
         """Return whether a member can be stopped safely. Without a leader, it cannot."""
-        await self._admit_also_without_leader(call)
+        await self._authorize_leaderless(call)
         check_id(request.id)
         is_confirmed = True
         try:
@@ -224,7 +224,7 @@ class Members:
         return admin.TransferLeadershipResponse(leader=after.leader or 0).SerializeToString()
 
     # --- helpers ---
-    async def _admit_also_without_leader(self, call: Call) -> None:
+    async def _authorize_leaderless(self, call: Call) -> None:
         """Check that the caller may see the members, by its session or by the first administrator's password.
 
         The password is compared with the settings, because a login needs a leader.

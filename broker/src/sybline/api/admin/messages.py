@@ -77,7 +77,7 @@ class MessageAdministration:
             messages = self._machine().peek(key, request.after, holder)
         found = list(islice(messages, (request.page_size or _PEEK_PAGE_SIZE) + 1))
         body_bytes_max = min(request.body_bytes_max or _BODIES_BYTES_MAX, _BODIES_BYTES_MAX)
-        page = _fitting(found[: request.page_size or _PEEK_PAGE_SIZE], body_bytes_max)
+        page = _fit_to_response(found[: request.page_size or _PEEK_PAGE_SIZE], body_bytes_max)
         contents = await self._read(call, key, page)
         response, size = pb.PeekMessagesResponse(), 0
         for each in page:
@@ -208,7 +208,7 @@ class MessageAdministration:
         return _ranges(found), after if scanned == _SCANNED_AT_ONCE else 0
 
 
-def _fitting(found: Sequence[Peeked], body_bytes_max: int) -> Sequence[Peeked]:
+def _fit_to_response(found: Sequence[Peeked], body_bytes_max: int) -> Sequence[Peeked]:
     """Return the leading messages whose truncated bodies fit into one response, but at least one."""
     left = _BODIES_BYTES_MAX
     for number, each in enumerate(found):

@@ -1,7 +1,7 @@
 """The methods of sybline.v1.Queues and Accounts with which a controller, such as the operator, manages its objects."""
 
 from sybline import limits
-from sybline.api.admin.accounts import parse_rights
+from sybline.api.admin.accounts import parse_role_permissions
 from sybline.api.admin.identities import read_identities
 from sybline.auth.rabbitmq_hashes import NO_PASSWORD
 from sybline.role_names import own_role
@@ -62,7 +62,7 @@ class OwnerMethods:
         unset = NO_PASSWORD if identities else None
         permissions: tuple[Permission, ...] = ()
         if request.rights:
-            raw, document = parse_rights(own_role(request.username), request.rights)
+            raw, document = parse_role_permissions(own_role(request.username), request.rights)
             permissions = document.permissions
         for action in APPLY_USER_NEEDS:
             await self._gate.admit(call, action)

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from sybline.api.convert import MessageIds, RequestedIds, id_text
 from sybline.api.dispatch import OK_STATUS
-from sybline.delivery.polls import is_yes, poll_query_note
+from sybline.delivery.polls import has_other_poller, poll_query_note
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import FAILED_IDS_SHOWN_MAX, ack_error, batch_ack_error
@@ -64,7 +64,7 @@ class AckMethods:
         consumer = call.caller.consumer
         if self._log.status().role == "leader":
             return self._polls.others_poll(queue, consumer)
-        return is_yes(await self._gate.catch_up(call, note=poll_query_note(queue, consumer)))
+        return has_other_poller(await self._gate.catch_up(call, note=poll_query_note(queue, consumer)))
 
 
 def _build_response(reply: AnyReply, named: RequestedIds, *, is_batch: bool) -> bytes:

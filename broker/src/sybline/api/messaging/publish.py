@@ -24,7 +24,7 @@ from sybline import limits
 from sybline.api.direct import find_try_write, read_each
 from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
 from sybline.api.messaging.publish_outcome import SkippedMessages, find_unstored
-from sybline.api.messaging.publish_parts import cut, find_cut, is_light, split_by_headers
+from sybline.api.messaging.publish_parts import cut, find_split_point, is_cheap_frame, split_by_headers
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.multiplexer import resolve
@@ -179,7 +179,7 @@ class PublishStream:
         if machine.version < EnqueuePart.since:
             return False
         is_begun = command.after < machine.last_sequence(command.caller, command.producer) < command.sequence
-        return is_begun or not is_light(machine.vhost(command.caller.vhost), command)
+        return is_begun or not is_cheap_frame(machine.vhost(command.caller.vhost), command)
 
     async def _propose_parts(
         self, request: pb.PublishRequest, bodies: memoryview, content: FrameContent, frame: _Frame
@@ -195,7 +195,7 @@ class PublishStream:
                 stored = machine.last_sequence(caller, request.producer)
                 if firsts[start] <= stored < frame.last:  # An earlier stream has got this far, with cuts of its own.
                     start = bisect_right(firsts, stored + 1) - 1
-                end = find_cut(machine.vhost(caller.vhost), content, start)
+                end = find_split_point(machine.vhost(caller.vhost), content, start)
                 part = read_frame(
                     *cut(request, bodies, content.rows, start, end),
                     firsts[start],

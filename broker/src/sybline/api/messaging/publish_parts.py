@@ -47,7 +47,7 @@ def split_by_headers(machine: StateMachine, request: pb.PublishRequest, content:
     return True
 
 
-def is_light(vhost: VhostReads, command: EnqueueFrame) -> bool:
+def is_cheap_frame(vhost: VhostReads, command: EnqueueFrame) -> bool:
     """Return whether a frame is cheap enough to stay unsplit and share a loop iteration with other frames."""
     budget = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options))
     destinations = vhost.destinations(command)
@@ -58,7 +58,7 @@ def is_light(vhost: VhostReads, command: EnqueueFrame) -> bool:
     return budget.cost <= limits.PUBLISH_COST_MAX // 4
 
 
-def find_cut(vhost: VhostReads, content: FrameContent, start: int) -> int:
+def find_split_point(vhost: VhostReads, content: FrameContent, start: int) -> int:
     """Return the end of the part that begins with the row `start`. It has at least one row."""
     command, destinations = content.command, vhost.destinations(content.command)
     budget, key_number = EntryBudget(vhost, command.caller, is_marked=bool(command.delivery_options)), None

@@ -105,7 +105,7 @@ class Bench:
                 if arguments.action == "consume":
                     await self._publish_backlog(broker, arguments.count)
                 self._began_s = _now_s()
-                await _until_first(self._produce(producers), *map(self._consume, consumers, cycle(self._queues)))
+                await _wait_first(self._produce(producers), *map(self._consume, consumers, cycle(self._queues)))
             finally:
                 self._figures.seconds = _now_s() - self._began_s
                 if self._is_fleet:
@@ -224,20 +224,20 @@ async def _connected(access: Access, count: int) -> AsyncIterator[list[Broker]]:
     brokers = [Broker(access, timeout=_TIMEOUT_S) for _ in range(count)]
     try:
         for first in range(0, count, _CONNECTING_MAX):
-            await _all(broker.open() for broker in brokers[first : first + _CONNECTING_MAX])
+            await _wait_all(broker.open() for broker in brokers[first : first + _CONNECTING_MAX])
         yield brokers
     finally:
-        await _all(broker.close() for broker in brokers)
+        await _wait_all(broker.close() for broker in brokers)
 
 
-async def _all(works: Iterable[Awaitable[object]]) -> None:
+async def _wait_all(works: Iterable[Awaitable[object]]) -> None:
     """Wait until all tasks have ended, and then raise the first error."""
     for result in await asyncio.gather(*works, return_exceptions=True):
         if isinstance(result, BaseException):
             raise result
 
 
-async def _until_first(*works: Coroutine[Any, Any, None]) -> None:
+async def _wait_first(*works: Coroutine[Any, Any, None]) -> None:
     """Return when one of the tasks has ended, or raise its error. The others are cancelled."""
     tasks = [asyncio.create_task(work) for work in works]
     try:

@@ -87,9 +87,9 @@ def _check_tls(settings: "Settings", *, has_redis: bool) -> tuple[str, ...]:
     from sybline.clock import SystemClock
     from sybline.config.login_settings import load_token_verifier
     from sybline.config.tls_settings import load_tls
-    from sybline.tls.files import Refusals, TlsFileError
+    from sybline.tls.files import ErrorCollector, TlsFileError
 
-    refusals = Refusals()
+    refusals = ErrorCollector()
     with refusals:
         load_tls(settings, SystemClock())
     with refusals:

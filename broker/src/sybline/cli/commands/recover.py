@@ -12,7 +12,7 @@ from sybline.util.text import trim_path
 
 if TYPE_CHECKING:  # `--help` needs none of these
     from sybline.membership.configuration import Configuration
-    from sybline.replication.recovery.forced_configuration import Outlook
+    from sybline.replication.recovery.forced_configuration import SurvivorComparison
     from sybline.replication.recovery.inspection import Survivor
 
 _EXAMPLES: Final = """\
@@ -115,7 +115,7 @@ def _describe_end(survivor: "Survivor", made: "Configuration") -> str:
     )
 
 
-def _describe(outlook: "Outlook") -> str:
+def _describe(outlook: "SurvivorComparison") -> str:
     from sybline.replication.recovery.forced_configuration import consent_token
 
     best = outlook.best
@@ -141,7 +141,7 @@ def _describe(outlook: "Outlook") -> str:
     return "\n".join(lines)
 
 
-def _describe_damage(outlook: "Outlook") -> list[str]:
+def _describe_damage(outlook: "SurvivorComparison") -> list[str]:
     joined = outlook.joined
     lines = [
         "",

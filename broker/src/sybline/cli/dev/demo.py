@@ -49,7 +49,7 @@ async def show(fleet: Fleet, username: str, password: str, *, say: Say) -> None:
             leader, bodies = await demo.begin(username)
         except BrokerError as error:
             raise DemoRejected(f"the cluster rejected a request: {error}") from error
-        await demo.lose_leader(leader, bodies)
+        await demo.fail_over(leader, bodies)
     except BrokerError as error:
         raise DemoFailed(f"the demo failed: {error}") from error
     finally:
@@ -77,7 +77,7 @@ class _Demo:
         self._say(f"demo: published {_count(MESSAGES)}; a confirm means fsynced on a majority")
         return leader, bodies
 
-    async def lose_leader(self, leader: int, bodies: list[bytes]) -> None:
+    async def fail_over(self, leader: int, bodies: list[bytes]) -> None:
         """Kill the leader, publish through the other members if they are a majority, and look for every message."""
         others = [number for number in self._fleet.members if number != leader]
         await self._fleet.kill(leader)

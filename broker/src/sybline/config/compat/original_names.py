@@ -110,7 +110,7 @@ def read_original_names(environment: Mapping[str, str], *, with_redis: bool) -> 
     _read_unsupported(present, reading)
     _raise_checkpoint_interval(reading)
     without_effect = {**WITHOUT_EFFECT, **({} if with_redis else dict.fromkeys(dict(REDIS_ALIASES), _NO_REDIS))}
-    unread = {**{name: why for name, why in without_effect.items() if name in present}, **_find_never_read(environment)}
+    unread = {**{name: why for name, why in without_effect.items() if name in present}, **_find_ignored(environment)}
     reading.warnings += [f"{name}: has no effect: {why}" for name, why in unread.items()]
     return reading
 
@@ -142,7 +142,7 @@ def _read_aliases(present: Mapping[str, Given], aliases: Iterable[tuple[str, str
             reading.warnings.append(f"{name}: has no effect: {first.name} is set, too")
 
 
-def _find_never_read(environment: Mapping[str, str]) -> dict[str, str]:
+def _find_ignored(environment: Mapping[str, str]) -> dict[str, str]:
     return {name: why for name, why in NEVER_READ.items() if trim(environment.get(name, ""))}
 
 

@@ -110,7 +110,7 @@ class ReaderTurns:
             else:
                 reader.take_turn(is_short=False)
         if self._resting and self._timer is None:
-            self._end_rest()
+            self._end_pause()
 
     def _has_contention(self) -> bool:
         """Return whether other clients have committed entries lately."""
@@ -121,10 +121,10 @@ class ReaderTurns:
             self._window, self._charged_s = (now_s, entries), self.bodies.decoding_s
         return self._is_contended
 
-    def _end_rest(self) -> None:
+    def _end_pause(self) -> None:
         self._timer = None
         if (reader := next(iter(self._resting), None)) is not None:
             del self._resting[reader]
             work_s = reader.take_turn(is_short=True) * _MESSAGE_S + self.bodies.decoding_s - self._charged_s
             self._charged_s = self.bodies.decoding_s
-            self._timer = asyncio.get_running_loop().call_later(min(work_s / _SHARE, _WINDOW_S), self._end_rest)
+            self._timer = asyncio.get_running_loop().call_later(min(work_s / _SHARE, _WINDOW_S), self._end_pause)

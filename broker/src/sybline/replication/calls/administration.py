@@ -306,7 +306,7 @@ class Administration:
     async def _ask_once(self, leader: int, call: AnyCall, ends_s: float) -> AnyResponse | None:
         """Return the presumed leader's response, or None if none arrived; it may still have received the request."""
         if leader == self._node.member:
-            response = self._ask_here(call)
+            response = self._ask_locally(call)
         else:
             sent = self._calls.ask(leader, call)
             if sent is None:
@@ -318,7 +318,7 @@ class Administration:
         except (TimeoutError, CallLost):
             return None
 
-    def _ask_here(self, call: AnyCall) -> "asyncio.Future[AnyResponse]":
+    def _ask_locally(self, call: AnyCall) -> "asyncio.Future[AnyResponse]":
         response: asyncio.Future[AnyResponse] = asyncio.get_running_loop().create_future()
 
         def on_response(found: AnyResponse) -> None:

@@ -44,7 +44,7 @@ class DeadDataWatch:
     def _is_redundant(self) -> bool:
         """Return whether all other voters are healthy, and have committed more than this member has."""
         node = self._node
-        are_sound = all(_is_sound(node.health.report_of(peer)) for peer in node.voting_peers)
+        are_sound = all(_is_healthy(node.health.report_of(peer)) for peer in node.voting_peers)
         return are_sound and node.is_quorum(node.voting_peers) and node.follower.leader_commit > node.journal.last
 
     def _would_fit(self) -> bool:
@@ -58,5 +58,5 @@ class DeadDataWatch:
         )
 
 
-def _is_sound(report: HealthReport) -> bool:
+def _is_healthy(report: HealthReport) -> bool:
     return report.integrity is not None and not report.integrity.list_warnings() and not report.problems

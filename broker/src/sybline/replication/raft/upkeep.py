@@ -88,7 +88,7 @@ class Upkeep:
             ended_s = self._core.now_s()
             self._survey_due_s = ended_s + max(SURVEY_STEP_S, SURVEY_RESTS * (ended_s - now_s))
         if not self._is_working and now_s >= self._work_due_s:
-            self._work_on(now_s)
+            self._start_next_job(now_s)
 
     # ------------------------------------------------------------------ the survey
 
@@ -108,10 +108,10 @@ class Upkeep:
             if survey.is_over or len(survey.positions) > ROUND_RUNS_MAX:
                 self._survey = None
                 if not survey.is_over:
-                    self._line_up(survey.file)
+                    self._queue_slow_survey(survey.file)
                 self._check_dead_bytes()
 
-    def _line_up(self, file: ColdFile) -> None:
+    def _queue_slow_survey(self, file: ColdFile) -> None:
         """Queue a file for the slow scan. One that was never scanned goes first."""
         if not self._costly.get(file.path):
             self._costly[file.path] = True
@@ -155,7 +155,7 @@ class Upkeep:
         costly = [file for file in store.tier.files if file.path in self._costly]
         self._costly = {file.path: self._costly[file.path] for file in costly}
         for file in costly:
-            self._line_up(file)
+            self._queue_slow_survey(file)
         self._to_survey = [file for file in reversed(store.tier.files) if file.path not in self._costly]
         return bool(self._to_survey)
 
@@ -190,7 +190,7 @@ class Upkeep:
 
     # ------------------------------------------------------------------ file work
 
-    def _work_on(self, now_s: float) -> None:
+    def _start_next_job(self, now_s: float) -> None:
         """Start the next file job, if there is one."""
         store = self._store
         work = store.next_work(self._core.journal.checkpoint_index, self._state.thin)

@@ -29,7 +29,7 @@ class RecoveryRefused(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Outlook:
+class SurvivorComparison:
     """A comparison of the given data directories."""
 
     survivors: tuple[Survivor, ...]
@@ -63,7 +63,7 @@ class Outlook:
         return not joined.gaps and (can_vote or can_lower_floors)
 
 
-def compare(survivors: Sequence[Survivor]) -> Outlook:
+def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
     """Compare the directories and choose the best survivor.
 
     Raises:
@@ -82,7 +82,7 @@ def compare(survivors: Sequence[Survivor]) -> Outlook:
         if not best.checkpoint_index and not any(run.first == 1 for each in survivors for run in each.runs):
             raise RecoveryRefused("no directory has an intact checkpoint or the beginning of the log: restore a backup")
     voters = best.configuration.voters
-    return Outlook(tuple(survivors), best, len(voters), len(voters.intersection(members)))
+    return SurvivorComparison(tuple(survivors), best, len(voters), len(voters.intersection(members)))
 
 
 def consent_token(survivor: Survivor) -> str:
@@ -91,7 +91,7 @@ def consent_token(survivor: Survivor) -> str:
     return hashlib.sha256(repr((fields, survivor.runs)).encode()).hexdigest()[:TOKEN_CHARACTERS]
 
 
-def check_choice(outlook: Outlook, chosen: Survivor, token: str) -> None:
+def check_choice(outlook: SurvivorComparison, chosen: Survivor, token: str) -> None:
     """Reject a survivor unless it is the best one and the token shows that the dry run was read.
 
     Raises:

@@ -20,7 +20,7 @@ from sybline.storage.cold.cold_file import ColdFile, ColdName, verify_records
 from sybline.storage.data_directory import GENERATION_PREFIX, Contents, DataDirectory, check_vote, verify_contents
 from sybline.storage.errors import REJOIN_ADVICE, REPAIR_ADVICE, CorruptData, ForeignData
 from sybline.storage.files import Files
-from sybline.storage.generation import list_generation, verify_alone
+from sybline.storage.generation import list_generation, verify_single_file
 from sybline.storage.identity import Identity
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.runs import EntryRun, best_log, merged, runs_of
@@ -267,10 +267,10 @@ def verify(files: Files, root: Path) -> list[Finding]:
     except CorruptData as error:
         return [Finding.of(error)]
     with contextlib.closing(place):
-        checks = list(_whole(files, place))
+        checks = list(_startup_checks(files, place))
         # If the files cannot be listed, the checks before have found the reason.
         with contextlib.suppress(CorruptData):
-            checks += _each_file(files, place)
+            checks += _file_checks(files, place)
         found = [finding for check in checks if (finding := _run(check)) is not None]
     return list(dict.fromkeys(found))  # two checks may find the same fault
 
@@ -286,7 +286,7 @@ def _run(check: _Check) -> Finding | None:
     return None
 
 
-def _whole(files: Files, place: DataDirectory) -> Iterator[_Check]:
+def _startup_checks(files: Files, place: DataDirectory) -> Iterator[_Check]:
     """Yield the startup checks, which verify that all files are consistent."""
     yield partial(_verify_generation, place)  # it ends at the first fault, so the small files have checks of their own
     yield lambda: load_vote(files, place.vote_path, place.identity)
@@ -315,10 +315,10 @@ def _verify_log(place: DataDirectory, tail: Segment) -> None:
         raise CorruptData(place.group, 0, "the log has not recovered from the damage found at startup", advice)
 
 
-def _each_file(files: Files, place: DataDirectory) -> Iterator[_Check]:
+def _file_checks(files: Files, place: DataDirectory) -> Iterator[_Check]:
     """Yield a check for each file with records."""
     path = place.generation(place.load_current().generation)
     names = list_generation(files, path)
     whole = [ColdName(number, number) for number in names.segments]
     for name in (*whole, *names.cold):
-        yield partial(verify_alone, files, path, place.identity.file_owner, name)
+        yield partial(verify_single_file, files, path, place.identity.file_owner, name)

@@ -64,7 +64,7 @@ def load_order(path: Path) -> RecoveryOrder | None:
         raise BadOrder(f"{path}: {error}") from error
 
 
-def carry_out_file(path: Path, files: Files, directory: Path, *, options: JournalOptions) -> None:
+def apply_order_file(path: Path, files: Files, directory: Path, *, options: JournalOptions) -> None:
     """Execute the recovery request in a file, if it is for this disk in its current state. The member must not run.
 
     An order that is unreadable, or meant for another disk or state, is logged and ignored.
@@ -85,7 +85,7 @@ def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: J
     """Make a member the only one of a new cluster. Return None if the request is for another disk or state.
 
     Raises:
-        CorruptData, DirectoryInUse, OSError: as `carry_out_file`.
+        CorruptData, DirectoryInUse, OSError: as `apply_order_file`.
     """
     identity = directory / "IDENTITY"
     if not files.exists(identity):
@@ -96,7 +96,7 @@ def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: J
         _ignore(order, f"it is for member {order.member}, this is member {member}")
         return None
     found = read_survivor(files, directory)
-    objection = _objection(order, found)
+    objection = _find_mismatch(order, found)
     if objection:
         _ignore(order, objection)
         return None
@@ -113,7 +113,7 @@ def carry_out(order: RecoveryOrder, files: Files, directory: Path, *, options: J
     return made
 
 
-def _objection(order: RecoveryOrder, found: Survivor) -> str:
+def _find_mismatch(order: RecoveryOrder, found: Survivor) -> str:
     """Return why the recovery request does not match the state of the disk, or "" if it matches.
 
     The cluster UID is compared with the one in the configuration. An interrupted start may have changed the other one

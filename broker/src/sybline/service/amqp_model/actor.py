@@ -40,7 +40,7 @@ class Actor(ABC):
         """Return a call with the default deadline, for the parts that all protocols share."""
 
     @abstractmethod
-    async def outwait_owner(self, queue: QueueKey) -> None:
+    async def wait_for_dead_owner(self, queue: QueueKey) -> None:
         """Wait while a queue is exclusive to a connection that may be this client's dead earlier one."""
 
     async def catch_up(self) -> None:

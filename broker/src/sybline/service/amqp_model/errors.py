@@ -80,7 +80,7 @@ def session_ended() -> AmqpError:
 
 
 @contextmanager
-def checking_arguments(subject: str) -> Iterator[None]:
+def translate_argument_errors(subject: str) -> Iterator[None]:
     """Convert the ValueError of an invalid `x-` argument."""
     try:
         yield

@@ -7,7 +7,7 @@ from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, ROUTING_KEYS_ALIAS
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, remove_binding
 from sybline.service.amqp_model.declarations import check_equivalent
-from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
 from sybline.service.amqp_model.names import check_not_default, check_not_reserved, check_text, stored_exchange
 from sybline.service.exchange_records import ExchangeRecord
 from sybline.service.validation import check_binding_key, check_exchange_name
@@ -73,7 +73,7 @@ async def check_destination(client: Actor, method: methods.BasicPublish) -> None
 def _build_declaration(client: Actor, method: methods.ExchangeDeclare) -> commands.DeclareExchange:
     name = method.exchange
     check_exchange_name(name, field="exchange")
-    with checking_arguments(client.describe("exchange", name)):
+    with translate_argument_errors(client.describe("exchange", name)):
         record = ExchangeRecord.from_amqp(method.exchange_type, method.arguments, durable=method.durable)
     check_binding_key(record.hashed.get(arguments.HASH_HEADER, ""), field=arguments.HASH_HEADER)
     if record.alternate:

@@ -10,7 +10,7 @@ from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, propose_removal, remove_binding
 from sybline.service.amqp_model.declarations import inequivalent
-from sybline.service.amqp_model.errors import AmqpError, ReplyCode, checking_arguments, precondition_failed
+from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed, translate_argument_errors
 from sybline.service.amqp_model.misspellings import warn_of_arguments
 from sybline.service.amqp_model.names import (
     check_not_default,
@@ -84,7 +84,7 @@ class QueueMethods:
             if queue is not None and is_reply_queue:  # A responder checks whether its requester still waits.
                 return methods.QueueDeclareOk(name, 0, consumers)
             if queue is not None and queue.options.exclusive:
-                await self._client.outwait_owner(queue.key)
+                await self._client.wait_for_dead_owner(queue.key)
                 queue = self._find(name)
             if queue is not None or method.passive or is_reply_queue:
                 await self._redeclare(name, queue, method)
@@ -114,7 +114,7 @@ class QueueMethods:
     async def _create(self, name: str, method: methods.QueueDeclare) -> bool:
         """Create a queue. Return False if another client has done so first."""
         check_queue_name(name, field="queue")
-        with checking_arguments(self._client.describe("queue", name)):
+        with translate_argument_errors(self._client.describe("queue", name)):
             reply = await self._client.queue_declarations().declare(name, name, self._read_request(method))
         if isinstance(reply, Rejected) and reply.reason is not Reason.QUEUE_EXISTS:
             raise self._client.error(reply)
@@ -141,7 +141,7 @@ class QueueMethods:
         if method.exclusive != queue.options.exclusive:
             raise self._client.error(Rejected(Reason.QUEUE_LOCKED, queue.name))
         subject = self._client.describe("queue", queue.name)
-        with checking_arguments(subject):
+        with translate_argument_errors(subject):
             difference = compare_arguments(queue, self._read_request(method))
         if difference is not None:
             raise inequivalent(subject, *difference)

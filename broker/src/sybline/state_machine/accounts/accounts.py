@@ -190,14 +190,14 @@ class Accounts:
         """Return whether no other user has both ROOT and the permission to unassign roles (U-2)."""
         if roles.ROOT not in user.roles:
             return False
-        return not any(self._is_able_root(other) for other in self if other is not user)
+        return not any(self._is_unrestricted_root(other) for other in self if other is not user)
 
-    def _is_able_root(self, user: User) -> bool:
+    def _is_unrestricted_root(self, user: User) -> bool:
         return roles.ROOT in user.roles and Action.UNASSIGN_ROLE in self.grants_of(user.name, DEFAULT_VHOST)
 
     def would_lock_out(self, role: Role) -> bool:
         """Return whether this new role document, which denies UnassignRole, would deny it to every ROOT user (U-2)."""
-        return not any(self._is_able_root(user) for user in self if role.name not in user.roles)
+        return not any(self._is_unrestricted_root(user) for user in self if role.name not in user.roles)
 
     def grants_of(self, user: str, vhost: int) -> Grants:
         """Return the effective permissions of an existing user. They are cached until the user changes."""
@@ -393,7 +393,7 @@ class Accounts:
         assert len(self._users) <= limits.USERS_MAX
         assert self.created_roles() <= limits.ROLES_MAX * (100 + limits.RESERVE_PERCENT) // 100
         if self.is_bootstrapped:
-            assert any(map(self._is_able_root, self)), "one user keeps the role ROOT (U-2)"
+            assert any(map(self._is_unrestricted_root, self)), "one user keeps the role ROOT (U-2)"
         else:
             assert not self._users
         self.operations.check_invariants()

@@ -137,12 +137,12 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
         return rejected
     consumer = command.caller.consumer
     session = state.sessions.get(consumer)
-    if is_external(consumer) and not _can_remember_end(state, command.caller.user):
+    if is_external(consumer) and not _can_record_revocation(state, command.caller.user):
         return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
 
     def change() -> AnyReply:
         if is_external(consumer):
-            _remember_end(state, command.caller.user, consumer, command.tokens_ms)
+            _record_revocation(state, command.caller.user, consumer, command.tokens_ms)
         if session is not None:
             end(state, (session,), counted=command.is_broken)
         return Done()
@@ -150,7 +150,7 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
     return change
 
 
-def _can_remember_end(state: State, user: str) -> bool:
+def _can_record_revocation(state: State, user: str) -> bool:
     """Return whether another revocation fits.
 
     Sessions have no virtual host, so the reserve is for users with few (V-8).
@@ -161,7 +161,7 @@ def _can_remember_end(state: State, user: str) -> bool:
     return shares.fits(limits.ENDED_SESSIONS_MAX, own=own + 1, total=total + 1)
 
 
-def _remember_end(state: State, user: str, consumer: bytes, tokens_ms: int = 0) -> None:
+def _record_revocation(state: State, user: str, consumer: bytes, tokens_ms: int = 0) -> None:
     """Record that an external session has ended, for as long as the store may hold one of its tokens."""
     longest_ms = round(limits.TOKEN_DURATION_S_MAX * 1000)
     until_ms = state.now_ms + (tokens_ms or longest_ms) + limits.RESUME_WINDOW_MS
@@ -185,12 +185,12 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
         if each.tokens and (each.consumer == command.consumer if command.consumer else each.consumer != caller.consumer)
     )
     singles = [each.consumer for each in ended if command.consumer and is_external(each.consumer)]
-    if singles and not _can_remember_end(state, command.username):
+    if singles and not _can_record_revocation(state, command.username):
         return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
 
     def change() -> AnyReply:
         for consumer in singles:
-            _remember_end(state, command.username, consumer)
+            _record_revocation(state, command.username, consumer)
         if not (command.consumer or is_subject):
             state.outside.cut(command.username, state.now_ms, spared=caller.consumer)
         end(state, ended)
@@ -278,7 +278,7 @@ def expire(state: State, now_ms: int, budget: int) -> int:
             used += _end(state, session, budget - used, counted=bool(session.tokens))
         else:
             sessions.schedule(session, session.next_end_ms(now_ms))
-    sessions.compact_dues()
+    sessions.compact_deadlines()
     return used
 
 

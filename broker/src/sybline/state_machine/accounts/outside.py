@@ -45,7 +45,7 @@ def is_external(consumer: bytes) -> bool:
     return len(consumer) == EXTERNAL_BYTES
 
 
-def _encode_cuts(rows: dict[str, tuple[int, bytes]]) -> bytes:
+def _encode_cutoffs(rows: dict[str, tuple[int, bytes]]) -> bytes:
     return msgpack.encode(list(rows.items()))
 
 
@@ -65,7 +65,7 @@ class Revocations:
     def __init__(self) -> None:
         self._newest_cut_ms = 0
         # Maps a user to the cutoff time and the spared consumer.
-        self._cuts: Table[str, tuple[int, bytes]] = Table(_ROWS_PER_PAGE, _encode_cuts)
+        self._cuts: Table[str, tuple[int, bytes]] = Table(_ROWS_PER_PAGE, _encode_cutoffs)
         self._ended: Table[bytes, _Ended] = Table(_ROWS_PER_PAGE, _encode_ended)  # By consumer.
         self._counts = Counter[str]()  # The rows of each user.
         self._dues: list[tuple[int, bytes]] = []  # heap of the same rows

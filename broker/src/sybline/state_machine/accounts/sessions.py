@@ -257,12 +257,12 @@ class Sessions:
             heappop(dues)
         return None
 
-    def compact_dues(self) -> None:
+    def compact_deadlines(self) -> None:
         """Rebuild the heap when most of its entries are stale."""
         if len(self._dues) > 2 * len(self) + _STALE_DUES:
-            self._rebuild_dues()
+            self._rebuild_deadlines()
 
-    def _rebuild_dues(self) -> None:
+    def _rebuild_deadlines(self) -> None:
         self._dues = [(session.due_ms, session.consumer) for session in self]
         heapify(self._dues)
 
@@ -288,7 +288,7 @@ class Sessions:
         for session in self:
             self._index(session)
             self._by_token.update(dict.fromkeys(session.tokens, session))
-        self._rebuild_dues()
+        self._rebuild_deadlines()
 
     def check_invariants(self) -> None:
         """Raise AssertionError when the tables contradict each other."""

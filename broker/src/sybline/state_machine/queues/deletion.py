@@ -27,7 +27,7 @@ def retire(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> b
             dead_letters.unpark(state, queue, limits.MOVES_PER_COMMAND_MAX)
             dead_letters.watch(state, queue)
             has_work = queue.parked.messages or queue.surplus is not None or ttl.has_expired(state, queue)
-            if has_work and not state.waits.is_at_rest(queue.number):
+            if has_work and not state.waits.is_fully_blocked(queue.number):
                 return False
     delete_with_empty_dead_letters(state, queue, reason)
     return True

@@ -297,12 +297,12 @@ class CheckpointStore:
             if error.is_failed_write:
                 raise
             job.damage = error
-            self._take_back(job)
+            self._roll_back(job)
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
             log.warning("checkpoint_postponed", index=job.index, error=str(error))
-            self._take_back(job)
+            self._roll_back(job)
 
     def _write(self, job: CheckpointJob, pages: list[Page]) -> None:
         if not pages:
@@ -384,7 +384,7 @@ class CheckpointStore:
                 if number in live:
                     self._write(job, [Page(number, file.read(number))])
 
-    def _take_back(self, job: CheckpointJob) -> None:
+    def _roll_back(self, job: CheckpointJob) -> None:
         job.given_up = True
         writer, job.writer = job.writer, None
         if writer is not None:

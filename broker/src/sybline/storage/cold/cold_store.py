@@ -280,12 +280,12 @@ class ColdStore:
         group: list[ColdFile] = []
         for file in self.tier:
             if group and not (self._may_move(file, checkpoint_index) and self._fits(group, file)):
-                if self._is_worth(group):
+                if self._is_worth_rewriting(group):
                     yield group
                 group = []
             if self._may_move(file, checkpoint_index):
                 group.append(file)
-        if self._is_worth(group):
+        if self._is_worth_rewriting(group):
             yield group
 
     def _may_move(self, file: ColdFile, checkpoint_index: int) -> bool:
@@ -305,7 +305,7 @@ class ColdStore:
         span = file.next_index - group[0].base
         return together <= self.segment_bytes and span < INDEX_SPAN_MAX
 
-    def _is_worth(self, group: list[ColdFile]) -> bool:
+    def _is_worth_rewriting(self, group: list[ColdFile]) -> bool:
         """Return whether a rewrite saves something.
 
         Files without any needed message go with the next checkpoint instead.
@@ -360,7 +360,7 @@ class ColdStore:
         return bool(damaged) and (file.path in damaged or file.sidecar_path in damaged)
 
     @property
-    def is_tidy(self) -> bool:
+    def has_no_pending_cleanup(self) -> bool:
         """Return whether the removal of replaced files has begun, and the new ones have their sidecars."""
         return not self._to_remove and (
             self._is_full or all(file.has_sidecar or self.is_damaged(file) for file in self.tier)

@@ -214,7 +214,7 @@ def find_record(file: ReadableFile, *, seed: int, start: int, end: int) -> int |
     return None
 
 
-def find_later_promise(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:
+def find_later_durable_mark(file: ReadableFile, *, seed: int, position: int, end: int) -> int | None:
     """Return the durable length beyond `position` that a later BATCH record promises, or None.
 
     With such a record, a bad record at `position` is corruption. Without it, it is a torn write.

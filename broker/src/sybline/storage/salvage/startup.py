@@ -129,9 +129,9 @@ class Startup:
             damage = CorruptData(min(remains.readable.unreadable), 0, f"a block cannot be read: {error.strerror}")
             self._rebuild(damage, current, remains)
             return verify_contents(self._place, self._load_state)
-        return self._take_back_checkpoint(self._check_last_write(contents))
+        return self._reuse_restored_checkpoint(self._check_last_write(contents))
 
-    def _take_back_checkpoint(self, contents: Contents) -> Contents:
+    def _reuse_restored_checkpoint(self, contents: Contents) -> Contents:
         """Reuse a quarantined checkpoint that is intact again because its files were restored. The vote floor stays."""
         remains = max(self._salvage.generations.values(), key=lambda each: each.checkpoint.index, default=None)
         recovered, number = contents.recovered, contents.current.generation
@@ -183,7 +183,9 @@ class Startup:
         if checkpoint.index:
             self._check_state(load_root(self._files, remains.path / checkpoint_name(checkpoint.index), self._owner)[1])
         floor = (
-            floor_of(remains, self._vote.term) if self._may_lack_entries(remains) else self._floor_alone(error, remains)
+            floor_of(remains, self._vote.term)
+            if self._may_lack_entries(remains)
+            else self._floor_without_peers(error, remains)
         )
         self._restore_first_configuration(remains)
         place.save_current(current)  # If it is damaged, it could not tell the two generations apart after a crash.
@@ -202,7 +204,7 @@ class Startup:
             kept_in=str(remains.path),
         )
 
-    def _floor_alone(self, error: CorruptData, remains: Remains) -> EntryId:
+    def _floor_without_peers(self, error: CorruptData, remains: Remains) -> EntryId:
         """Return the vote floor of a member without peers, which must have every entry after its checkpoint itself."""
         base = EntryId(remains.checkpoint.term, remains.checkpoint.index)
         reached = best_log(base, [*remains.runs, *self._salvage.runs])[-1].end

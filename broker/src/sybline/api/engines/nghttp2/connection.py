@@ -128,7 +128,7 @@ class Connection:
         while not wire.is_blocked:
             frames = session.send(_WRITE_BYTES)
             if self._answered and len(frames) < _WRITE_BYTES:
-                self._reset_answered()
+                self._reset_finished_streams()
                 frames += session.send(_WRITE_BYTES)
             if frames:
                 wire.write(frames)
@@ -184,7 +184,7 @@ class Connection:
         """Reset a stream once its trailers are sent. An earlier reset would drop them."""
         self._answered.append(stream_id)
 
-    def _reset_answered(self) -> None:
+    def _reset_finished_streams(self) -> None:
         answered, self._answered = self._answered, []
         for stream_id in answered:
             if stream_id in self._streams:
@@ -216,7 +216,7 @@ class Connection:
         if is_ack:
             self.on_overhead()
             if payload == _GOAWAY_PING and self._is_leaving:
-                self._refuse_calls()
+                self._reject_new_calls()
             elif payload == _KEEPALIVE_PING and not self.wire.is_blocked:
                 self._set_timer("alive", limits.GRPC_KEEPALIVE_S, self._keep_alive)
             return
@@ -255,9 +255,9 @@ class Connection:
             return
         self.session.ping(_KEEPALIVE_PING, is_ack=False)
         self.request_flush()
-        self._set_timer("alive", limits.GRPC_PING_TIMEOUT_S, lambda: self._check_heard_since(heard_s))
+        self._set_timer("alive", limits.GRPC_PING_TIMEOUT_S, lambda: self._check_keepalive_timeout(heard_s))
 
-    def _check_heard_since(self, heard_s: float) -> None:
+    def _check_keepalive_timeout(self, heard_s: float) -> None:
         if self._heard_s > heard_s:
             self._keep_alive()
         else:
@@ -278,7 +278,7 @@ class Connection:
         if not self._is_serving:
             self.wire.close()
             return
-        self._set_timer("leave", within_s, self._refuse_calls)
+        self._set_timer("leave", within_s, self._reject_new_calls)
         if self._is_leaving:
             return
         self._is_leaving = True
@@ -290,7 +290,7 @@ class Connection:
             self._break(error)
         self.request_flush()
 
-    def _refuse_calls(self) -> None:
+    def _reject_new_calls(self) -> None:
         if (timer := self._timers.pop("leave", None)) is not None:
             timer.cancel()
             self.session.go_away(ErrorCode.NO_ERROR, b"")

@@ -77,7 +77,7 @@ class RequestReader(ABC):
         """Return the next request, or EOF. A request that cannot be read ends the call."""
         while (request := self.try_read()) is None:
             if not self._must_wait():
-                return await self._read_unusual()
+                return await self._read_slow_path()
             await self._wait()
         return request
 
@@ -181,7 +181,7 @@ class RequestReader(ABC):
             session.set_window(self._id, self._window_bytes)
         self._owner.request_flush()
 
-    async def _read_unusual(self) -> Any:
+    async def _read_slow_path(self) -> Any:
         """Handle the slow path.
 
         Return a decompressed request or EOF, or fail the call if the buffered data is invalid.

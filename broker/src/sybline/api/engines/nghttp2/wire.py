@@ -84,7 +84,7 @@ class GrpcWire(asyncio.Protocol):
     # --- reading ---
     def data_received(self, data: bytes) -> None:
         if (tls := self._tls) is not None and tls.is_handshaking:
-            tls.shake_hands(data, partial(self._on_handshake, tls))
+            tls.do_handshake(data, partial(self._on_handshake, tls))
         elif len(data) <= _SLICE_BYTES:
             self._read(data)
         elif not self._read_slices(data, 0):

@@ -91,7 +91,7 @@ class Repairs:
                 yield None
             reports, peers, store.is_repairing = damage.reports, set(self.copies.connected), True
             yield from self.scrubber.save()  # This also waits for a compaction that has begun.
-            yield from self._make_round()
+            yield from self._run_round()
             damage.examined, store.is_repairing = reports, False
             yield from self.scrubber.save()
             if damage.count or not damage.is_audited:
@@ -112,10 +112,10 @@ class Repairs:
         while core.now_s() < deadline_s:
             yield from wait(core, RETRY_S_MIN)
             peers &= self.copies.connected
-            if damage.reports != reports or self.copies.connected != peers or self._needs_less():
+            if damage.reports != reports or self.copies.connected != peers or self._has_fewer_lost_messages():
                 return
 
-    def _needs_less(self) -> bool:
+    def _has_fewer_lost_messages(self) -> bool:
         """Return whether messages without a copy were acked, purged or discarded since the last round."""
         bodies, pages, *_ = self._unfilled
         if pages:
@@ -153,7 +153,7 @@ class Repairs:
         return self._state.missing_pages(self._journal.checkpoints.stored_pages())
 
     # --- one round ---
-    def _make_round(self) -> Steps[None]:
+    def _run_round(self) -> Steps[None]:
         journal, damage = self._journal, self._journal.damage
         self.copies.begin_round()
         filler = HoleFiller(journal, self._state, self.copies)
@@ -259,7 +259,7 @@ class Repairs:
         has_pages = damage.lacks_pages and not self._missing_pages()
         if not (paths or filled or has_pages):
             return
-        yield from wait(self._core, TIDY_WAIT_S, lambda: journal.cold.is_tidy)
+        yield from wait(self._core, TIDY_WAIT_S, lambda: journal.cold.has_no_pending_cleanup)
         yield from self._write_checkpoint()
         before = damage.count
         damage.files = {path: reason for path, reason in damage.files.items() if path not in paths}

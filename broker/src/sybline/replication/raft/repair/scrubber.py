@@ -77,14 +77,14 @@ class Scrubber:
             if is_hurrying := damage.is_suspected:
                 self._progress.index = 0
             self._is_hurrying = is_hurrying
-            yield from self._make_pass()
+            yield from self._run_pass()
             if is_hurrying:
                 damage.is_suspected = False
             ended_s = self._core.now_s()
             while self._core.now_s() < ended_s + self.interval_s and not damage.is_suspected:
                 yield None
 
-    def _make_pass(self) -> Steps[None]:
+    def _run_pass(self) -> Steps[None]:
         journal, progress, core = self._journal, self._progress, self._core
         end = journal.first  # Later files were checked as a part of the log.
         if self._is_hurrying:
@@ -109,7 +109,7 @@ class Scrubber:
         for path in journal.control_files():
             is_vote = path == journal.directory.vote_path
             check: Callable[..., object] = partial(verify_vote, identity=journal.identity) if is_vote else load_fields
-            with self._reporting(path):
+            with self._report_damage(path):
                 yield from in_thread(partial(check, self._device, path))
         for path, length in journal.hot_files().items():
             yield from self._check_file(path, length)
@@ -120,12 +120,13 @@ class Scrubber:
         if file.has_sidecar:
             owner = self._journal.identity.file_owner
             load = partial(load_sidecar, self._device, file.path, owner, file.name, seed=file.seed, size=file.length)
-            with self._reporting(file.sidecar_path):
+            with self._report_damage(file.sidecar_path):
                 if (yield from in_thread(load)) is None:
                     raise CorruptData(file.sidecar_path, 0, "the index is damaged or missing")
         # A file never changes, and the state needs ever less of it. So one check of its bodies is enough.
         if not (file.is_complete or self._is_hurrying):
-            with self._reporting(file.path), contextlib.suppress(DataDamaged):  # The index page is reported already.
+            # A damaged index page is reported already.
+            with self._report_damage(file.path), contextlib.suppress(DataDamaged):
                 yield from self._check_bodies(file)
                 file.is_complete = True
 
@@ -134,7 +135,7 @@ class Scrubber:
         if path in journal.damage.files:
             return
         steps = check_in_steps(self._device, path, length, journal.identity.file_owner, journal.checkpoints.newest)
-        with self._reporting(path):
+        with self._report_damage(path):
             while (checked := (yield from in_thread(lambda: next(steps, None)))) is not None:
                 yield from self._pause(max(checked.size_bytes / BYTES_PER_S, checked.records / RECORDS_PER_S))
 
@@ -148,7 +149,7 @@ class Scrubber:
             yield from self._pause(len(part.needed) / DECODED_ENTRIES_PER_S)
 
     @contextlib.contextmanager
-    def _reporting(self, path: Path) -> Iterator[None]:
+    def _report_damage(self, path: Path) -> Iterator[None]:
         """Report the damage that a check finds, unless the file was removed or replaced meanwhile."""
         journal = self._journal
         try:

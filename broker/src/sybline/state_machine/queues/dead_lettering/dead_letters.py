@@ -30,14 +30,14 @@ def discard(state: State, queue: Queue, span: MessageRange, reason: str) -> None
 
 def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> None:
     """Move messages to the queue's dead-letter target, or park them behind those that wait for room."""
-    is_first = not queue.parked.has_line
+    is_first = not queue.parked.has_unassigned
     moved = move(state, queue, span, reason, min(span.count, moves_left(state, queue))) if is_first else 0
     if moved == span.count:
         return
     span.drop(moved)
     removal.park(state, queue, span, reason)
     if is_first and state.version >= versions.DEAD_LETTER_LANES:
-        _advance_line(state, queue, moves_left(state, queue))
+        _advance_fifo(state, queue, moves_left(state, queue))
     if is_first or (state.version < versions.WAIT_LISTS and queue.number not in state.unparking):
         watch(state, queue)
 
@@ -98,11 +98,11 @@ def unpark(state: State, queue: Queue, budget: int) -> int:
             if cause in state.waits.woken:  # The queue's turn is still to come, or it may be deleted before that.
                 queue.parked.wake(cause)
         # Many lanes must not keep the line waiting.
-        used = passing.retry(state, queue, (budget + 1) // 2 if queue.parked.has_line else budget)
-    return used + _advance_line(state, queue, budget - used)
+        used = passing.retry(state, queue, (budget + 1) // 2 if queue.parked.has_unassigned else budget)
+    return used + _advance_fifo(state, queue, budget - used)
 
 
-def _advance_line(state: State, queue: Queue, budget: int) -> int:
+def _advance_fifo(state: State, queue: Queue, budget: int) -> int:
     left = budget
     while left > 0 and (first := queue.parked.first()) is not None:
         moved = move(state, queue, first.span, first.reason, min(left, first.span.count), is_parked=True)

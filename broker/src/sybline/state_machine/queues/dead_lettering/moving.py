@@ -51,7 +51,9 @@ def waits_for(state: State, queue: Queue, first: Parked) -> Causes:
     span = first.span
     size_bytes = queue.body_bytes(span.key, 1, span.size_bytes)
     if queue.dead_letters is not None:
-        return () if overflow.takes_move(state, queue.dead_letters, size_bytes) else (queue.dead_letters.number,)
+        return (
+            () if overflow.accepts_dead_letter(state, queue.dead_letters, size_bytes) else (queue.dead_letters.number,)
+        )
     return _plan(
         state, queue, span.key, size_bytes, _dead_letter_info(state, queue, span, span.key, first.reason)
     ).waits_for
@@ -143,7 +145,7 @@ def _plan(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_inf
     for each in routed:
         if dead_letter_info.closes_cycle(each.name):
             continue
-        if each is queue or _takes(state, each, size_bytes):
+        if each is queue or _accepts(state, each, size_bytes):
             takers.append(each)
         elif each.options.may_miss_dead_letters:
             skippers.append(each)
@@ -171,10 +173,10 @@ def _yields_to_lanes(state: State, queue: Queue, key: int, takers: list[Queue]) 
     return (ROUTES, TICK) if may_share and (lanes.is_sweeping or ROUTES in state.waits.woken) else ()
 
 
-def _takes(state: State, target: Queue, size_bytes: int) -> bool:
+def _accepts(state: State, target: Queue, size_bytes: int) -> bool:
     if state.version < versions.SKIPPING_TARGETS_PARK:  # A full queue that skips accepts the dead letter, and loses it.
         return overflow.accepts(state, target, overflow.Load(1, size_bytes, size_bytes))
-    return overflow.takes_move(state, target, size_bytes)
+    return overflow.accepts_dead_letter(state, target, size_bytes)
 
 
 def move_in(
@@ -193,7 +195,7 @@ def move_in(
         source.body_bytes(key, 1, size_bytes),
         dead_letter_info is None and state.version >= versions.REDRIVE_NEVER_DROPS,
     )
-    fits = target.has_room(size_bytes) if is_redrive else overflow.takes_move(state, target, size_bytes)
+    fits = target.has_room(size_bytes) if is_redrive else overflow.accepts_dead_letter(state, target, size_bytes)
     if not fits or target.next_key(state.first_free_key) is None:
         return False
     enter(state, target, position, size_bytes, source.marks_of(key), dead_letter_info)

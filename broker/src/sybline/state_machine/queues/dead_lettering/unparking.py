@@ -31,7 +31,7 @@ def take_turns(state: State) -> None:
         if not waits.woken or left <= 0:
             return
         cause = next(iter(waits.woken))
-        if (target := state.numbers.get(cause)) is not None and _takes_nothing(target):
+        if (target := state.numbers.get(cause)) is not None and _accepts_nothing(target):
             del waits.woken[cause]  # The others keep their places until there is room again.
             continue
         if not moving.moves_left(state, state.numbers[next(iter(waits.lists[cause]))]):
@@ -43,7 +43,7 @@ def take_turns(state: State) -> None:
         left -= state.moved_dead_letters - moved_before
 
 
-def _takes_nothing(target: Queue) -> bool:
+def _accepts_nothing(target: Queue) -> bool:
     return target.options.overflow != "drop_oldest" and not target.has_room(0)
 
 

@@ -36,7 +36,7 @@ class WaitLists:
         """Return whether some dead letters of a queue lack a route or room."""
         return self._causes.get(queue, ()) not in ((), (TICK,), (ROUTING_KEYS,))
 
-    def is_at_rest(self, queue: int) -> bool:
+    def is_fully_blocked(self, queue: int) -> bool:
         """Return whether a queue has parked messages, and none of them is about to move."""
         return self.is_stuck(queue) and {TICK, ROUTING_KEYS}.isdisjoint(self._causes[queue])
 

@@ -67,7 +67,7 @@ class Load(Struct, frozen=True, gc=False):
 NO_LOAD: Final = Load()
 
 
-def _leaving(state: State, queue: Queue) -> tuple[int, int]:
+def _outgoing_parked(state: State, queue: Queue) -> tuple[int, int]:
     """Return the parked messages and bytes that overflow ignores, because they are about to leave the queue."""
     if state.version < versions.DEFERRED_DROPS:
         return state.overflowed.get(queue, (0, 0))
@@ -82,7 +82,7 @@ def _excess(state: State, queue: Queue, load: Load) -> tuple[int, int]:
     A queue that is above a lowered limit (Q-9) drops only as much as it takes in, which bounds the work of a publish.
     """
     config = queue.config
-    leaving, leaving_bytes = _leaving(state, queue)
+    leaving, leaving_bytes = _outgoing_parked(state, queue)
     free_bytes = config.max_bytes - queue.bytes + queue.excluded_bytes + leaving_bytes
     over_bytes = load.body_bytes - max(0, free_bytes) if config.max_bytes else 0
     return load.messages - max(0, config.size - queue.total + queue.excluded + leaving), over_bytes
@@ -105,7 +105,7 @@ def accepts(state: State, queue: Queue, load: Load, *, is_move: bool = False) ->
     return (is_move and state.version >= versions.MOVES_CHECK_ONE_TARGET) or _can_dead_letter(state, queue, *drop)
 
 
-def takes_move(state: State, target: Queue, size_bytes: int) -> bool:
+def accepts_dead_letter(state: State, target: Queue, size_bytes: int) -> bool:
     """Return whether a queue has room for a dead letter, or can drop enough for it."""
     if target.has_room(size_bytes):
         return True
@@ -158,7 +158,7 @@ def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: in
 
 def _can_dead_letter(state: State, queue: Queue, key: int, messages: int, body_bytes: int) -> bool:
     """Return whether the messages that a queue would drop have a route and room."""
-    leaving, leaving_bytes = _leaving(state, queue)
+    leaving, leaving_bytes = _outgoing_parked(state, queue)
     if state.version < versions.DEFERRED_DROPS and (
         queue.parked.messages > leaving or leaving + messages > limits.MOVES_PER_COMMAND_MAX
     ):
@@ -268,7 +268,7 @@ def _above_limits(queue: Queue, leaving: int, leaving_bytes: int) -> tuple[int, 
 
 def _trim(state: State, queue: Queue, last_key: int) -> None:
     """Drop messages up to `last_key` from a queue that requeues have pushed above its limits."""
-    over, over_bytes = _above_limits(queue, *_leaving(state, queue))
+    over, over_bytes = _above_limits(queue, *_outgoing_parked(state, queue))
     left = TRIMMED_PER_ENTRY_MAX
     while left and (over > 0 or over_bytes > 0) and state.dropped_ranges < DROPPED_PER_ENTRY_MAX:
         span = next(_droppable(state, queue), None)

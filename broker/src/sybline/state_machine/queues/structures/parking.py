@@ -55,7 +55,7 @@ class Parking:
         return self.spans.messages
 
     @property
-    def has_line(self) -> bool:
+    def has_unassigned(self) -> bool:
         """Return whether the main FIFO has messages."""
         return len(self._order) > 0
 
