@@ -170,7 +170,7 @@ def resource_conditions(
 
 
 def _cause_rank(amiss: Condition) -> int:
-    """Return a sort key: the cause first, then consequences, then conditions without a refusal."""
+    """Return a sort key: the cause first, then consequences, then conditions that block nothing."""
     if amiss.reason not in REFUSALS:
         return 2
     return int(amiss.reason in _CONSEQUENCES)

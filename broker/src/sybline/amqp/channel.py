@@ -187,7 +187,7 @@ class AmqpChannel:
         await self.consumers.wait_until_settled()
 
     def _resume(self) -> None:
-        """Handle the backlog, up to the next method that waits."""
+        """Process the backlog of frames, up to the next method that has to wait."""
         self.task = None
         backlog, connection = self._backlog, self._connection
         while backlog and self.task is None and connection.channels.get(self.number) is self:

@@ -1,4 +1,4 @@
-"""One consumer of a channel: the leases that it has not sent yet, and the acks that it has not passed on yet."""
+"""One consumer of a channel, with its unsent leases and its buffered acks."""
 
 from collections import deque
 from collections.abc import Iterable, Sequence
@@ -106,7 +106,7 @@ class AmqpConsumer:
             ranges.append([position, position + messages])
 
     def requeue_unsent(self, taken: Iterable[Delivery] = ()) -> None:
-        """Requeue what a cancelled consumer has leased and not sent, and the slice that was `taken` of it."""
+        """Requeue a cancelled consumer's unsent leases, including the slice that was already `taken`."""
         while self.consumer.has_lease:
             self._unsent += self.consumer.take_lease()
         for each in (*taken, *self._unsent):

@@ -1,4 +1,4 @@
-"""The consumers of one channel: their prefetch, their deliveries and acks, and their end."""
+"""The consumers of one channel: prefetch, deliveries, acks and cancellation."""
 
 import asyncio
 import math
@@ -33,7 +33,7 @@ _LOST_QUEUE: Final = (Reason.QUEUE_NOT_FOUND, Reason.QUEUE_LOCKED)
 
 
 class ChannelConsumers:
-    """Everything that a channel has leased."""
+    """A channel's consumers and their unacked messages."""
 
     def __init__(self, client: Client, sender: Sender, channel: int, fail: Callable[[Failure], None]) -> None:
         """`fail` closes the channel."""
@@ -134,7 +134,10 @@ class ChannelConsumers:
     def _postpone_rest(
         self, owner: AmqpConsumer, deliveries: Sequence[Delivery], read: list[Rows]
     ) -> Sequence[Delivery]:
-        """Return the deliveries that were read. The rest waits for its repair, while the other consumers go on."""
+        """Return the deliveries that were read.
+
+        Postpone damaged ones until their repair, without blocking other consumers.
+        """
 
         def resume() -> None:
             owner.is_waiting_for_repair = False
@@ -164,13 +167,13 @@ class ChannelConsumers:
 
     # --- acks ---
     def note(self, verdict: Verdict, taken: Sequence[tuple[int, Unsettled]]) -> None:
-        """Record what becomes of messages that were taken from `tags`. `flush` passes it on."""
+        """Buffer an ack, nack or reject of messages taken from `tags`, until `flush` is called."""
         for _, (owner, position) in taken:
             owner.note(verdict, position)
             self._unsettled[owner] = None
 
     def ack(self, tag: int) -> bool:
-        """Like `note`, for the ack of one message, which most acks are. Return False if the tag is unknown."""
+        """Buffer the ack of a single message, as a fast path. Return False if the tag is unknown."""
         found = self.tags.unacked.pop(tag, None)
         if found is None:
             return False
@@ -295,7 +298,10 @@ class ChannelConsumers:
         return closed
 
     def drain(self) -> None:
-        """Lease nothing more that needs an ack. Other consumers go on, because a job may be waiting for a reply."""
+        """Stop leasing messages that need an ack.
+
+        No-ack consumers continue, because a job may be waiting for a reply.
+        """
         for owner in self._open:
             if not owner.no_ack:
                 owner.consumer.stop_leasing()
@@ -322,4 +328,4 @@ class ChannelConsumers:
 
 
 def _leave_to_renewal(_outcome: Outcome) -> None:
-    """Ignore the outcome of an Unsubscribe, which `Consumers` repeats if it has failed."""
+    """Ignore the outcome of an Unsubscribe, which `Consumers` retries if it has failed."""

@@ -130,7 +130,8 @@ def _build_connect(
 ) -> OpenSession | OpenIdentitySession:
     """Build the command that opens the session.
 
-    The id acts as the token, which no client receives. It cannot collide with a token hash, which is longer.
+    Build the command that opens the session. The id acts as the token, which no client receives. It cannot collide with
+    a token hash, which is longer.
     """
     if isinstance(credential, Proof):
         return client.context.gate.identities.build_connect(credential, info, vhost, consumer)

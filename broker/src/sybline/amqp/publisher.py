@@ -105,7 +105,7 @@ class _Batch:
         self._build(client, keys, exchanges, starts, has_options=has_options)
 
     def _take_moved(self, client: Client, waiting: deque[Published]) -> None:
-        """Take moved messages for one queue. Only neighbours share a key number, so the queue fills in order."""
+        """Batch migrated messages for one queue. Only adjacent ones share a key number, which preserves their order."""
         self.messages, self.key_numbers, self.bytes = [], [], 0
         destination = waiting[0].target.destination
         origins: list[tuple[str, str, bytes]] = []

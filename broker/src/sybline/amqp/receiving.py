@@ -169,7 +169,7 @@ class ReceivingMethods:
 
     # --- get ---
     async def get(self, method: methods.BasicGet) -> methods.BasicGetEmpty | None:
-        """Send one message, or return that there is none. That writes nothing to the log (Q-8)."""
+        """Handle basic.get: send one message, or return get-empty. An empty get writes nothing to the log (Q-8)."""
         client, queue = self._client, self._queues.resolve(method.queue)
         await client.wire.writable.wait()
         await client.catch_up()

@@ -29,7 +29,7 @@ class Sender:
             self._wakeup.wake()
 
     def close(self) -> None:
-        """Forget the consumers that wait for their turn."""
+        """Drop the consumers that are waiting to send."""
         self._ready.clear()
 
     async def _run(self, wakeup: Wakeup) -> None:

@@ -1,4 +1,4 @@
-"""The socket of a connection: it cuts what arrives into frames, and applies backpressure in both directions."""
+"""The socket of a connection: it splits incoming bytes into frames, and applies backpressure in both directions."""
 
 import asyncio
 import socket
@@ -22,26 +22,26 @@ _unpack_head = FRAME_HEAD.unpack_from
 
 
 class WireListener(Protocol):
-    """The connection that a wire serves."""
+    """The callbacks through which the socket notifies its connection."""
 
     def on_protocol_header(self) -> None: ...
 
     def on_frame(self, kind: int, channel: int, payload: bytes) -> None: ...
 
     def on_read_end(self) -> None:
-        """Handle the end of the frames that one read has brought."""
+        """Handle the end of a socket read, after all its frames."""
 
     def wait_for_turn(self, read: Callable[[], None]) -> bool:
-        """Have `read` called later and return True, if other virtual hosts need the event loop too."""
+        """If other virtual hosts need the event loop, defer `read` and return True."""
 
     def on_framing_error(self, error: AmqpError) -> None:
-        """Handle bytes that are no frame. Nothing more is read."""
+        """Handle a malformed frame. Reading stops."""
 
     def on_lost(self) -> None: ...
 
 
 class AmqpWire(asyncio.Protocol):
-    """One socket."""
+    """The asyncio protocol of one AMQP socket."""
 
     _transport: asyncio.Transport
 
@@ -80,7 +80,7 @@ class AmqpWire(asyncio.Protocol):
         return self._transport.get_extra_info("peercert_pem") or b""
 
     def eof_received(self) -> None:
-        """Give up a client that has ended its side.
+        """Close the connection when the client half-closes it.
 
         A transport would stay open until the client has read everything, and drop all deliveries meanwhile.
         """
@@ -183,7 +183,7 @@ class AmqpWire(asyncio.Protocol):
         self._listener.on_framing_error(AmqpError(ReplyCode.FRAME_ERROR, why))
 
     def set_paused(self, reason: Hashable, *, is_paused: bool) -> None:
-        """Stop or resume reading for one reason. The socket is read while there is none."""
+        """Add or remove a reason to pause reading. The socket is read only while no reason is set."""
         if self._is_detached:
             return
         was_paused = bool(self._pauses)
@@ -200,7 +200,7 @@ class AmqpWire(asyncio.Protocol):
 
     @property
     def is_paused_by_member(self) -> bool:
-        """Return whether this member is why nothing is read, so that silence says nothing about the client."""
+        """Return whether this member has paused reading, so that missed heartbeats are not the client's fault."""
         return bool(self._pauses - {self})
 
     # --- writing ---
@@ -211,7 +211,7 @@ class AmqpWire(asyncio.Protocol):
             self._transport.write(data)
 
     def reply(self, data: bytes) -> None:
-        """Write what the client's own frames have caused. If it reads none of that, it is no longer read."""
+        """Write a response to the client's frames. Reading pauses if the client does not read its responses."""
         self.write(data)
         if not self.writable.is_set():
             self._reply_bytes += len(data)

@@ -22,7 +22,7 @@ _STRING, _BYTES, _TABLE, _ARRAY, _TIME, _SCALED, _VOID = b"SxFATDV"
 
 
 class MalformedData(ValueError):
-    """Bytes are not what the protocol prescribes. The text says what is wrong with them."""
+    """The bytes violate the AMQP wire format. The message gives the reason."""
 
 
 class Timestamp(int):
@@ -122,7 +122,7 @@ def _decode_array(data: bytes, depth: int) -> list[Any]:
 
 
 def to_json(value: Any) -> Any:
-    """Convert what JSON has no type for: bytes, decimals, and numbers that are not finite."""
+    """Convert values that JSON cannot represent: bytes, decimals and non-finite numbers."""
     if isinstance(value, dict):
         return {name: to_json(each) for name, each in value.items()}
     if isinstance(value, list):

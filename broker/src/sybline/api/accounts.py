@@ -109,7 +109,7 @@ class AccountMethods:
         return self._credentials.pepper_ids()
 
     def _is_same(self, username: str, epoch: int) -> bool:
-        """Return whether the user is still the one that the password was compared with."""
+        """Return whether the user is unchanged since the password was verified."""
         credential = self._credentials.of(username)
         return credential is not None and credential.epoch == epoch
 

@@ -59,7 +59,7 @@ class _Cursor(NamedTuple):
 
 
 class _Poll:
-    """A long poll, as a `TurnTaker`."""
+    """A long poll that is scheduled like a stream reader."""
 
     is_catching_up = False
 

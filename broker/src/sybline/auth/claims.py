@@ -57,7 +57,7 @@ class ClaimRules:
     uses_scopes: bool
 
     def read(self, claims: Mapping[str, Any], subject: str) -> ClaimedPermissions:
-        """Return what a token allows, or raise LoginRejectedError if that exceeds a limit."""
+        """Return a token's permissions, or raise LoginRejectedError if that exceeds a limit."""
         texts = (*_find_texts(claims, "scope"), *_find_texts(claims, self.scopes_claim))
         parsed = {each: self._parse(each, claims) for text in texts for each in text.split()}
         scopes = tuple(each for each in parsed.values() if isinstance(each, Scope))

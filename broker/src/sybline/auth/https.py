@@ -54,7 +54,7 @@ def parse_object(raw: bytes, source: object) -> dict[str, Any]:
 
 
 class HttpsClient:
-    """Every method raises ProviderError."""
+    """An HTTPS client for identity providers. Every method raises ProviderError on failure."""
 
     def __init__(self, ca_file: Path | None, *, uses_proxy: bool = True, secrets: Sequence[str] = ()) -> None:
         """Without `ca_file`, the system's CAs are trusted. The file is read for each request, so it may change."""

@@ -48,7 +48,7 @@ class VerifiedToken(NamedTuple):
 
 
 class TokenVerifier:
-    """The issuers, and the tokens that were verified last."""
+    """Verifies tokens against the trusted issuers, and caches recent results."""
 
     def __init__(self, issuers: Sequence[TrustedIssuer], clock: Clock) -> None:
         self.issuers = issuers
@@ -56,7 +56,7 @@ class TokenVerifier:
         self._cached: OrderedDict[bytes, tuple[VerifiedToken, tuple[SigningKey, ...]]] = OrderedDict()
 
     async def verify(self, token: str) -> VerifiedToken:
-        """Return what a token says, or raise LoginRejectedError."""
+        """Return the verified content of a token, or raise LoginRejectedError."""
         if len(token) > limits.JWT_BYTES_MAX:
             raise LoginRejectedError(f"the token has {len(token)} bytes, and the limit is {limits.JWT_BYTES_MAX}")
         digest = hash_token(token)
@@ -88,7 +88,10 @@ class TokenVerifier:
         return self._read_claims(claims, issuer)
 
     def _select(self, claims: Mapping[str, Any]) -> TrustedIssuer:
-        """Kubernetes is recognised by its subjects, because its URL is unknown until the API server has responded."""
+        """Select the token's issuer.
+
+        Kubernetes is recognised by its subjects, because its URL is unknown until the API server has responded.
+        """
         named = claims.get("iss")
         own = next((each for each in self.issuers if each.keys.name == named != KUBERNETES), None)
         if str(claims.get("sub")).startswith(SERVICE_ACCOUNT_PREFIX):
@@ -157,5 +160,5 @@ def _read_time_ms(seconds: object, problem: str) -> int:
 
 
 def _show_time(time_ms: int) -> str:
-    """The log suppresses a repeated cause by its text, so that must not depend on the current time."""
+    """Format an absolute time. A relative one would defeat the log's suppression of repeated messages."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time_ms // 1000))  # `datetime` ends with the year 9999.

@@ -112,7 +112,10 @@ class PasswordHasher:
 
     @staticmethod
     def matches_imported(password: str, stored: PasswordHash) -> bool:
-        """Verify against a hash of RabbitMQ, in microseconds. After False, the caller must still spend a `verify`."""
+        """Verify against a hash of RabbitMQ, in microseconds.
+
+        After False, the caller must still call `verify`, for constant timing.
+        """
         return hmac.compare_digest(rabbitmq_hashes.derive(password.encode(), stored), stored.digest)
 
     def is_outdated(self, stored: PasswordHash) -> bool:

@@ -16,7 +16,7 @@ _ALGORITHM_PREFIX: Final = "rabbit_password_hashing_"
 
 
 def build_hash(function: str, salt: bytes, digest: bytes) -> PasswordHash:
-    """Return a hash as the state has it."""
+    """Return a hash in the format of the replicated state."""
     return PasswordHash(SCHEME_PREFIX + function, salt, 0, 0, 0, digest)
 
 
@@ -24,7 +24,7 @@ NO_PASSWORD: Final = build_hash("sha256", bytes(SALT_BYTES), bytes(DIGEST_BYTES[
 
 
 def read_exported_hash(text: str, algorithm: str) -> PasswordHash:
-    """Parse the `password_hash` of a user in an export. Without a `hashing_algorithm`, its length tells that.
+    """Parse the `password_hash` of a user in an export. Without a `hashing_algorithm`, infer it from the length.
 
     Raises:
         ValueError: no password matches it. The text does not quote it.

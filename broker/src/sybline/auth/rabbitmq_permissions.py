@@ -225,7 +225,7 @@ class RoleConverter:
 
     @staticmethod
     def _exclude_exchanges(names: NameSet, restricted: Iterable[str]) -> NameSet:
-        """Return the set without the prefixes that would cover keys of these exchanges, or that have a slash."""
+        """Remove the prefixes that contain a slash, or that would cover routing keys of these exchanges."""
         prefixes = (
             prefix
             for prefix in names.prefixes
@@ -243,7 +243,7 @@ class RoleConverter:
             self.rights |= dict.fromkeys((action.value for action in actions), right)
 
     def _format_entities(self, names: NameSet) -> list[str]:
-        """Return the entities of a permission, without those that a role would read as something else."""
+        """Return the entities of a permission, omitting names that a role would misinterpret."""
         entities = []
         for text, suffix in _reduce(names):
             if not text.endswith(ANY) and _is_entity(text + suffix):

@@ -53,7 +53,7 @@ class StoredSession(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class StoreOptions:
-    """How to reach Redis."""
+    """The connection options for Redis."""
 
     mode: Literal["single", "sentinel", "cluster"]
     addresses: tuple[tuple[str, int], ...]

@@ -67,7 +67,7 @@ class StoreLock:
         )
 
     def poll_pruning(self, notify: Callable[[str], None]) -> Iterator[float]:
-        """Hold this lock, and yield the seconds to wait for as long as another process prunes."""
+        """Hold this lock, and yield poll delays in seconds while another process is pruning."""
         ends_s = time.monotonic() + 2 * LOCK_S["prune"]
         for attempt in itertools.count():
             self.hold()

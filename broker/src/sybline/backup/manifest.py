@@ -34,7 +34,7 @@ class BackupOrigin(Struct, frozen=True):
 
 
 class Manifest(Struct, frozen=True, omit_defaults=True):
-    """One backup."""
+    """The metadata and the file list of one backup."""
 
     time_ms: int  # The backup has everything that was confirmed before this time.
     cluster_id: str
@@ -68,7 +68,7 @@ class Manifest(Struct, frozen=True, omit_defaults=True):
             yield from file.chunks
 
     def summary(self) -> dict[str, object]:
-        """Return what commands print as JSON."""
+        """Return the summary that commands print as JSON."""
         return {
             "id": self.id,
             "time": f"{self.time:%Y-%m-%dT%H:%M:%SZ}",

@@ -41,7 +41,7 @@ class BackupMarks:
         return own > other or (own == other > 0 and kind in ("pinned", "damaged"))
 
     def health(self, manifest: Manifest) -> Health:
-        """Return what is known about whether a backup restores."""
+        """Return the verification status of a backup."""
         damaged = {
             subject for subject, kind in list(self._numbers) if kind == "damaged" and self.has(subject, "damaged")
         }

@@ -37,7 +37,7 @@ class RetentionPolicy:
 
 @dataclass(slots=True)
 class Pruned:
-    """What was deleted, and what could not be."""
+    """The result of pruning: the deletions and the failures."""
 
     deleted: list[Listed] = field(default_factory=list)
     freed_bytes: int = 0

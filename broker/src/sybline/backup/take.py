@@ -29,7 +29,7 @@ _RECORD_S: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class BackupOptions:
-    """How to take a backup."""
+    """The options of a backup run."""
 
     bytes_per_s: float
     policy: RetentionPolicy

@@ -107,7 +107,7 @@ class Subscription:
             return None
 
     def begin_settling(self, lease: Lease) -> bool:
-        """Remove a lease that is about to be settled. Return False if that has happened."""
+        """Remove a lease that is about to be acked or nacked. Return False if it already was."""
         with self._lock:
             if self._leases.get(lease.message.id) is not lease:
                 return False
@@ -137,7 +137,7 @@ class Subscription:
             return True
 
     def finish_settling(self) -> None:
-        """End what `begin_settling` began. A cancelled subscription closes after its last lease."""
+        """Complete an ack or nack after `begin_settling`. A cancelled subscription closes after its last lease."""
         with self._lock:
             self._sending -= 1
             is_last = self.is_cancelled and not (self._leases or self._sending)

@@ -103,7 +103,7 @@ def seconds(text: str) -> float:
 
 
 def warn_of_missing_unit(text: str) -> None:
-    """Warn of a large number of seconds, which someone who knows RabbitMQ's options has meant as milliseconds."""
+    """Warn about a large number of seconds, which a RabbitMQ user probably meant as milliseconds."""
     number = trim(text)
     if number.isascii() and number.isdecimal() and int(number) >= _LOOKS_LIKE_MS:
         print_lines([f"{number} has no unit, so it is seconds; for milliseconds, write {number}ms"], kind="warning: ")

@@ -31,7 +31,7 @@ def repeatable(flag: str, **options: Any) -> AddArguments:
 
 
 def either(*arguments: AddArguments, required: bool = False) -> AddArguments:
-    """Declare arguments that exclude each other."""
+    """Declare mutually exclusive arguments."""
 
     def add(parser: Any) -> None:
         group = parser.add_mutually_exclusive_group(required=required)

@@ -240,7 +240,7 @@ def _load_login(
 
 
 def _without_password(arguments: argparse.Namespace, access: Access) -> Access | None:
-    """Return the access with a certificate, a JWT or a session token, or None if it needs a password."""
+    """Return the connection parameters for a certificate, JWT or session token, or None if a password is needed."""
     if arguments.by_cert:
         if not (access.tls and access.tls.cert):
             raise UsageError("--by-cert needs --cert and --key")
@@ -256,7 +256,9 @@ def _without_password(arguments: argparse.Namespace, access: Access) -> Access |
 
 
 def load_new_login(arguments: argparse.Namespace) -> Access:
-    """Return the access for `sybline login`. Omitted arguments default to those of the login that it replaces.
+    """Return the connection parameters for `sybline login`.
+
+    Omitted arguments default to those of the login that it replaces.
 
     Raises:
         UsageError: there is no password and no terminal to prompt at, or a file is unusable.
@@ -280,7 +282,7 @@ def load_new_login(arguments: argparse.Namespace) -> Access:
 
 
 def load_saved_login(profile: Profile) -> Access:
-    """Return the access of a saved login.
+    """Return the connection parameters of a saved login.
 
     Raises:
         UsageError: a certificate cannot be used.

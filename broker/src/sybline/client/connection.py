@@ -343,7 +343,7 @@ class Connection(LoopBound):
         return UnavailableError(text, reason or error.code().name, retryable=True)
 
     async def _try_login_step(self, step: Callable[[], Awaitable[None]]) -> None:
-        """Make one attempt at a step of the login, and fail over if another member may do better."""
+        """Make one attempt at a step of the login, and fail over if it may succeed on another member."""
         channel = self.members.get().channel
         try:
             await step()

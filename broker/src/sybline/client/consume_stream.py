@@ -154,7 +154,7 @@ class ConsumeStream:
 
     # --- resuming ---
     def begin_resume(self, next_offset: int) -> pb.Resume:
-        """Return the request that moves this stream's messages to another. It sends nothing until `unpause`."""
+        """Return the request that resumes this stream on a new RPC. No acks are sent until `unpause`."""
         self.is_paused = True
         self._attempts = self._attempts % _ATTEMPTS_MAX + 1
         resume = pb.Resume(session=self.session, attempt=self._attempts)

@@ -253,7 +253,7 @@ class Publisher(PublishStream):
         return frame
 
     def _may_share_frame(self, *, is_extended: bool) -> bool:
-        """Return whether a message may join the open frame, if that is extended or the message would extend it."""
+        """Return whether a message may join the open frame, when either of them needs the extended format."""
         frame = self._open
         return len(frame.bodies) < limits.MARKED_ROWS_MAX and (self._takes_extended or is_extended == frame.is_extended)
 

@@ -1,4 +1,4 @@
-"""Where a consumer is in a stream, so that it continues there after a reconnect."""
+"""Tracks a consumer's position in a stream, so that it resumes there after a reconnect."""
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta

@@ -261,7 +261,7 @@ class Subscription:
             serving.exception()  # `_run` does not wait for a stream that is ending; the next one meets the same error
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
-        """Keep the error that ended the streams for the program, which waits for a message."""
+        """Store the error that ended the streams, for the caller that waits for a message."""
         if task.cancelled():
             self._closing.set()  # by `close`, or by the end of the event loop
         else:

@@ -179,7 +179,8 @@ class Console:
     async def _me(self, request: Request) -> Response:
         """Return the cluster's name, and the session's user with its permissions and virtual hosts.
 
-        Without a session, the user is "". In a virtual host that it may not use, it has its permissions of the default.
+        Without a session, the user is "". In a virtual host that it may not use, its permissions in the default one are
+        returned.
         """
         session, vhosts = self._session(request), []
         try:
@@ -209,7 +210,10 @@ class Console:
         return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "", vhost)
 
     def _history(self, vhost: str) -> History:
-        """Return the samples of a virtual host. Call it only after a member has confirmed that one."""
+        """Return the samples of a virtual host.
+
+        Call it only after a member has confirmed access to that virtual host.
+        """
         return self._histories.of(vhost, self._clock.monotonic_s())
 
     # --- reads ---

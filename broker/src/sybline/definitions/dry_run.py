@@ -145,7 +145,7 @@ class _Copy:
         self._log.apply(DeleteUser(caller, _SETUP_USER))  # otherwise no user with ROOT would be the last one
 
     def _create_vhost(self, caller: Caller, name: str, current: Definitions) -> Definitions:
-        """Create a virtual host with only its orphaned dead-letter queues, and return that."""
+        """Create a virtual host with only its orphaned dead-letter queues, and return its definitions."""
         if name != self._current.default_vhost:
             self._log.apply(PutVhost(caller, name, VhostSettings()))
             number = self._log.machine.vhost_number(name)

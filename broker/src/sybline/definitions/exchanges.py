@@ -95,7 +95,7 @@ def change_exchanges(current: Definitions, wanted: Definitions) -> Iterator[Chan
 
 
 def compare_records(has: Definition, exchange: Definition) -> list[str]:
-    """Return the keys of the EXCHANGE_RECORD that differ. Files of earlier releases have none, and match any."""
+    """Return the EXCHANGE_RECORD keys that differ. Files of earlier releases lack them, and always match."""
     return [key for key, unset in EXCHANGE_RECORD.items() if key in exchange and exchange[key] != has.get(key, unset)]
 
 

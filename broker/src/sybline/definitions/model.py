@@ -167,7 +167,7 @@ class Definitions:
         return replace(self, managers=dict(each for each in self.managers.items() if each not in known))
 
     def find_temporary_exchanges(self) -> set[str]:
-        """Return the auto-delete exchanges without a lasting binding. In a copy, nothing would ever delete them."""
+        """Return the auto-delete exchanges without a permanent binding. In a copy, nothing would ever delete them."""
         bound = {
             end
             for name, exchange in self.exchanges.items()

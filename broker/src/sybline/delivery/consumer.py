@@ -328,7 +328,7 @@ class Consumer:
                 self._submit(settlement, command, weight)
 
     def _split_commands(self, command: Ack | Nack | Discard) -> list[tuple[Ack | Nack | Discard, int]]:
-        """Return commands of bounded work, each with the number of ranges that it may affect without naming them."""
+        """Split into commands of bounded cost, each with the number of ranges that it may affect implicitly."""
         if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
             return [(command, 0)]
         held = len(self._machine().leased_keys(self.key, self.holder.consumer))
@@ -390,7 +390,7 @@ class Consumer:
         self.stop_leasing()
 
     def keep_session(self) -> None:
-        """Have `close` leave the leases to the client's next RPC."""
+        """Make `close` keep the leases, so that the client's next RPC can resume them."""
         self._has_session = self._has_asked = False
 
     def close(self, on_closed: OnOutcome, *, is_broken: bool) -> None:

@@ -2,7 +2,8 @@
 
 The address and prefetch of a consumer are not in the replicated state: only the member that serves it knows them. So
 each member reports its consumers to the leader periodically, and any member can ask the leader. Reports and queries are
-notes of a barrier (`ReplicatedLog.barrier`). A leader of release 0.2.0 ignores them and responds with an empty note.
+notes: payloads piggybacked on a read-index request (`ReplicatedLog.barrier`). A leader of release 0.2.0 ignores them
+and responds with an empty note.
 """
 
 from collections import OrderedDict
@@ -26,7 +27,7 @@ _BATCH_BYTES_MAX: Final = 4_000  # A note has at most 4 KiB, including its kind 
 
 
 class ConsumeOptions(Struct, array_like=True, frozen=True):
-    """How an AMQP client has started a consumer. Members exchange it, so add fields only at the end."""
+    """The options of an AMQP consumer. Members exchange it, so add fields only at the end."""
 
     tag: str = ""
     channel: int = 0
@@ -37,7 +38,7 @@ class ConsumeOptions(Struct, array_like=True, frozen=True):
 
 
 class ConsumerInfo(Struct, array_like=True):
-    """What a member knows about one consumer of one queue. Members exchange it, so add fields only at the end."""
+    """A member's report on one consumer of a queue. Members exchange it, so add fields only at the end."""
 
     queue: QueueKey
     consumer: bytes
@@ -55,7 +56,7 @@ class ConsumerInfo(Struct, array_like=True):
 
     @property
     def is_counted(self) -> bool:
-        """Return whether it counts as a consumer of its queue by its report."""
+        """Return whether this report counts toward the queue's number of consumers."""
         return self.is_stream and not self.is_subscribed
 
 

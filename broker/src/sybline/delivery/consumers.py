@@ -213,7 +213,10 @@ class Consumers:
         self._multiplexer.submit(command, on_closed)
 
     def _linger_ms(self, consumer: Consumer, *, is_broken: bool) -> int:
-        """Return how long a subscription waits for its client. A broken one holds up no standby consumer."""
+        """Return how long a subscription waits for its client.
+
+        A broken connection does not delay a standby consumer.
+        """
         features = self._machine().queue_options(consumer.key)
         may_return = consumer.may_resume or consumer.is_draining or consumer.failure is not None
         may_return |= is_broken and (features.exclusive or features.auto_delete)
@@ -245,7 +248,7 @@ class Consumers:
         self._multiplexer.submit(CloseSession(login), on_closed)
 
     def drain_all(self) -> None:
-        """Send all consumers to another member. Readers of streams would otherwise go on without the log."""
+        """Ask all consumers to move to another member. Stream readers would otherwise keep reading a stale state."""
         for consumer in list(self._open.values()):
             consumer.drain()
 

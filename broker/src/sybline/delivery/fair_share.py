@@ -88,5 +88,5 @@ class FairShare:
         return max(0, min(messages, math.floor(share * messages + consumers - self._surplus)))
 
     def stop_yielding(self, now_ms: int) -> None:
-        """Ignore the announcements so far, because their members have not taken the messages that were left to them."""
+        """Ignore earlier announcements, because those members did not lease the messages reserved for them."""
         self._ignored_until_ms = now_ms

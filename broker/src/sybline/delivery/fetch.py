@@ -33,7 +33,7 @@ class Fetch:
         self._multiplexer.submit(self._command, partial(self.on_lease, 0), deadline_s)
 
     async def wait(self, wake: asyncio.Event, within_s: float) -> None:
-        """Wait for messages in turn with the consumers, until `wake` is set. `has_asked` says whether it got a turn."""
+        """Wait until the scheduler leases messages or `wake` is set. `has_asked` says whether a lease was requested."""
         scheduler, self._wake = self._multiplexer.scheduler, wake
         scheduler.offer(self._command.caller.key(self._command.queue), self)
         try:

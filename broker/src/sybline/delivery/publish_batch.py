@@ -20,7 +20,7 @@ _size_bytes = attrgetter("size_bytes")
 
 
 class EntryBudget:
-    """The work of applying one log entry, as runs are added to it."""
+    """Tracks the cost of applying one log entry, as runs are added to it."""
 
     __slots__ = ("_caller", "_costs", "_is_marked", "_steps", "_vhost", "cost")
 

@@ -42,7 +42,7 @@ class Variant(NamedTuple):
     arguments: bytes
 
     def has_key(self, key: str) -> bool:
-        """Return whether a properties key is its own, or the one that release 0.4.0 gave it."""
+        """Return whether a properties key identifies this binding, in the current format or that of release 0.4.0."""
         routing_key, _, digest = key.partition("~")
         if unquote_plus(routing_key) != self.binding.routing_key:
             return False

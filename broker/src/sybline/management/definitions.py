@@ -154,7 +154,7 @@ def _with_retention(arguments: Json, options: Json) -> Json:
 
 
 def _export_own_options(queue: QueueStats, arguments: Json) -> Json:
-    """Return what the entry of a queue lacks, with the keys of Sybline's definitions files."""
+    """Return the queue options that RabbitMQ's format cannot express, keyed as in Sybline's definitions files."""
     definition = queue.declared.definition
     own: Json = {name: value for name, value in definition.options if name != "auto_delete"}
     if not definition.type:  # Its arguments only stand in for options. An import notices if they were edited.

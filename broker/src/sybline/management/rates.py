@@ -29,7 +29,7 @@ class MessageRates:
         return None if self._rates is None else self._rates.get(queue_number, _IDLE)
 
     async def keep_sampling(self) -> None:
-        """Sample until cancelled. It cannot wait for a first request: an autoscaler takes a missing rate for 0."""
+        """Sample until cancelled. Sampling starts before any request, because autoscalers read a missing rate as 0."""
         while True:
             await self.sample()
             await asyncio.sleep(SAMPLE_INTERVAL_S)

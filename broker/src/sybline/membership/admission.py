@@ -43,7 +43,7 @@ class Introduction:
 
 @dataclass(frozen=True, slots=True)
 class AdmissionContext:
-    """What a member knows about its own cluster when it admits a peer."""
+    """The local cluster state against which a peer's admission is checked."""
 
     own: Introduction
     configuration: Configuration  # the effective one

@@ -15,7 +15,7 @@ def needed(voters: int) -> int:
 
 
 def others_to_meet(voters: int) -> int:
-    """Return how many peers a bootstrap member must meet before its empty disk counts as a new one.
+    """Return how many peers a bootstrap member must connect to before its empty disk counts as a new one.
 
     This member may have voted before its disk was emptied. Every majority that it could have been part of includes at
     least one of that many peers.

@@ -33,7 +33,7 @@ class ChannelClosed(Exception):
 
 @dataclass(frozen=True, slots=True)
 class AmqpEndpoint:
-    """How to reach the AMQP listener of a broker."""
+    """The connection parameters of a broker's AMQP listener."""
 
     side: str  # "source" or "target"
     host: str

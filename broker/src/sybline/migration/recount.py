@@ -18,7 +18,7 @@ _STATISTICS_S: Final = 11.0  # Only RabbitMQ's statistics have the unacked messa
 
 
 class Recount:
-    """The queues that a command has selected. An empty selection stands for all, including new ones."""
+    """Recounts the queues that a command has selected. An empty selection means all, including new ones."""
 
     def __init__(self, source: Broker, vhosts: Collection[str], queues: Collection[str]) -> None:
         self._source, self._vhosts, self._queues = source, vhosts, queues

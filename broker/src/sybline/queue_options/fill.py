@@ -1,4 +1,4 @@
-"""How full a queue is."""
+"""Computes how full a queue is."""
 
 from typing import Any
 

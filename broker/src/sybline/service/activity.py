@@ -119,7 +119,7 @@ class ActivityDirectory:
         self._reported.expire()  # A former leader gets no more notes.
 
     async def report(self) -> None:
-        """Send this member's figures to the leader, and exchange the last backup with it.
+        """Send this member's statistics to the leader, and exchange the last backup with it.
 
         Raises:
             NoLeader: No leader responded in time.

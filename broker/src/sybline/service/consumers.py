@@ -148,7 +148,7 @@ class ConsumerDirectory:
         return info
 
     def _local(self) -> dict[_Key, ConsumerInfo]:
-        """Return the consumers of this member. A poller that hangs no longer fetches, and must still be listed."""
+        """Return the consumers of this member, including stalled pollers that no longer fetch."""
         machine, idle_s = self._machine(), self._clock.monotonic_s() - POLLER_IDLE_S
         for key in [key for key, each in self._pollers.items() if each.polled_s < idle_s]:
             if not machine.has_unacked(*key):
@@ -218,7 +218,7 @@ class ConsumerDirectory:
         return self._count(queue, elsewhere)
 
     async def count_all_streams(self, call: Call) -> Callable[[QueueKey], int]:
-        """Return a function that is like `count_streams` for any queue. It costs a barrier for each hundred or so.
+        """Return a function that is like `count_streams` for any queue. It costs a barrier per hundred queues or so.
 
         Raises:
             NoLeader: No leader responded in time.
@@ -299,7 +299,7 @@ class ConsumerDirectory:
         return sorted(listed.values(), key=lambda each: (-each.oldest_unacked_ms, each.session))[:LISTED_MAX]
 
     def _show_holder(self, holder: Caller, listed: dict[bytes, pb.Consumer], members: Mapping[int, str]) -> pb.Consumer:
-        """Describe a consumer that only its leases reveal.
+        """Describe a consumer that is known only from its leases.
 
         A connection polls under its own session and leases under another, which then replaces it in `listed`.
         """

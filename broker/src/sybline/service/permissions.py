@@ -62,7 +62,7 @@ class PermissionOperations:
     async def set_permissions(
         self, call: Call, name: str, expressions: Expressions | None, *, keeps_roles: bool = False
     ) -> bool:
-        """Replace or remove the three expressions of a user, and unassign the roles that were translated from some."""
+        """Replace or remove a user's expressions, and unassign the roles translated from earlier ones."""
         command = SetPermissions(call.caller, name, expressions)
         user = await self._find_user(call, command)
         roles = [] if keeps_roles else self._find_translated(user)

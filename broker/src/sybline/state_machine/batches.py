@@ -33,12 +33,12 @@ _delivery_options = attrgetter("delivery_options")
 
 
 def decide_consumer_batch(state: State, meta: Meta, batch: ConsumerBatch, *, execute: Execute) -> Decision:
-    """Decide a batch of leases and acks. Each of its commands is decided when its turn comes."""
+    """Decide a batch of leases and acks. Its commands are decided and applied one by one."""
     return lambda: Replies(tuple([execute(state, meta, command) for command in batch.commands]))
 
 
 def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execute: Execute) -> Decision:
-    """Decide a batch of publishes. Each of them is decided when its turn comes."""
+    """Decide a batch of publishes. They are decided and applied one by one."""
     counts = [count_appendable(command) or -count_messages(command) for command in batch.commands]
     if sum(map(abs, counts)) > limits.BATCH_MESSAGES_MAX:
         raise ValueError("too many messages")

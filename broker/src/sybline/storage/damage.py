@@ -26,12 +26,12 @@ class Damage:
 
     @property
     def count(self) -> int:
-        """Return about how many files need a repair. A damaged file and its hole count once."""
+        """Return about how many files need a repair. A damaged file and its missing entries count once."""
         return max(len(self.files), len(self.holes) + self.lacks_pages)
 
     @property
     def allows_snapshots(self) -> bool:
-        """Return whether the files may be copied. A snapshot with a hole could replace the last good copy."""
+        """Return whether the files may be copied. A snapshot with missing entries could replace the last good copy."""
         return self.is_audited and not (self.count or self.is_suspected)
 
     def report(self, error: CorruptData) -> None:

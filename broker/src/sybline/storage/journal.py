@@ -371,7 +371,7 @@ class Journal(SegmentedLog):
         return max((each.next_index for each in self._index.segments if each.path in self.damage.files), default=0)
 
     def report_hole(self, index: int) -> None:
-        """Report that a needed body of an entry is missing. In the log, that has been reported as damage."""
+        """Report that a needed body of an entry is missing. Within the log, it was already reported as damage."""
         if index < self.first:
             self.damage.report_hole(index, self.cold.tier.region(index, self.first)[1])
 
@@ -564,7 +564,7 @@ class Journal(SegmentedLog):
         return snapshot
 
     def open_sound_snapshot(self, base: EntryId = NO_ENTRY) -> Snapshot | None:
-        """Like `open_snapshot`, but return None while the files may be damaged or have a hole."""
+        """Like `open_snapshot`, but return None while the files may be damaged or lack entries."""
         try:
             return self.open_snapshot(base) if self.damage.allows_snapshots else None
         except CorruptData as error:

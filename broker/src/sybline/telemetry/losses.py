@@ -44,7 +44,7 @@ async def log_losses(take: Callable[[], Mapping[Loss, int]], vhosts: Callable[[]
 
 
 def write_losses(losses: Mapping[Loss, int], vhosts: Mapping[int, str]) -> None:
-    """Write a line for each queue and reason; if there are too many, the queues with most messages, and a sum."""
+    """Log a line for each queue and reason. If there are too many, log the largest losses and a total."""
     ordered = sorted(losses.items(), key=lambda item: item[1], reverse=True)
     for loss, messages in ordered[:LOSS_LINES_MAX]:
         # An administrator asked for most losses, by a purge or a TTL. But a failing consumer needs attention,

@@ -27,7 +27,10 @@ class Pause:
 
 
 class Wakeup:
-    """Wakes the one task that waits. It is cheaper than an Event, and has no memory: check the condition first."""
+    """Wakes the one task that waits.
+
+    It is cheaper than an Event, and does not remember a wakeup: check the condition first.
+    """
 
     __slots__ = ("_loop", "_waiter")
 

@@ -55,7 +55,7 @@ class Requests:
                 raise
 
     def expire(self, result: Json, *, since: str) -> None:
-        """Report the backups that are gone, by what a later backup's Job has found in the store.
+        """Mark the SyblineBackups that are no longer in the store, as listed by a later backup's Job.
 
         Release 0.3.0 recorded neither location nor cluster UID. Its backups count as this cluster's from `since` on.
         """

@@ -50,7 +50,7 @@ class JobSeen:
 
 
 def component_of(job: Json) -> str:
-    """Return what a Job does, which is also the name of its container."""
+    """Return a Job's component, which is also the name of its container."""
     labels = job.get("spec", {}).get("template", {}).get("metadata", {}).get("labels", {})
     return str(labels.get("app.kubernetes.io/component", BACKUP))
 

@@ -236,7 +236,7 @@ def _spread(wanted: Wanted) -> list[Json]:
 
 
 def _anti_affinity(wanted: Wanted) -> Json:
-    """Return the preference for different nodes a second time, as an affinity.
+    """Return an anti-affinity that repeats the preference for different nodes.
 
     The scheduler ignores nodes that lack the label of any spread constraint. Many clusters have no zones, so it would
     ignore all of their nodes.

@@ -105,7 +105,7 @@ def _may_respond_soon(name: str, seen: Observed) -> bool:
 
 
 def _replace_first_disk(seen: Observed) -> Plan:
-    """Give the first pod a new disk. On the old one its member waits to be added, and never bootstraps the cluster."""
+    """Replace the first pod's disk, because with the old one its member would wait to join instead of bootstrapping."""
     pod = seen.pod(0)
     claim = seen.claims.get(seen.names.claim(0))
     if pod is None or claim is None or pod.running_s < limits.BOOTSTRAP_S:

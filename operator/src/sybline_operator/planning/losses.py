@@ -42,7 +42,7 @@ def nominal_tolerance(members: int) -> int:
 
 
 def tolerance(seen: Observed) -> Tolerance:
-    """Return what the cluster tolerates now. Only healthy voters and disks that are not being deleted count."""
+    """Return how many failures the cluster tolerates now, counting only healthy voters and undeleted disks."""
     fit = [voter for voter in seen.voters if voter.is_fit]
     lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
     needed = majority(len(seen.voters))

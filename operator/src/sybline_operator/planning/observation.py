@@ -41,7 +41,7 @@ class PodSeen:
 
 @dataclass(frozen=True, slots=True)
 class WorkloadSeen:
-    """The StatefulSet."""
+    """The observed state of the StatefulSet."""
 
     replicas: int
     template: Json
@@ -322,7 +322,7 @@ class Observed:
         return status if status is not None and status.id == member else None
 
     def has_another_claim(self, member: int, name: str) -> bool:
-        """Return whether the claim is not the recorded one. The disk is then a copy at best."""
+        """Return whether the claim differs from the recorded one, so that the disk is new or a copy."""
         claim, known = self.claims.get(self.names.claim_of(name)), self.recorded.get(member)
         if claim is None or known is None or not known.claim_uid:
             return False

@@ -70,7 +70,7 @@ def _restart_next(outdated: list[PodSeen], seen: Observed, membership: Membershi
 
 
 def renew_learner(learner: MemberSeen, goal: Goal, seen: Observed) -> Plan | None:
-    """Restart a learner that lags for long, because the new template may give it more CPU. It has no vote to lose."""
+    """Restart a learner that keeps lagging, because the new template may give it more CPU. It does not vote."""
     pod, workload = seen.pod_named(learner.name), seen.workload
     assert workload is not None
     if not goal.may_restart or pod is None or pod.terminating or pod.running_s < limits.START_S:

@@ -10,7 +10,7 @@ Port = Annotated[int, Schema(minimum=1, maximum=65535)]
 
 
 class Service(Part):
-    """How clients reach the members."""
+    """The settings of the client Service."""
 
     type: Literal["ClusterIP", "NodePort", "LoadBalancer"] = field(
         "Type of the Service. ClusterIP is reachable only inside Kubernetes. For clients outside, prefer "
@@ -73,7 +73,7 @@ class NodePorts(Part):
 
 
 class ExternalService(Service):
-    """How clients outside Kubernetes reach the members."""
+    """The settings of the Service for clients outside Kubernetes."""
 
     type: Literal["NodePort", "LoadBalancer"] = field("Type of the Service.", "LoadBalancer")
     rest: bool | None = field("Also exposes REST and the management API. Defaults to false.", None)

@@ -405,7 +405,7 @@ class Tenant(Part):
 
 
 class ClusterSpec(Part):
-    """The whole spec."""
+    """The spec of a SyblineCluster."""
 
     replicas: Positive = field(
         "Number of members. Three members tolerate the loss of one, five members the loss of two.",

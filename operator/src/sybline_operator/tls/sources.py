@@ -76,7 +76,7 @@ class Source:
 
     # --- Secrets that cert-manager or the user fills ---
     def _from_cert_manager(self) -> Material:
-        """Return the issuer's certificate. One of another issuer does not count, because it is not renewed."""
+        """Return cert-manager's certificate. One from another issuer is ignored, because it would not be renewed."""
         name, issuer = self._wanted.names.issued_secret, self._wanted.spec.tls.issuer_ref
         assert issuer is not None
         state, found = self._certificate_status(), self._secret(name)

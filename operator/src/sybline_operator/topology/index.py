@@ -1,4 +1,4 @@
-"""What the watches have reported: which namespaces have resources of a cluster, and the final specs of deleted ones.
+"""Indexes watch events: the namespaces with resources of each cluster, and the final specs of deleted resources.
 
 Reconciles read the resources themselves, so an incomplete index only delays work and never causes a deletion.
 """

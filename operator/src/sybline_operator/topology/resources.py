@@ -73,7 +73,7 @@ class Owned(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One resource."""
+    """A custom resource that declares an object in the broker."""
 
     body: Json
 

@@ -19,7 +19,7 @@ _DISABLED_IN: Final = "vhost"  # In an owner's data: where it did so, unless tha
 
 
 def disable_restored_user(topology: Topology, user: pb.User) -> bool:
-    """Disable a user from a backup, and return False if that was done before, so that it can be undone."""
+    """Disable a restored user. Return False if that was done before, so that a manual enable is not undone."""
     name, data, cluster_uid = user.name, read_owner_data(user.owner), topology.cluster["status"]["clusterUid"]
     if data.get(HELD_IN) == cluster_uid:
         return False

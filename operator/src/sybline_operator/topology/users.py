@@ -102,7 +102,7 @@ def _unassign(topology: Topology, user: pb.User, roles: list[tuple[str, str]]) -
 
 
 def _confine_to_vhost(topology: Topology, resource: Resource, user: pb.User, vhost: str) -> list[str]:
-    """Remove a user's roles in other virtual hosts, and describe them. Its password would reach them.
+    """Remove a user's roles in other virtual hosts, and describe them. Its password would give access to them.
 
     Raises:
         NotReady: the resource may not adopt this user.

@@ -1,4 +1,4 @@
-"""The request and the response of CheckAccess."""
+"""Parses CheckAccess requests, and explains their verdicts."""
 
 from typing import Final
 

@@ -46,7 +46,7 @@ _BEFORE_ALL: Final = Binding("", "", "", to_exchange=False)
 
 
 class ExchangeAdministration:
-    """The handlers."""
+    """The handlers for exchanges and bindings."""
 
     def __init__(self, api_context: ApiContext, gate: Gate, activity: ActivityDirectory) -> None:
         self._machine = api_context.machine
@@ -69,7 +69,10 @@ class ExchangeAdministration:
         ).SerializeToString()
 
     async def _describe_page(self, call: Call, names: Iterable[str]) -> list[pb.Exchange]:
-        """Return the exchanges that still exist. Other work gets turns, because matching policies may be slow."""
+        """Describe the exchanges that still exist.
+
+        Yield to the event loop meanwhile, because matching policies may be slow.
+        """
         shown, steps = [], 0
         for name in names:
             vhost = self._machine().vhost(call.caller.vhost)
@@ -219,7 +222,7 @@ def _read_record(request: pb.CreateExchangeRequest) -> ExchangeRecord:
 
 
 def _read_hashed(request: pb.CreateExchangeRequest, kind: ExchangeKind) -> dict[str, str]:
-    """Return what an exchange hashes instead of the routing key."""
+    """Return the header or property that an exchange hashes instead of the routing key."""
     given = {HASH_HEADER: request.hash_header, HASH_PROPERTY: request.hash_property}
     if not any(given.values()):
         return {}
@@ -276,7 +279,7 @@ def _show_binding(binding: Binding, arguments: bytes) -> pb.Binding:
 
 
 def _write_token(last: Binding) -> str:
-    """Members of release 0.3.0 read only commas between the fields. No name contains a line feed."""
+    """Encode a page token. Release 0.3.0 accepts only commas as separators. No name contains a line feed."""
     fields = last.exchange, last.routing_key, last.destination, str(int(last.to_exchange))
     return ("\n" if any("," in each for each in fields) else ",").join(fields)
 

@@ -20,7 +20,7 @@ from sybline.v1 import accounts_pb2 as pb
 
 
 class IdentityMethods:
-    """The handlers."""
+    """The handlers for identities and token explanations."""
 
     def __init__(self, services: MemberServices) -> None:
         self._api_context, self._gate, self._accounts = services.api_context, services.gate, services.accounts
@@ -37,7 +37,7 @@ class IdentityMethods:
         return b""
 
     async def explain_token(self, call: Call, request: pb.ExplainTokenRequest) -> bytes:
-        """Return what a token would be allowed, or why it is rejected."""
+        """Return the permissions that a token would get, or why it is rejected."""
         await self._gate.admit_current(call, Perform(Action.LIST_ACCOUNTS))
         try:
             token = await self._gate.identities.read_token(request.token)
@@ -78,7 +78,7 @@ class IdentityMethods:
 
 
 def show_identity(identity: ClientIdentity) -> pb.Identity:
-    """Return an identity as the API has it."""
+    """Convert an identity to protobuf."""
     return pb.Identity(issuer=identity.issuer, subject=identity.subject)
 
 

@@ -22,7 +22,7 @@ _TURN_S: Final = 0.01
 
 
 class LostMessageMethods:
-    """They serve what this member's last repair has found."""
+    """The handlers for lost messages. They use the results of this member's last repair."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._log = api_context.log

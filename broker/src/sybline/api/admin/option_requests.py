@@ -38,7 +38,7 @@ def read_requested(message: pb.QueueOptions | pb.PartialLimits) -> QueueOptions:
 
 
 def read_definition(request: pb.DefineQueueRequest) -> QueueRequest:
-    """Return what a DefineQueueRequest asks for."""
+    """Return the queue definition in a DefineQueueRequest."""
     given = request.definition
     if len(unknown := UnknownFieldSet(given)):
         raise invalid("definition", "this member does not know the field with the number {}", unknown[0].field_number)

@@ -26,7 +26,7 @@ from sybline.v1 import accounts_pb2, queues_pb2
 
 
 class OwnerMethods:
-    """The handlers."""
+    """The handlers for controller-owned queues and users."""
 
     def __init__(self, api_context: ApiContext, gate: Gate, credentials: Credentials) -> None:
         self._api_context = api_context
@@ -84,7 +84,10 @@ class OwnerMethods:
         return b""
 
     async def _hash(self, call: Call, username: str, password: str) -> PasswordHash:
-        """Return the user's hash if it has this password, which tells the state machine that nothing rotates."""
+        """Return the password hash.
+
+        An unchanged password keeps its stored hash, so that it does not count as a rotation.
+        """
         credential = self._credentials.of(username)
         # The command is rejected for a ROOT user, and the time that a comparison takes must not reveal its password.
         is_root = self._machine().vhost(call.caller.vhost).may(username, ACT_AS_ROOT)

@@ -28,7 +28,7 @@ _PEEKED_BYTES_MAX: Final = limits.MESSAGE_BYTES_MAX // 2
 
 
 class StreamAdministration:
-    """The handlers."""
+    """The handlers for streams and their named readers."""
 
     def __init__(self, services: MemberServices) -> None:
         self._api_context, self._gate, self._streams = services.api_context, services.gate, services.streams
@@ -128,7 +128,7 @@ class StreamAdministration:
         ).SerializeToString()
 
     async def reset_reader(self, call: Call, request: pb.ResetReaderRequest) -> bytes:
-        """Move the stored offset of a name."""
+        """Set the stored offset of a named reader."""
         _check_reader(request.reader)
         start = read_start(request.start, "start")
         stream = await self._find(call, request.name, Action.PURGE_QUEUE)
@@ -140,7 +140,7 @@ class StreamAdministration:
         return pb.ResetReaderResponse(offset=offset).SerializeToString()
 
     async def delete_reader(self, call: Call, request: pb.DeleteReaderRequest) -> bytes:
-        """Delete a name."""
+        """Delete a named reader."""
         _check_reader(request.reader)
         stream = await self._find(call, request.name, Action.PURGE_QUEUE)
         reply = await self._gate.execute(call, DeleteReader(call.caller, request.name, stream.number, request.reader))
@@ -148,7 +148,7 @@ class StreamAdministration:
 
 
 def show_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
-    """Return the fields that say what retention is about to delete."""
+    """Return the fields that describe the messages which retention is about to delete."""
     shown = pb.StreamCounts()
     if (pending := stream.pending_deletion(now_ms)) is not None:
         shown.pending_deletion.messages = pending.messages

@@ -16,7 +16,7 @@ from sybline.v1 import vhosts_pb2 as pb
 
 
 class VhostAdministration:
-    """The handlers."""
+    """The handlers for virtual hosts, policies and claims."""
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._machine = api_context.machine
@@ -24,13 +24,16 @@ class VhostAdministration:
         self._operations = VhostOperations(api_context, gate)
 
     async def list_vhosts(self, call: Call, _: pb.ListVhostsRequest) -> bytes:
-        """Return the virtual hosts that the caller may name."""
+        """Return the virtual hosts that the caller may access."""
         await self._gate.catch_up(call)
         visible = self._operations.list_visible(call).items()
         return pb.ListVhostsResponse(vhosts=(self._show(call, *each) for each in visible)).SerializeToString()
 
     def _show(self, call: Call, name: str, number: int) -> pb.Vhost:
-        """Every user may name the default virtual host, but sees its settings and figures only with a permission."""
+        """Convert a virtual host to protobuf.
+
+        All users see the default one, but its settings and usage need a permission.
+        """
         vhost = self._machine().vhost(number)
         if not vhost.may(call.caller.user, SEE_POLICIES):
             return pb.Vhost(name=name, is_default=number == DEFAULT_VHOST)

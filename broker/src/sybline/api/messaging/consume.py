@@ -299,7 +299,7 @@ class ConsumeStream:
                 await self._writer.wait()
 
     def _is_answer_due(self) -> bool:
-        """Return whether committed acks need a response of their own now. It costs as much as a delivery."""
+        """Return whether committed acks need a separate response now, which costs as much as a delivery."""
         consumer = self._consumer
         if isinstance(consumer, StreamReader) and consumer.missed != self._missed:
             return True
@@ -337,7 +337,7 @@ class ConsumeStream:
         return response
 
     def _send_now(self) -> Callable[[], Awaitable[None]] | None:
-        """Send the next lease, or return the work that is left of it."""
+        """Send the next lease immediately, or return the remaining work if that requires waiting."""
         deliveries = self._consumer.take_lease()
         rows = self._bodies.read_now(self._consumer.key, deliveries)
         if rows is None:

@@ -122,7 +122,7 @@ def read_frame(
 def _read_single_message(
     request: pb.PublishRequest, bodies: memoryview, first: int, caller: Caller, body_bytes_max: int
 ) -> EnqueueFrame | None:
-    """Return the command if the frame has one valid message without options, as that of a client that waits has.
+    """Fast path: return the command if the frame has a single valid message without options.
 
     It needs none of the column checks. Listing the fields that are set is faster than testing each of the others.
     """

@@ -37,7 +37,7 @@ assert _TIME.size == TIME_BYTES
 
 
 class Bench:
-    """One measurement."""
+    """One benchmark run."""
 
     def __init__(self, arguments: argparse.Namespace, access: Access) -> None:
         self._arguments = arguments

@@ -173,7 +173,7 @@ async def _find_user(client: MemberClient, name: str) -> pb.User | None:
 
 
 async def _make_own_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
-    """Create the own role of a user that does not exist yet, and return its name.
+    """Create the personal role of a user that does not exist yet, and return its name.
 
     An earlier user of this name may have left a role. Its permissions are replaced.
     """
@@ -185,7 +185,7 @@ async def _make_own_role(client: MemberClient, arguments: Namespace) -> tuple[st
 
 
 async def _name_own_role(client: MemberClient, user: str) -> str:
-    """Return the name of a user's own role in the command's virtual host. Roles are global, so each has another."""
+    """Return the name of a user's personal role. Roles are global, so the name differs for each virtual host."""
     name = client.access.vhost
     if name == USUAL_DEFAULT_VHOST and not (await client.call("Accounts.WhoAmI", pb.WhoAmIRequest())).vhost:
         name = ""  # The member has no virtual hosts.
@@ -194,7 +194,7 @@ async def _name_own_role(client: MemberClient, user: str) -> str:
 
 
 async def _allow(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
-    """Create the own role of a user, or add to `role`."""
+    """Create the personal role of a user, or add to `role`."""
     rights = {right.action: right for right in role.rights} if role is not None else {}
     for actions, entities in ((_PUBLISHING, arguments.publish), (_CONSUMING, arguments.consume)):
         for action in actions if entities else ():
@@ -213,7 +213,7 @@ async def _allow(client: MemberClient, arguments: Namespace, name: str, role: pb
     confirm="Delete user {name}?",
 )
 async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Delete a user. Its own roles go with it, unless other users have them."""
+    """Delete a user. Its personal roles are deleted too, unless other users have them."""
     response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
     own = own_role(arguments.name)
     listed = await list_all(client.call, "Accounts.ListRoles", pb.ListRolesRequest(prefix=own), pb.ListRolesResponse())

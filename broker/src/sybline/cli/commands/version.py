@@ -20,7 +20,7 @@ def add_to(commands: Any) -> None:
 
 
 def run(_: argparse.Namespace) -> int:
-    """Print one line."""
+    """Print the versions on one line."""
     parts = [f"Python {platform.python_version()}", *(f"{n} {installed(n)}" for n in _SHOWN)]
     print(f"sybline {installed('sybline')} ({', '.join(parts)})")
     return 0

@@ -288,7 +288,7 @@ def warn_of_ports(options: DevOptions, plans: Sequence[MemberPlan]) -> Iterator[
 
 
 def _choose_ports(options: DevOptions) -> dict[int, dict[str, int]]:
-    """Return all ports of each member. A port that nobody asked for must not prevent the start."""
+    """Return all ports of each member. A busy default port must not prevent the start."""
     chosen = {member: dict(options.ports(member)) for member in range(1, options.members + 1)}
     reserved = {options.console_port, *(port for ports in chosen.values() for port in ports.values())}
     for member, ports in chosen.items():

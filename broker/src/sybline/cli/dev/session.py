@@ -240,7 +240,10 @@ _TAKEN = (errno.EADDRINUSE, errno.EACCES)
 
 @contextlib.asynccontextmanager
 async def serving_console(addresses: Sequence[str], ca: Path | None, host: str, port: int) -> AsyncIterator[str]:
-    """Serve the console for the time of a block, and yield its address. If the port is in use, take any free one."""
+    """Serve the console for the duration of a block, and yield its address.
+
+    If the port is in use, take any free one.
+    """
     access = Access(tuple(addresses), "", "", tls=None if ca is None else load_certificates(ca, None))
     try:
         serving, url = await _begin(access, host, port)

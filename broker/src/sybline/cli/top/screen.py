@@ -38,7 +38,7 @@ class Screen:
         self.error = ""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        """Lay it out for the present size of the terminal."""
+        """Render the screen for the current size of the terminal."""
         width, height = options.max_width, options.height or console.height
         if self.error:
             yield Text(escape_controls(self.error), style="bold red", no_wrap=True, overflow="ellipsis")
@@ -129,7 +129,10 @@ async def _keep_polling(watcher: Watcher, every_s: float, screen: Screen, live: 
 
 @contextlib.contextmanager
 def _reading_keys(end: Callable[[], None]) -> Iterator[None]:
-    """For the time of a block, call `end` when the user presses `q`. Without a terminal as input, no key is read."""
+    """For the duration of a block, call `end` when the user presses `q`.
+
+    Without a terminal as input, no key is read.
+    """
     if sys.stdin is None or not sys.stdin.isatty():
         yield
         return

@@ -31,7 +31,7 @@ class Choice:
     def resolve(self, key: str, stored: str, why: str, *, is_as_good: bool = False) -> None:
         """Use the path `stored` for a key if only that path is in use. `why` describes the bug in release 0.1.0.
 
-        With `is_as_good`, the data may stay there, so no warning is logged.
+        With `is_as_good`, the old path remains valid, so no warning is logged.
         """
         wanted = self.given[key]
         path, stored_path = Path(str(wanted.value)), Path(stored)

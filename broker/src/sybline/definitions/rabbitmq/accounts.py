@@ -50,7 +50,7 @@ _CANNOT_LOG_IN: Final = "so it cannot log in yet; set a password with `sybline u
 
 @dataclass(frozen=True, slots=True)
 class Logins:
-    """What the caller of an import has chosen about users."""
+    """The options of an import that concern users and passwords."""
 
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)  # By user; they replace those of the export.
     with_guest: bool = False
@@ -74,7 +74,7 @@ def read_passwords(directory: Path, export: RabbitExport) -> dict[str, str]:
 
 
 class ConvertedVhost(NamedTuple):
-    """A virtual host of an export, with what the cluster has of it, and what it gets."""
+    """A virtual host of an export, with its current and its desired definitions."""
 
     export: RabbitVhost
     current: Definitions
@@ -82,7 +82,7 @@ class ConvertedVhost(NamedTuple):
 
 
 class RabbitAccounts:
-    """The users and roles that a cluster is to have. The default virtual host has the empty name here."""
+    """The users and roles to import. The default virtual host has the empty name here."""
 
     def __init__(
         self, users: Sequence[RabbitUser], vhosts: Mapping[str, ConvertedVhost], current: Definitions, logins: Logins
@@ -118,7 +118,10 @@ class RabbitAccounts:
                 self.omissions.append(Omission(f"user {name}", str(error)))
 
     def _add_subject(self, user: RabbitUser) -> None:
-        """Add a user whose name is a certificate's subject. No user can have that name, so it is bound to another."""
+        """Add a user named by a certificate subject.
+
+        That is not a valid user name, so it is bound to a user with another name.
+        """
         subject, users = user.name, self._current.users
         bound = [name for name, each in users.items() if subject in each.get("identities", {}).get(CERTIFICATES, ())]
         name = bound[0] if bound else _NOT_IN_NAMES.sub("_", subject)
@@ -187,7 +190,7 @@ class RabbitAccounts:
         return [note] if idle and not self._evaluates else []
 
     def _convert_access(self, name: str, key: str) -> Definition:
-        """Return what a user is to have in a virtual host. Its topic permissions on other exchanges stay."""
+        """Return a user's desired permissions in a virtual host. Its topic permissions on other exchanges stay."""
         vhost = self._vhosts[key]
         access = _find_access(vhost.current, name)
         is_renamed = vhost.export.name not in ("", key or self._current.default_vhost)
@@ -313,7 +316,7 @@ def _to_permissions(rights: Definition) -> tuple[Permission, ...]:
 
 
 def _name_role(user: str, vhost: str) -> str:
-    """Return a name that no other user and virtual host have."""
+    """Return a role name that is unique to this user and virtual host."""
     return f"rabbitmq/{quote(vhost, safe='')}/{user}" if vhost else f"rabbitmq.{user}"
 
 
@@ -322,7 +325,7 @@ def _is_imported(role: str, user: str, vhost: str) -> bool:
 
 
 def _find_shared_role(expressions: Expressions, rights: Definition) -> str | None:
-    """Return the name of the role that the management API gives these expressions, if it has exactly these rights."""
+    """Return the name of the management API's role for these expressions, if it has exactly these permissions."""
     try:
         shared = build_shared_role(expressions)
     except ValueError:

@@ -115,7 +115,7 @@ def convert_repairs(export: RabbitExport, current: Definitions) -> Conversion:
 
 
 def _omit_options(vhost: RabbitVhost, *, has_vhosts: bool) -> Iterator[Omission]:
-    """Yield what a virtual host loses if its contents go into the default one."""
+    """Yield the options that are lost if a virtual host is imported into the default one."""
     remedy = "create it first, or use --all-vhosts" if has_vhosts else "upgrade all members, and import again"
     if vhost.name not in ("", "/"):
         reason = f"it goes into the default virtual host; set amqp.virtual_host to its name, or {remedy}"

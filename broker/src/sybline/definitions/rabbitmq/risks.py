@@ -67,7 +67,7 @@ def _compile(policies: Iterable[RabbitPolicy]) -> list[tuple[RabbitPolicy, NameP
 
 
 def _match(policies: Iterable[tuple[RabbitPolicy, NamePattern | None]], name: str, kind: str) -> dict[str, Any]:
-    """Return the keys that may apply: RabbitMQ may break a tie either way, and knows patterns that Sybline does not."""
+    """Return all policy keys that may apply. RabbitMQ breaks ties arbitrarily, and supports more patterns."""
     keys: dict[str, Any] = {}
     decided = None
     for policy, pattern in policies:

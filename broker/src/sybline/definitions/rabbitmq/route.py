@@ -91,7 +91,7 @@ def _to_body(user: RabbitUser) -> users.UserBody:
 
 
 class _Import:
-    """One import."""
+    """The state and the steps of one import request."""
 
     def __init__(self, dispatch: Dispatch, request: ManagementRequest) -> None:
         self._request = request

@@ -28,7 +28,7 @@ _TAIL_MS: Final = 2_000  # A reader of older messages is in a backlog.
 
 
 class ReaderStart(NamedTuple):
-    """What a reader has besides the arguments of a consumer."""
+    """The stream-specific arguments of a reader."""
 
     turns: ReaderTurns
     number: int  # Of the stream.
@@ -94,7 +94,7 @@ class StreamReader(Consumer):
         return taken
 
     def _track_lag(self, stream: StreamView, deliveries: Sequence[Retained]) -> None:
-        """Only reducing the lag is throttled. Otherwise, publishers could outrun a reader for ever."""
+        """Track the lag. Only catching up is throttled, because publishers could otherwise outrun a reader forever."""
         now_ms = self._turns.now_ms() + self._machine().calendar.timer_offset_ms
         if deliveries and deliveries[-1].entered_ms < now_ms - _TAIL_MS:
             lag = stream.next_offset - self._cursor
@@ -118,7 +118,7 @@ class StreamReader(Consumer):
         return self._find_stream() is not None
 
     def _find_stream(self) -> StreamView | None:
-        """Return the stream, or end the reader. Apply never sees a read, so this check has the last word."""
+        """Return the stream, or close the reader. Reads bypass the state machine, so this check is authoritative."""
         found = self._machine().find_stream(self.login, self.queue, Action.GET_MESSAGES, self.number)
         if not isinstance(found, Rejected):
             return found
@@ -159,7 +159,7 @@ class StreamReader(Consumer):
             yield self._select(Rows(self.queue, {}), offset, _end_of(deliveries))
 
     def _select(self, read: Rows, start: int, end: int) -> Rows:
-        """Return what to deliver of the offsets [start, end). Retention may have deleted some since their turn."""
+        """Select the messages to deliver in [start, end). Retention may have deleted some since they were scheduled."""
         if read.messages < end - start:
             self._count_missed(end - start - read.messages)
         self.read_offset = end
@@ -186,5 +186,5 @@ class StreamReader(Consumer):
 
 
 def _end_of(deliveries: Sequence[Delivery]) -> int:
-    """The offsets of one turn are consecutive."""
+    """Return the offset after these deliveries, whose offsets are consecutive."""
     return deliveries[-1].position + deliveries[-1].count

@@ -100,7 +100,7 @@ def _is_command(data: memoryview) -> bool:
 
 
 def thin(payload: bytes, live: Iterable[tuple[int, int]]) -> bytes | None:
-    """Return the payload of a publish without unneeded messages, or None if nothing is needed.
+    """Return a compacted publish payload without its dead messages, or None if all are dead.
 
     `live` has the number of the first message and the count of each needed run, in order. These keep their numbers,
     bodies, headers and labels, and the others become REMOVED runs. Fields that only `apply` needs are left out, because

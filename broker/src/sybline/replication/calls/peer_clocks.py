@@ -1,4 +1,4 @@
-"""What this member knows of the wall clocks of its peers (L-10).
+"""Tracks the wall clocks of this member's peers (L-10).
 
 Every member reports its wall clock to each peer, as the first message of a connection and then once a second. A new
 leader therefore knows the clocks of the majority that elected it before it appends a command.

@@ -88,7 +88,7 @@ def _collect_evidence(member: int, view: Membership, heard_s: float) -> StopEvid
 def _decide(
     member: int, view: Membership, *, is_confirmed: bool, heard_s: float, evidence: StopEvidence
 ) -> tuple[StopReason, str]:
-    """Return the first reason against the stop. Reasons to doubt the view come before what the view shows."""
+    """Return the first reason against the stop. An unreliable view is reported before any problem in it."""
     if not is_confirmed or view.leader is None:
         return StopReason.VIEW_UNCONFIRMED, "no leader with a confirmed quorum responded"
     if view.view_age_s > heard_s:

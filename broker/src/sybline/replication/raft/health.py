@@ -137,7 +137,7 @@ class MemberHealth:
             core.set_leader(None)
 
     def _find_successors(self) -> list[int]:
-        """Return the voters with much faster disks if this member should leave the work to them, the fastest first."""
+        """Return the voters with much faster disks, fastest first, if this member should withdraw in their favour."""
         core = self._core
         wait_s = self.disk.wait_s if self.is_withdrawn else self.disk.current_wait_s
         if wait_s < limits.DISK_STALLED_S:

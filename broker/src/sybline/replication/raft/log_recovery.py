@@ -176,7 +176,7 @@ class LogRecovery:
 
     @property
     def waits_for(self) -> str:
-        """Return what a recovering member needs next."""
+        """Describe what a recovering member is waiting for."""
         if not self._core.journal.has_room:
             return "free disk space"
         if self._core.leader is not None or self.exchange.wanted(self._core.now_s()) is not None:

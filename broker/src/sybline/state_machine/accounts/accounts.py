@@ -250,7 +250,7 @@ class Accounts:
         forget_results()
 
     def set_identities(self, user: User, identities: tuple[ClientIdentity, ...]) -> None:
-        """Replace the identities of a user by some that no other user has."""
+        """Replace the identities of a user. No other user may have any of the new ones."""
         for each in user.identities:
             del self._bound[each]
         self._users.changes(user.name).identities = tuple(dict.fromkeys(identities))

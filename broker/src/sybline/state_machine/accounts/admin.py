@@ -362,6 +362,6 @@ def _is_duplicate(state: State, caller: Caller, operation: Operation) -> bool:
 
 
 def _remember(state: State, caller: Caller, operation: Operation) -> None:
-    """Remember the operation, unless the caller has ended its own session by it."""
+    """Record the operation for deduplication, unless it has ended the caller's own session."""
     if state.sessions.get(caller.consumer) is not None or authenticate(state, caller) is None:
         state.accounts.operations.remember(caller.consumer, operation, state.now_ms)

@@ -59,7 +59,7 @@ def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision
 
 
 def _with_new_session(state: State, caller: Caller, login: Caller, decided: Decision) -> Decision:
-    """Open the session of a stream before its first leases, on the authority of its client's login."""
+    """Open a consumer's session before its first leases, authorized by its client's login."""
     sessions = state.sessions
     if isinstance(decided, Reply):
         return decided

@@ -117,7 +117,7 @@ def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
 
 
 def _held(queue: Queue, consumer: bytes) -> Held | None:
-    """Return what a consumer leases in a queue, or None if it leases nothing."""
+    """Return a consumer's leases in a queue, or None if it has none."""
     holding = queue.holdings[consumer]
     if not holding.messages:
         return None

@@ -241,7 +241,7 @@ def end(state: State, ended: Iterable[Session], *, counted: bool = False) -> Non
 
 
 def _revoke(state: State, session: Session) -> None:
-    """Make a session and those of its consumers unusable, and due for a tick."""
+    """Revoke a session and those of its consumers, and schedule their cleanup in a tick."""
     for each in (*state.sessions.children_of(session.consumer), session):
         if each.tokens and state.sessions.get(each.consumer) is not None:
             state.sessions.revoke(each)

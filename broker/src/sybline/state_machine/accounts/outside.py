@@ -162,7 +162,7 @@ class Revocations:
         return Counter(row[1] for row in self._ended.values() if isinstance(row, tuple))
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the tables contradict themselves."""
+        """Raise AssertionError if the tables are inconsistent."""
         assert 100 * len(self._ended) <= (100 + limits.RESERVE_PERCENT) * limits.ENDED_SESSIONS_MAX
         assert self._counts == self._count_rows()
         assert all(map(is_external, self._ended))

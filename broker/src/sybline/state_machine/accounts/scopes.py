@@ -36,7 +36,7 @@ def select_scopes(scopes: Iterable[Scope], vhost: str) -> list[Scope]:
 
 
 def join_names(scopes: Sequence[Scope]) -> Expressions:
-    """Return the expressions that allow what any of the scopes does."""
+    """Return the expressions that allow the union of the scopes."""
     return Expressions(
         *(_join(each.name for each in scopes if each.access == a) for a in Expressions.__struct_fields__)
     )

@@ -1,4 +1,4 @@
-"""The lists of the state that can be long: a dump has all their rows, and a digest one window at a time.
+"""Unbounded lists in the state. A dump includes all their rows, and a digest one window at a time.
 
 Windows are counted in rows, because the cuts between chunks depend on when a member has restarted.
 """

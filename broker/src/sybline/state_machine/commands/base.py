@@ -16,7 +16,7 @@ class Caller(Stored, frozen=True):
 
     @property
     def account(self) -> str:
-        """Return the name that listings show, and under which it owns things. Permissions depend on `user`."""
+        """Return the account name, used for listings and ownership. Permissions depend on `user`."""
         return account_of(self.user)
 
     @property
@@ -28,7 +28,7 @@ class Caller(Stored, frozen=True):
         return Caller(principal_of(self.user, vhost), self.consumer)
 
     def key(self, queue: str) -> QueueKey:
-        """Return the key of the queue that this caller means by a name."""
+        """Return the key of the queue with this name in the caller's virtual host."""
         return queue_key(self.vhost, queue)
 
 

@@ -69,7 +69,7 @@ class EnqueueFrame(Enqueue, frozen=True, tag=7):
 
 
 class EnqueuePart(EnqueueFrame, frozen=True, tag=96):
-    """Publish a part of a frame that a member has cut (T-10). It is never in a batch."""
+    """Publish a part of a frame that a member has split (T-10). It is never in a batch."""
 
     part_of: int = 0  # The sequence number of the whole frame.
     since = 4

@@ -20,7 +20,7 @@ _KEYS_PER_PAGE: Final = 512
 
 
 class KeyRecord(Stored, frozen=True, gc=False):
-    """A request that was carried out under a key."""
+    """A request that was executed under an idempotency key."""
 
     digest: bytes  # of the request
     answer: int  # For a publish, the log index that stored it. For a redrive, the number of messages moved.
@@ -86,7 +86,7 @@ class IdempotencyKeys(ExpiringTable[str, KeyRecord]):
             self.forget(name)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the table contradicts itself."""
+        """Raise AssertionError if the table is inconsistent."""
         expiries = [record.expires_ms for record in self.rows.values()]
         assert expiries == sorted(expiries)
         assert self.counts == Counter(map(_vhost_of, self.rows))

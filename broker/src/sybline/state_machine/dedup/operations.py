@@ -59,7 +59,7 @@ class Operations(ExpiringTable[bytes, _Done]):
         return done_ms is not None and done_ms + limits.RETRY_WINDOW_MS >= now_ms
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the memory contradicts itself."""
+        """Raise AssertionError if the table is inconsistent."""
         newest = []
         for done in self.rows.values():
             assert 0 < len(done) <= limits.RETRY_OPERATIONS_MAX

@@ -111,7 +111,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
             self.rows.remove(name)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the table contradicts itself."""
+        """Raise AssertionError if the table is inconsistent."""
         silent_since = [row.last_ms for row in self.rows.values()]
         assert silent_since == sorted(silent_since)
         assert len(silent_since) <= limits.PRODUCERS_MAX

@@ -130,7 +130,7 @@ class _Ranges:
 
 
 def scope_of(queue_number: int, outcome: Outcome) -> int:
-    """Return the scope of this outcome in this queue."""
+    """Return the key prefix for this outcome in this queue."""
     return queue_number << _SETTLEMENT_BITS | outcome
 
 
@@ -178,7 +178,7 @@ class RecentOutcomes(ExpiringTable[bytes, _Ranges]):
             yield Remembered(at, end - at, recent=False)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when a table contradicts itself."""
+        """Raise AssertionError if a table is inconsistent."""
         for ranges in self.rows.values():
             assert ranges.starts == sorted(ranges.by_start)
             assert ranges.ids == sum(end - start for start, (end, _) in ranges.by_start.items())

@@ -58,11 +58,11 @@ class Ownership:
             self.users.remove(name)
 
     def is_held(self, name: str) -> bool:
-        """Return whether a user awaits its owner after a restore."""
+        """Return whether a restored user is disabled until its controller applies it again."""
         return name in self.users and self.users[name].is_held
 
     def end_hold(self, name: str) -> None:
-        """Forget that a user awaits its owner."""
+        """Clear the mark that a restored user is waiting for its controller."""
         self.users.put(name, structs.replace(self.users[name], is_held=False))
 
     # --- checkpoints ---

@@ -128,7 +128,7 @@ def _weigh(node: Node) -> tuple[int, int]:
 
 # --- steps ---
 def _build(node: Node, *, is_forward: bool) -> _Step:
-    """Return the step of a node. One that is not forward maps ends to beginnings, which a lookahead needs."""
+    """Compile a node to a step. A backward step maps end positions to start positions, for lookaheads."""
     match node:
         case Byte(members):
             return partial(_next_byte if is_forward else _previous_byte, _to_table(members))
@@ -161,7 +161,7 @@ def _build_sequence(nodes: Sequence[Node], *, is_forward: bool) -> Iterator[_Ste
 def _build_repeat(node: Repeat, *, is_forward: bool) -> Iterator[_Step]:
     """Build a repeat.
 
-    Each repetition gets its own steps, because a loop remembers the positions that it has passed on.
+    Build a repeat. Each repetition gets its own steps, because a loop remembers the positions that it has passed on.
     """
     build = partial(_build, node.body, is_forward=is_forward)
     if isinstance(node.body, Byte):  # It remembers nothing, and thousands of repetitions would be slow to build.

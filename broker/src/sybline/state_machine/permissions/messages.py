@@ -55,7 +55,7 @@ class Consume(Struct, gc=False):
 
 
 class EnterQueue(Struct, gc=False):
-    """Add messages to an existing queue, by an action that is already allowed."""
+    """Add messages to an existing queue, as part of an action that is already allowed."""
 
     queue: str
     action: Action

@@ -84,7 +84,7 @@ class DeclarePassively(Struct):
 
 
 class Privilege(Struct, frozen=True):
-    """An operation without arguments."""
+    """A guarded operation without arguments."""
 
     name: str  # What a denial reports as missing.
     rule: Callable[[Subject], object]

@@ -1,4 +1,4 @@
-"""A user in a virtual host, and what each source of its permissions says (A-1, A-5, A-8, A-9)."""
+"""A user in a virtual host, with checks against each source of its permissions (A-1, A-5, A-8, A-9)."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final, Protocol, TypeAlias
@@ -37,7 +37,7 @@ def destination_entity(exchange: str, routing_key: str) -> str:
 
 
 class Subject(Struct, gc=False):
-    """The inputs of one decision."""
+    """The user, virtual host and grants on which a permission decision is based."""
 
     state: State
     user: User
@@ -91,7 +91,7 @@ class Subject(Struct, gc=False):
         return action in self.grants and self.grants[action].covers(prefix)
 
     def role_denies(self, action: Action, name: str) -> bool:
-        """Return whether a deny has this name or a prefix of it. A deny of `*` has only the name `*`."""
+        """Return whether a deny rule matches this name or a prefix of it. Here, `*` matches only the name `*`."""
         return any(each == action and (name in deny.names or deny.match(name)) for each, _, deny in self._rules())
 
     def _rules(self) -> Iterator[Rule]:

@@ -104,7 +104,7 @@ def _check_forwarding(who: Subject, source: str, exchange: str, by_roles: Verdic
 
 
 def _check_target(who: Subject, exchange: str, key: str) -> Verdict:
-    """Return whether roles let messages be forwarded there. Without a key, they keep their own."""
+    """Return whether roles allow forwarding to this target. Without a key, messages keep their own."""
     if exchange == BY_QUEUE_NAME:  # Any queue may get that name later, whatever its routing keys are.
         key, may_create = "", who.role_covers(_CREATE, "")
     else:

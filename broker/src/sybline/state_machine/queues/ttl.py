@@ -24,7 +24,10 @@ def has_expired(state: State, queue: Queue) -> bool:
 
 
 def expire_due(state: State) -> None:
-    """Remove expired messages as far as the entry's budget goes. Queues take turns; before version 4, time decides."""
+    """Remove expired messages within the entry's work budget.
+
+    Queues are served round-robin, or before version 4 by due time.
+    """
     if state.is_expiry_suspended:
         return
     timers = state.timers.expiries

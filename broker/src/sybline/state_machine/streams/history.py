@@ -1,4 +1,4 @@
-"""What a stream retains, and the offsets of its named readers. It has no rules, and its changes cannot fail."""
+"""A stream's retained messages and its readers' offsets. It has no rules, and its changes cannot fail."""
 
 from array import array
 from bisect import bisect_left, bisect_right
@@ -169,7 +169,10 @@ class StreamHistory:
         return first.last_ms + retention.age_ms if retention.age_ms else None
 
     def measure(self, retention: Retention, now_ms: int, offsets: list[int]) -> list[float]:
-        """Return the share of a retention that the message at each offset has used. At 1, it is due for deletion."""
+        """Return the fraction of the retention that the message at each offset has used.
+
+        At 1, it is due for deletion.
+        """
         places = [max(0, bisect_right(self.segments, each, key=_offset) - 1) for each in offsets]
         later = self.segments[min(places) + 1 :] if places and retention.size_bytes else []
         behind = [0, *accumulate(retention.size_of(each.summary) for each in reversed(later))]

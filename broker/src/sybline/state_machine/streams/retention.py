@@ -78,7 +78,7 @@ def spare_messages(state: State, stream: Queue, options: QueueFeatures) -> None:
 
 
 def begin_counting_headers(state: State) -> None:
-    """Count headers toward the retention by bytes, but not yet for the messages that this would delete at once."""
+    """Start counting headers toward size retention, sparing for now the messages that this would delete at once."""
     for stream in state.streams.values():
         history = stream.history
         assert history is not None

@@ -57,7 +57,7 @@ class ExpiryReads:
         return bool(queue.options.expires_ms) or (queue.expiry_due_ms(), queue.trim_due_ms()) != (None, None)
 
     def count_expiring(self, number: int, wall_ms: int) -> list[Expiring]:
-        """Return what a queue loses at a wall time without a suspension. Each message counts for one cause."""
+        """Count the messages that would expire at a wall time without the suspension. Each counts under one cause."""
         if (queue := self._state.numbers.get(number)) is None:
             return []
         now_ms, counts = self._state.calendar.wall_to_timer(wall_ms), {}

@@ -1,4 +1,4 @@
-"""What a batch of changes would do to each queue. This only reads."""
+"""Previews the effect of a batch of changes on each queue, without changing the state."""
 
 from typing import Literal, NamedTuple, TypeAlias
 

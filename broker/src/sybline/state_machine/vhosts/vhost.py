@@ -1,4 +1,4 @@
-"""One virtual host: the tables that hold its names (V-1). A rule reaches a queue by name only through these."""
+"""A virtual host and its name tables (V-1). Every lookup of a queue by name goes through them."""
 
 from typing import Final
 

@@ -80,7 +80,10 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 class ChecksummedEntry(Entry, frozen=True, gc=False):
-    """An entry on its way from the leader to a disk (ADR-0036). It equals the entry that is read from there."""
+    """An entry with the leader's checksum, which it keeps until it is on disk (ADR-0036).
+
+    Equality ignores the checksum.
+    """
 
     checksum: int  # The CRC-32 that the leader has computed of the payload.
 

@@ -24,13 +24,13 @@ class LastWrite(Enum):
 
 
 def classify_tail(files: ReadableFiles, tail: Segment) -> LastWrite:
-    """Return what follows the records of a verified log."""
+    """Classify the bytes after the records of a verified log."""
     with contextlib.closing(files.open(tail.path)) as file:
         return classify_last_write(file, seed=tail.seed, end=tail.length)
 
 
 def classify_last_write(file: ReadableFile, *, seed: int, end: int) -> LastWrite:
-    """Return what follows the valid records of the newest segment, which end at `end`."""
+    """Classify the bytes after `end`, where the valid records of the newest segment stop."""
     written = file.read_at(end, _SEARCH_BYTES).rstrip(b"\0")
     if not written:
         return LastWrite.COMPLETE

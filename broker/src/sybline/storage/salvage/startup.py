@@ -39,7 +39,7 @@ ALONE_ADVICE: Final = (
 
 
 class OnDamage(Enum):
-    """What opening a journal does with a damaged log or checkpoint."""
+    """The policy for a damaged log or checkpoint when a journal is opened."""
 
     REJECT = "reject"
     RECOVER = "recover"  # Set it aside, unless the member has no peers and would lose entries.

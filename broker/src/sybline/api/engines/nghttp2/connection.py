@@ -62,7 +62,7 @@ class Connection:
         self._set_timer("alive", limits.GRPC_HANDSHAKE_S, partial(self._end_handshake, 0.0))
 
     def _end_handshake(self, granted_s: float) -> None:
-        """Give up a client that has not greeted in time, unless this member has kept new clients waiting."""
+        """Drop a client whose handshake has timed out, unless this member itself has delayed new clients."""
         delay_s = self.shared.lane.delay_s
         if delay_s > granted_s:
             self._set_timer("alive", delay_s - granted_s, partial(self._end_handshake, delay_s))
@@ -202,7 +202,10 @@ class Connection:
             self._set_timer("overhead", 0.0, self._shed)
 
     def _shed(self) -> None:
-        """Move the client's next calls to a new connection. It may just have cancelled many, so the others go on."""
+        """Move the client's next calls to a new connection.
+
+        Open calls continue, because mass cancellation can be legitimate.
+        """
         self._report(_TOO_MUCH_OVERHEAD.decode())
         self.go_away(_GOAWAY_S)
 

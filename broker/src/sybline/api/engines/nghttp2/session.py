@@ -92,7 +92,7 @@ class SessionEvents(Protocol):
     def on_ping(self, payload: bytes, *, is_ack: bool) -> None: ...
 
     def on_overhead(self) -> None:
-        """Count a frame that advances no call."""
+        """Count a frame that carries no call data, for flood protection."""
 
 
 class Http2Session:

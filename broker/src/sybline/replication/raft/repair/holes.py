@@ -82,7 +82,7 @@ class HoleFiller:
         return fetched, entries.stop
 
     def _note_unfilled(self, needed: Bodies, missing: Bodies) -> None:
-        """Join the missing bodies into ranges that contain no intact one."""
+        """Record the bodies that are still missing, merged into ranges that contain no intact body."""
         self._failures += len(missing)
         continues = False  # The previous needed body is missing too.
         for index, runs in needed.items():

@@ -99,7 +99,7 @@ class Repairs:
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _pause(self, seconds: float, reports: int, peers: set[int]) -> Steps[None]:
-        """Wait until another round may achieve more."""
+        """Wait until another repair round could make progress."""
         damage, core = self._journal.damage, self._core
         log.warning(
             "repair_incomplete",
@@ -139,7 +139,7 @@ class Repairs:
             log.warning("repair_step_failed", reason=str(error))
 
     def _audit(self) -> Steps[None]:
-        """Find the holes that the indexes show. This reads no body, and is needed only once for a generation."""
+        """Find missing entries from the indexes alone, without reading bodies. This runs once per generation."""
         journal = self._journal
         if self._missing_pages():
             journal.damage.report_missing_page()
@@ -187,7 +187,7 @@ class Repairs:
                 yield None
 
     def _replace_hot_files(self) -> Steps[None]:
-        """Write a checkpoint that has no damaged page file, and that makes the damaged segments cold."""
+        """Write a checkpoint that replaces damaged page files, and moves damaged segments to the cold tier."""
         journal, applied, checkpoints = self._journal, self._core.applied_index, self._journal.checkpoints
         if journal.first <= applied < journal.intact_from:  # The log must keep the entry of the checkpoint.
             with self._attempt():

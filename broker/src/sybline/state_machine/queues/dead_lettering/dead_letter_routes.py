@@ -17,12 +17,15 @@ _UNREAD: Final = LaneRoute()
 
 
 def _from_log(queue: Queue, key: int) -> tuple[str | None, bytes | None]:
-    """Return the routing key and the headers that the state has for a parked message, besides its marks."""
+    """Return the routing key and headers of a parked message that were supplied from the log."""
     return queue.found_keys.get(key) or queue.parked.route_of(key) or _UNREAD
 
 
 def follows_copies(queue: Queue, key: int) -> bool:
-    """Return whether a dead letter is also routed by its CC and BCC. A key that was once replaced ends that (R-13)."""
+    """Return whether a dead letter is also routed by its CC and BCC.
+
+    It is not once its routing key was replaced (R-13).
+    """
     if not (has_copies(_from_log(queue, key)[1] or b"") and queue.options.keeps_routing_keys):
         return False
     record = queue.moves.get(key)

@@ -73,7 +73,7 @@ def watch(state: State, queue: Queue) -> None:
 
 
 def reroute(state: State, queue: Queue) -> None:
-    """Let ticks try all parked messages of a queue whose options have changed."""
+    """Schedule a retry of all parked messages of a queue whose options have changed."""
     queue.parked.wake(ROUTES)
     watch(state, queue)
 

@@ -42,7 +42,7 @@ class DeadLetterInfo(Stored, frozen=True):
     }
 
     def copied_through(self, queue: str) -> tuple[str, ...]:
-        """Return `copied_to` for the next death, which is in this queue."""
+        """Return the value of `copied_to` after the message is dead-lettered from this queue."""
         is_new = self.has_copies and queue not in self.copied_to
         return (queue, *self.copied_to)[: limits.DEATHS_MAX] if is_new else self.copied_to
 

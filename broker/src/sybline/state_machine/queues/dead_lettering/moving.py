@@ -157,7 +157,7 @@ def _plan(state: State, queue: Queue, key: int, size_bytes: int, dead_letter_inf
 
 
 def _yields_to_lanes(state: State, queue: Queue, key: int, takers: list[Queue]) -> Causes:
-    """Return what a dead letter that could move must wait for, so that it keeps its order with earlier ones (D-11)."""
+    """Return the events that a movable dead letter must await, so that it does not overtake earlier ones (D-11)."""
     lanes = queue.parked.lanes
     if lanes is None or queue.parked.route_of(key) is not None:
         return ()
@@ -212,7 +212,7 @@ def enter(
     marks: MessageMarks,
     dead_letter_info: DeadLetterInfo | None,
 ) -> None:
-    """Add a message whose body is live to the tail of a queue that takes it."""
+    """Append a message with a live body to a queue that has room for it."""
     target.counters.moved_in += 1
     if target.history is not None:
         span = MessageRange(position, 1, size_bytes, 0)

@@ -1,4 +1,4 @@
-"""How ticks move parked dead letters, and how those that wait for their routing keys get them (D-4, D-8)."""
+"""Moves parked dead letters during ticks, and supplies their missing routing keys (D-4, D-8)."""
 
 from typing import Final
 

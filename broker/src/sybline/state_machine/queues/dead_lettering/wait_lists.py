@@ -1,4 +1,4 @@
-"""What the queues with parked dead letters wait for, from state version 4 on (D-4).
+"""Wait lists: the queues with parked dead letters, by the event that they await. Since state version 4 (D-4).
 
 Each such queue is on the list of every event that could let one of its dead letters move. The event wakes the list,
 and ticks then give each queue on it a turn. So a queue that cannot move costs nothing. The order of the lists decides

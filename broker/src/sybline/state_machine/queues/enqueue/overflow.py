@@ -47,7 +47,7 @@ class Load(Struct, frozen=True, gc=False):
 
     @classmethod
     def of(cls, messages: int, body_bytes: int, largest_bytes: int, *, is_scheduled: bool) -> "Load":
-        """Return the load of messages that are all scheduled, or all ready at once."""
+        """Return the load of messages that are either all scheduled or all immediately ready."""
         if is_scheduled:
             return cls(messages, body_bytes, 0, messages, body_bytes)
         return cls(messages, body_bytes, largest_bytes if messages else 0)
@@ -247,7 +247,7 @@ def _drop(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -
 
 
 def drop_surplus(state: State) -> None:
-    """Drop what publishes have left to ticks, unless consumers have made room meanwhile. Queues take turns."""
+    """Drop the overflow that publishes deferred to ticks, round-robin, unless consumers have made room since."""
     state.timers.surpluses.take_turns(state.now_ms, DROPPED_PER_ENTRY_MAX, partial(_drop_surplus, state))
 
 

@@ -190,7 +190,7 @@ def _check_quota(vhost: Vhost, body_bytes: int) -> Rejected | None:
 
 
 def _cut_at_long_delay(state: State, parts: list[Part]) -> KeyRejected | None:
-    """Remove the runs of a key from the first that is due too late, and return their rejection (F-1).
+    """Reject a key's runs from the first one whose delay is too long, and return that rejection (F-1).
 
     The API cannot decide this, because a resent frame must get the same rejections at any later time (T-2).
     """
@@ -251,7 +251,7 @@ def find_queues(
 
 
 def permission_steps(state: State, caller: Caller, exchange: str, key: str, headers: bytes) -> int:
-    """Return the most work that an existing user's expressions add to `find_queues`."""
+    """Return the worst-case cost that an existing user's expressions add to `find_queues`."""
     grants = state.accounts.grants_of(*split_principal(caller.principal))
     if not exchange or (grants.expressions is None and not grants.topics):
         return 0
@@ -290,7 +290,7 @@ def _count_runs(vhost: Vhost, command: Enqueue) -> int:
 
 
 def _loads(vhost: Vhost, command: Enqueue) -> dict[Queue, Load]:
-    """Return the messages that each queue would get, in the order in which the batch meets the queues."""
+    """Return the messages that each queue would get, in the order in which the batch reaches the queues."""
     by_key: dict[int, list[Part]] = defaultdict(list)
     for run in command.runs:
         by_key[run.key_number].append(Part(run))

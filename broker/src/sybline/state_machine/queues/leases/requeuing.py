@@ -116,7 +116,10 @@ def _put_back(state: State, queue: Queue, span: MessageRange, delay_ms: int) -> 
 
 
 def end_delays(state: State, budget: int) -> int:
-    """Make up to `budget` delayed ranges ready, and return how many. Queues take turns; before version 4, by time."""
+    """Make up to `budget` delayed ranges ready, and return how many.
+
+    Queues are served round-robin, or before version 4 by due time.
+    """
     used, budget = 0, budget if state.version < versions.SEPARATE_TICK_BUDGETS else min(budget, DELAYS_PER_TICK_MAX)
     if state.version >= versions.QUEUES_TAKE_TURNS:
         return state.timers.delays.take_turns(state.timer_ms, budget, partial(_end_delays, state))

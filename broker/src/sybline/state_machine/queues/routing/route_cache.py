@@ -9,7 +9,7 @@ _BYTES_PER_REFERENCE: Final = 8
 
 
 class RouteCaches:
-    """The caches that have got a route since they were last cleared together."""
+    """Tracks the route caches that have been filled since they were last cleared."""
 
     __slots__ = ("_caches", "_cost")
 

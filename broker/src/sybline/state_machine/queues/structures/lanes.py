@@ -54,7 +54,7 @@ _rows_decoder = msgpack.Decoder(dict[int, _Row])
 
 
 class Lanes:
-    """The lanes of one queue. A range is named by its end key, which stays the same while its first messages leave."""
+    """The lanes of one queue. A range is identified by its end key, which is stable as its first messages leave."""
 
     def __init__(self, owner: Paged) -> None:
         """`owner` is the part whose page references the pages of the lanes."""
@@ -183,7 +183,7 @@ class Lanes:
 
     # --- retries ---
     def wake(self, cause: int) -> None:
-        """Note an event. A running sweep ends before the next begins, so that no lane starves."""
+        """Wake the lanes that wait for an event. A running sweep finishes first, so that no lane starves."""
         if cause in self._firsts:
             self._owner.changes()
             self._due[cause] = None

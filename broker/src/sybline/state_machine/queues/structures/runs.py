@@ -24,7 +24,7 @@ _NUMBER_MASK: Final = limits.BATCH_MESSAGES_MAX - 1
 
 
 class RunsPages(Stored, frozen=True):
-    """The pages of all runs, and how much of the first page is gone."""
+    """The pages of all runs, and how much of the first page has been consumed."""
 
     pages: bytes
     head: int
