@@ -64,7 +64,7 @@ async def test_queue_is_reported_as_rejecting_when_its_vhost_is_full(amqp: Amqp,
 
 
 @pytest.mark.parametrize(("version", "counted"), [(5, 0), (6, 1)])
-async def test_a_full_vhost_raises_the_counter_of_the_alert_from_state_version_6(version: int, counted: int) -> None:
+async def test_vhost_quota_rejections_are_counted_from_state_version_6(version: int, counted: int) -> None:
     async with serving_api(version=version) as api, api.client() as client:
         add_vhost(api, "", max_bytes=10)
         await client.create_queue("q")

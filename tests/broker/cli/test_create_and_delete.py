@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
         ("policies", '^a {"max-length":1}', '^a {"max-length":2}', ""),
     ],
 )
-async def test_create_is_repeatable_but_replaces_nothing(
+async def test_create_is_idempotent_and_never_overwrites(
     typed: Typed, kind: str, options: str, other_options: str, confirmation: str
 ) -> None:
     assert [(await typed(f"{kind} create thing {each}"))[0] for each in (options, other_options, options)] == [0, 1, 0]
@@ -56,7 +56,7 @@ async def test_a_created_reader_gets_the_messages_from_before_its_first_run(api:
         ("backup --encryption-key-file key create --to d --pin", "backup --encryption-key-file key --to d --pin"),
     ],
 )
-def test_create_and_delete_equal_the_released_commands(line: str, released: str) -> None:
+def test_create_and_delete_are_aliases_of_the_released_commands(line: str, released: str) -> None:
     parser = build_parser()
     new, old = (vars(parser.parse_args(each.split())) | {"usage_error": None} for each in (line, released))
     assert new == old

@@ -1,4 +1,4 @@
-"""Certificates of a source must be whole and valid, with all names and from the CAs beside them."""
+"""Validation, issuing and renewal of certificates in the operator."""
 
 import base64
 from collections.abc import Callable
@@ -68,7 +68,7 @@ def check(found: dict[str, str]) -> Material:
     return material
 
 
-def test_a_good_secret_is_taken_as_it_is() -> None:
+def test_valid_secret_is_accepted_unchanged() -> None:
     pair = issue()
     material = check(data(pair, CA))
     assert material.leaf.serial == pair.serial
@@ -99,13 +99,13 @@ def test_a_good_secret_is_taken_as_it_is() -> None:
         ),
     ],
 )
-def test_material_that_members_could_not_use_is_refused(found: Callable[[], dict[str, str]], reason: str) -> None:
+def test_unusable_certificates_are_rejected(found: Callable[[], dict[str, str]], reason: str) -> None:
     with pytest.raises(TlsFileError, match=reason):
         check(found())
 
 
 @pytest.mark.parametrize("spelling", PEM_SPELLINGS)
-def test_members_get_plain_pem_however_the_secret_of_a_user_spells_it(spelling: str) -> None:
+def test_user_provided_pem_is_normalized(spelling: str) -> None:
     plain = data(issue(), CA)
     spell = PEM_SPELLINGS[spelling]
     spelt = {key: base64.b64encode(spell(base64.b64decode(value))).decode() for key, value in plain.items()}
@@ -113,13 +113,13 @@ def test_members_get_plain_pem_however_the_secret_of_a_user_spells_it(spelling: 
     assert check(spelt).to_data() == plain
 
 
-def test_no_reason_names_a_temporary_file() -> None:
+def test_errors_do_not_mention_temporary_files() -> None:
     with pytest.raises(TlsFileError) as refused:
         check(data(issue(ends_s=-60.0), CA))
     assert "/" not in str(refused.value)
 
 
-def test_a_secret_may_name_more_cas_than_the_certificate_comes_from() -> None:
+def test_secret_may_contain_additional_cas() -> None:
     material = check(data(issue(), CA, OTHER))
     assert len(material.authorities) == 2
     assert len(material.anchors) == 1
@@ -137,12 +137,12 @@ def test_a_secret_may_name_more_cas_than_the_certificate_comes_from() -> None:
         ("10.1.2.4", False),
     ],
 )
-def test_names_are_matched_as_tls_does(host: str, has_it: bool) -> None:
+def test_host_names_are_matched_by_tls_rules(host: str, has_it: bool) -> None:
     pair = issue(hosts=(*HOSTS, "10.1.2.3"))
     assert has_name(x509.load_pem_x509_certificate(pair.certificate), host) is has_it
 
 
-def test_what_is_asked_of_cert_manager_has_every_name_that_is_needed() -> None:
+def test_cert_manager_request_has_all_required_names() -> None:
     names = ["mq.test", "10.0.0.7"]
     desired = wanted(tls={"mode": "CertManager", "issuerRef": {"name": "ca"}, "extraNames": names})
     spec = certificate(desired)["spec"]
@@ -158,7 +158,7 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def terms(duration: int = 100, renew_before: int = 30, ca_duration: int = 1_000) -> CertificateParameters:
-    """Return terms with these hours."""
+    """Return certificate lifetimes, given in hours."""
     return CertificateParameters(
         "Sybline member",
         host_names(wanted()),
@@ -169,20 +169,20 @@ def terms(duration: int = 100, renew_before: int = 30, ca_duration: int = 1_000)
     )
 
 
-def test_what_the_operator_issues_members_can_use() -> None:
+def test_operator_issued_certificates_are_valid_for_members() -> None:
     now = datetime.now(UTC)  # noqa: TID251 - OpenSSL looks at the real time, too
     authority = make_authority(terms(), now)
     material = make_material(authority, terms(), now)
     check(material.to_data())
 
 
-def test_a_certificate_that_is_no_cas_is_refused_as_the_ca_of_a_cluster() -> None:
+def test_non_ca_certificate_is_rejected_as_the_cluster_ca() -> None:
     """cert-manager makes such a certificate without `isCA`. Members would accept no certificate that it signed."""
     with pytest.raises(TlsFileError, match=r"tls\.crt: the certificate is not a CA certificate"):
         read_authority(data(issue(), CA))
 
 
-def test_a_root_from_before_there_were_extensions_is_a_ca() -> None:
+def test_x509_v1_root_is_accepted_as_a_ca() -> None:
     """This one was made by `openssl x509 -req -signkey`, and ends in 2126. No library of these tests can make one."""
     key = load_der_private_key(base64.b64decode(OLD_KEY), None)
     assert isinstance(key, ec.EllipticCurvePrivateKey)
@@ -193,14 +193,14 @@ def test_a_root_from_before_there_were_extensions_is_a_ca() -> None:
     check(make_material(authority, terms(), now).to_data())
 
 
-def test_a_ca_is_read_back_as_it_was_made() -> None:
+def test_ca_round_trips() -> None:
     authority = make_authority(terms(), NOW)
     again = read_authority(authority_data(authority))
     assert again.certificate == authority.certificate
     assert again.key.private_numbers() == authority.key.private_numbers()
 
 
-def test_a_ca_of_the_user_may_have_a_key_that_no_member_could_use() -> None:
+def test_user_ca_may_have_a_key_type_that_members_do_not_support() -> None:
     """gRPC cannot sign with a P-521 key, but it verifies certificates that a P-521 CA has signed."""
     key = ec.generate_private_key(ec.SECP521R1())
     now = datetime.now(UTC)  # noqa: TID251 - OpenSSL looks at the real time, too
@@ -223,7 +223,7 @@ def test_a_ca_of_the_user_may_have_a_key_that_no_member_could_use() -> None:
         (terms(), 1_000, False, False, (True, True)),  # the CA ended
     ],
 )
-def test_what_is_due(
+def test_renewal_is_due_by_age_changed_settings_or_request(
     changed: CertificateParameters, hours: int, asked: bool, settled: bool, due: tuple[bool, bool]
 ) -> None:
     authority = make_authority(terms(), NOW)
@@ -234,7 +234,7 @@ def test_what_is_due(
     assert (found.authority, found.leaf) == due
 
 
-def test_a_certificate_is_made_again_for_other_names_and_for_another_ca() -> None:
+def test_certificate_is_reissued_when_names_or_ca_change() -> None:
     authority, other = make_authority(terms(), NOW), make_authority(terms(), NOW)
     issued = make_material(authority, terms(), NOW)
     more = CertificateParameters(
@@ -249,7 +249,7 @@ def test_a_certificate_is_made_again_for_other_names_and_for_another_ca() -> Non
     assert find_due_renewals(other, issued, terms(), NOW, is_asked=False, may_rotate=True).leaf
 
 
-def test_a_certificate_that_ends_with_its_ca_is_not_made_again_and_again() -> None:
+def test_certificate_that_expires_with_its_ca_is_not_reissued_repeatedly() -> None:
     authority = make_authority(terms(duration=60, ca_duration=80), NOW)
     later = NOW + timedelta(hours=50)
     issued = make_material(authority, terms(), later)
@@ -265,7 +265,7 @@ def test_a_certificate_that_ends_with_its_ca_is_not_made_again_and_again() -> No
     factor=st.integers(11, 60),
     steps=st.lists(st.integers(1, 100), min_size=5, max_size=40),
 )
-def test_looked_at_in_time_no_certificate_ends_or_outlives_its_ca(
+def test_with_regular_reconciles_no_certificate_expires_or_outlives_its_ca(
     duration: int, share: int, factor: int, steps: list[int]
 ) -> None:
     """Each step is a share of the time in which a renewal is due."""

@@ -1,4 +1,4 @@
-"""A recovery order is for one disk in one state, and is carried out once, also after a kill at any moment."""
+"""A recovery file applies once, to one disk in one state, even if the member crashes meanwhile."""
 
 import json
 import random
@@ -59,7 +59,7 @@ def reasons(files: SimulatedDisk, order: RecoveryOrder) -> list[str]:
     return [each["reason"] for each in logs]
 
 
-def test_the_member_it_is_for_goes_on_alone_with_all_it_had() -> None:
+def test_recovery_file_makes_its_target_the_sole_voter_and_keeps_its_data() -> None:
     files = stored()
     after = follow(files)
     assert after.configuration.voters == {2}
@@ -71,7 +71,7 @@ def test_the_member_it_is_for_goes_on_alone_with_all_it_had() -> None:
     assert [entry.payload for entry in kept] == [b"%d" % n for n in range(2, ENTRIES + 1)]
 
 
-def test_the_same_order_again_changes_nothing() -> None:
+def test_recovery_file_is_idempotent() -> None:
     files = stored()
     first = follow(files)
     steps = files.steps
@@ -91,7 +91,7 @@ def test_the_same_order_again_changes_nothing() -> None:
         (structs.replace(ORDER, last_index=19), "up to entry 19 of term 3; this disk has"),
     ],
 )
-def test_an_order_for_another_disk_or_another_state_changes_nothing(order: RecoveryOrder, word: str) -> None:
+def test_recovery_file_for_another_disk_or_state_is_ignored(order: RecoveryOrder, word: str) -> None:
     files = stored()
     steps = files.steps
     [reason] = reasons(files, order)
@@ -99,26 +99,26 @@ def test_an_order_for_another_disk_or_another_state_changes_nothing(order: Recov
     assert files.steps == steps
 
 
-def test_an_order_for_an_empty_disk_is_ignored_and_the_disk_stays_empty() -> None:
+def test_recovery_file_is_ignored_on_an_empty_disk() -> None:
     files = SimulatedDisk(random.Random(1))
     assert reasons(files, ORDER) == ["this disk is empty"]
     assert not files.exists(DATA)
 
 
-def test_a_removed_member_does_not_go_on() -> None:
+def test_removed_member_cannot_be_the_survivor() -> None:
     left = without(FORMED, 2)
     order = structs.replace(ORDER, configuration_version=left.version)
     assert reasons(stored(configuration=left), order) == ["this member was removed from its cluster"]
 
 
-def test_a_member_that_is_alone_already_does_not_begin_another_cluster() -> None:
+def test_sole_voter_does_not_create_a_new_cluster() -> None:
     alone = with_cluster_uid(static_configuration((2,)), UID)
     order = structs.replace(ORDER, configuration_version=alone.version)
     [reason] = reasons(stored(configuration=alone), order)
     assert "the only one of its cluster already" in reason
 
 
-def test_a_damaged_disk_stops_the_start_instead_of_being_passed_over() -> None:
+def test_damaged_disk_fails_startup() -> None:
     files = stored()
     path = DATA / "group-0" / "VOTE"
     files.poke(path, bytes(len(files.peek(path))))
@@ -128,7 +128,7 @@ def test_a_damaged_disk_stops_the_start_instead_of_being_passed_over() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True], ids=["process crash", "power loss"])
-def test_killed_at_any_file_operation_the_next_start_with_the_order_finishes_it(power: bool) -> None:
+def test_interrupted_recovery_finishes_at_the_next_startup(power: bool) -> None:
     finished_by = set()
     for crash_at in range(1, 200):
         files = stored(seed=crash_at)
@@ -163,7 +163,7 @@ def written(tmp_path: Path, content: Any) -> Path:
 WHOLE = {"member": 2, "configuration_version": 1, "cluster_uid": UID, "last_term": 3, "last_index": 4, "request": "r"}
 
 
-def test_an_order_is_read_from_json(tmp_path: Path) -> None:
+def test_recovery_file_is_parsed_from_json(tmp_path: Path) -> None:
     assert load_order(written(tmp_path, WHOLE)) == RecoveryOrder(2, 1, UID, 3, 4, "r")
     assert load_order(tmp_path / "none") is None
 
@@ -183,7 +183,7 @@ def test_an_order_is_read_from_json(tmp_path: Path) -> None:
         {key: value for key, value in WHOLE.items() if key != "configuration_version"},
     ],
 )
-def test_a_file_that_is_not_exactly_an_order_is_logged_and_ignored(tmp_path: Path, content: Any) -> None:
+def test_invalid_recovery_file_is_logged_and_ignored(tmp_path: Path, content: Any) -> None:
     path, files = written(tmp_path, content), stored()
     with pytest.raises(BadOrder, match=str(path)):
         load_order(path)

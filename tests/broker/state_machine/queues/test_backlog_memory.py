@@ -51,5 +51,5 @@ def test_memory_grows_with_batches_and_not_with_bodies(sizes: list[int], stated:
         pytest.param(lambda n: DeliveryOptions(group=str(n)), 180, id="own group"),
     ],
 )
-def test_publish_option_adds_the_stated_bytes(options: Callable[[int], DeliveryOptions], stated: int) -> None:
+def test_memory_per_publish_option_matches_the_manual(options: Callable[[int], DeliveryOptions], stated: int) -> None:
     assert measure_batch([1_024], options) <= (20 + stated) * TOLERANCE
