@@ -152,6 +152,15 @@ test-permissions: sync  ## random permissions on all interfaces, and beside rele
 test-logins: sync  ## token logins with Keycloak, oidc-provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
 	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/logins/keycloak.py tests/logins/real_provider.py tests/logins/rabbitmq_scopes.py
 
+.PHONY: test-flow bench-flow
+test-flow: sync .venv-tools/.synced  ## flow control: its model, its tutorial, and Celery, dramatiq and Go through a failover (needs Go); K=expression, SEED=first, N=sequences (default 10000)
+	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/flow $$(grep -o 'dramatiq==[0-9.]*' pyproject.toml)
+	FLOW_SEED=$(SEED) FLOW_N=$(or $(N),10000) $(BIN)/pytest -rP --show-capture stdout --timeout 3600 -k '$(K)' \
+	  tests/flow_control/test_model.py tests/flow_control/clients.py
+
+bench-flow: sync  ## the accuracy and the cost of flow control, about 5 minutes (needs Go and micromamba); ONLY="rates idle fairness fleet million"
+	$(BIN)/python -m tests.bench.flow_control $(ONLY)
+
 .PHONY: test-rollback
 test-rollback: sync  ## an upgrade with a held state version, and back to the last release after load, compaction and a repair
 	$(BIN)/pytest -rP --show-capture stdout tests/integration/held_upgrade.py

@@ -46,6 +46,7 @@ nav:
       - index.md
       - getting-started.md
       - tutorials/worker.md
+      - tutorials/celery.md
       - tutorials/kubernetes.md
       - docker.md
       - queues.md
@@ -60,6 +61,7 @@ nav:
       - overflow.md
       - priorities.md
       - ordering.md
+      - flow-control.md
       - temporary-queues.md
       - request-reply.md
       - comparison.md

@@ -162,6 +162,11 @@ QUEUE: Final = (
         unit="s",
     ),
     Panel(
+        title="Held back by",
+        answers="1 while a pause or a limit of flow control holds messages back. More consumers would not help then.",
+        queries={"{{by}}": f"max by (by) (sybline_queue_held{{{_QUEUE}}})"},
+    ),
+    Panel(
         title="Fill ratio",
         answers="At 100 %, the queue is full, and rejects, skips or drops messages as its option overflow says.",
         queries={"{{limit}}": f"max by (limit) (sybline_queue_fill_ratio{{{_QUEUE}}})"},

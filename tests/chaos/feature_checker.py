@@ -14,9 +14,11 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from tests.flow_control.bounds import Interval, needed_burst, peak_concurrency
+
 LOST, EARLY, EXPIRED, OUT_OF_ORDER = "lost", "early", "expired but delivered", "out of order"
-UNEXPECTED, DUPLICATED = "unexpected", "duplicated"
-KINDS = (LOST, EARLY, EXPIRED, OUT_OF_ORDER, UNEXPECTED, DUPLICATED)
+UNEXPECTED, DUPLICATED, ABOVE_LIMIT = "unexpected", "duplicated", "above a limit"
+KINDS = (LOST, EARLY, EXPIRED, OUT_OF_ORDER, UNEXPECTED, DUPLICATED, ABOVE_LIMIT)
 CLOCK_LAG_S = 0.025  # The cluster's clock may be this far behind the wall clock.
 SHOWN_MAX = 5  # findings of each kind
 
@@ -35,6 +37,7 @@ class Sent:
     ttl_s: float = math.inf  # the shorter of its own and its queue's
     lane: str = ""  # Each message of a lane must be acked before the next one is delivered.
     priority: int = 0
+    group: str = ""
 
 
 @dataclass
@@ -58,6 +61,8 @@ class Ledger:
 
     sent: dict[str, Sent] = field(default_factory=dict)  # by tag, in the order of sending
     receipts: list[Receipt] = field(default_factory=list)  # in the order of receipt
+    options: dict[str, dict] = field(default_factory=dict)  # of each queue; a rate is per second, and has a burst
+    pauses: dict[str, list[Interval]] = field(default_factory=dict)  # when each queue was certainly paused
 
 
 def check(ledger: Ledger) -> list[Finding]:
@@ -73,7 +78,12 @@ def check(ledger: Ledger) -> list[Finding]:
     for tag, sent in ledger.sent.items():
         for queue in sent.queues:
             findings += [(kind, f"{tag} in {queue}: {text}") for kind, text in _check_copy(sent, copies[tag, queue])]
-    return [*findings, *_check_lanes(ledger, copies), *_check_priorities(ledger, copies)]
+    return [
+        *findings,
+        *_check_lanes(ledger, copies),
+        *_check_priorities(ledger, copies),
+        *_check_limits(ledger, copies),
+    ]
 
 
 def summarise(findings: list[Finding]) -> str:
@@ -129,6 +139,26 @@ def _check_priorities(ledger: Ledger, copies: dict[Copy, list[Receipt]]) -> Iter
             confirmed = bisect_left(times, (receipt.leased_after_s,))
             if confirmed and waited_until_s[confirmed - 1] > receipt.at_s:
                 yield OUT_OF_ORDER, f"{receipt.tag} came while a message of priority {level} waited in {queue}"
+
+
+def _check_limits(ledger: Ledger, copies: dict[Copy, list[Receipt]]) -> Iterator[Finding]:
+    """Check the bounds of flow control. Only the last delivery of a message was certainly leased until its ack."""
+    for queue, options in ledger.options.items():
+        received = [receipts for (_, name), receipts in copies.items() if name == queue and receipts]
+        leases = [(each.leased_after_s, each.at_s) for receipts in received for each in receipts]
+        if (per_s := options.get("rate_limit")) and (burst := needed_burst(leases, per_s)) > options["rate_burst"]:
+            yield ABOVE_LIMIT, f"{queue} exceeded its rate by {burst - options['rate_burst']:.1f} deliveries"
+        for from_s, until_s in ledger.pauses.get(queue, ()):
+            if any(from_s < after_s and at_s < until_s for after_s, at_s in leases):
+                yield ABOVE_LIMIT, f"{queue} delivered while it was paused"
+        held: defaultdict[tuple[str, str], list[Interval]] = defaultdict(list)
+        for last in (max(receipts, key=lambda each: each.deliveries) for receipts in received):
+            held["max_unacked", queue].append((last.at_s, last.acked_s))
+            if group := ledger.sent[last.tag].group:
+                held["group_max_unacked", f"{group} in {queue}"].append((last.at_s, last.acked_s))
+        for (option, whose), intervals in held.items():
+            if option in options and (peak := peak_concurrency(intervals)) > options[option]:
+                yield ABOVE_LIMIT, f"{whose} had {peak} unacked messages, and {option} is {options[option]}"
 
 
 def _first_s(receipts: list[Receipt]) -> float:

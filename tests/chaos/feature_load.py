@@ -31,7 +31,7 @@ class FeatureLoad:
         self._rng = random.Random(seed)
         self._numbers = itertools.count()
         self._is_publishing = True
-        self.ledger = Ledger()
+        self.ledger = Ledger(options={queue: plan.options for queue, plan in topology.QUEUES.items()})
         self.history = History()
         self.confirmed = 0
         self.refusals: Counter[str] = Counter()
@@ -41,6 +41,7 @@ class FeatureLoad:
     def publishers(self) -> list[Coroutine[None, None, None]]:
         """Return the workers that end after `stop_publishing`."""
         steps = [self._route, self._delay, self._expire, self._crowd, self._prioritise, self._ask, self._use_temporary]
+        steps += [self._exceed_limits, self._pause]
         steps.append(lambda: self._publish("single", lane="all"))
         steps += [lambda name=f"g{n}": self._publish("groups", lane=name, group=name) for n in range(GROUPS)]
         return [self._repeat(step) for step in steps]
@@ -73,6 +74,7 @@ class FeatureLoad:
             ttl_s=min(ttl_s, options.get("ttl") or math.inf),
             lane=lane,
             priority=options.get("priority", 0),
+            group=options.get("group", ""),
         )
         try:
             skipped = await self._publishing.publish(key, tag.encode(), **options) or ()
@@ -111,6 +113,17 @@ class FeatureLoad:
     async def _prioritise(self) -> None:
         levels = [self._rng.randint(0, topology.PRIORITY_MAX) for _ in range(BURST)]
         await asyncio.gather(*(self._publish("levels", lane=str(level), priority=level) for level in levels))
+        await asyncio.sleep(BURST * PAUSE_S)
+
+    async def _exceed_limits(self) -> None:
+        await asyncio.gather(self._publish("rated"), self._publish("fair", group=self._rng.choice("aaabc")))
+
+    async def _pause(self) -> None:
+        await self._publishing.update_queue("paused", paused=True)
+        from_s = wall_clock_s()
+        await asyncio.gather(*(self._publish("paused") for _ in range(BURST)), asyncio.sleep(self._rng.uniform(0.3, 1)))
+        self.ledger.pauses.setdefault("paused", []).append((from_s, wall_clock_s()))
+        await self._publishing.update_queue("paused", paused=False)
         await asyncio.sleep(BURST * PAUSE_S)
 
     async def _ask(self) -> None:

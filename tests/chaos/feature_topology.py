@@ -18,6 +18,7 @@ BACKOFF_S = 0.05
 BACKOFF_S_MAX = 0.4
 PRIORITY_MAX = 3
 _BACKOFF = {"retry_delay_ms": round(BACKOFF_S * 1000), "retry_delay_max_ms": round(BACKOFF_S_MAX * 1000)}
+_BACKLOG = {"max_messages": 30}  # Publishers are faster than the limits, and the drain must be short.
 _TO_DEAD = {"dead_letter_exchange": "dead"}
 
 
@@ -46,6 +47,17 @@ QUEUES = {
     "drops": QueuePlan({**_TO_DEAD, "max_messages": 8, "overflow": "drop_oldest"}, prefetch=1, work_s=0.1),
     "skips": QueuePlan({"max_messages": 8, "overflow": "skip"}, prefetch=1, work_s=0.1),
     "rejects": QueuePlan({"max_messages": 8}, prefetch=1, work_s=0.1),
+    "rated": QueuePlan(
+        {**_BACKOFF, **_BACKLOG, "rate_limit": 10, "rate_burst": 3}, consumers=2, prefetch=1, nack_share=0.1
+    ),
+    "fair": QueuePlan(
+        {**_BACKOFF, **_BACKLOG, "max_unacked": 3, "group_max_unacked": 2},
+        consumers=5,
+        prefetch=1,
+        work_s=0.2,
+        nack_share=0.1,
+    ),
+    "paused": QueuePlan(_BACKLOG, prefetch=1),
     "dead": QueuePlan(prefetch=50),
 }
 CROWDED = "crowded"  # a fanout exchange

@@ -5,6 +5,7 @@ import math
 import pytest
 
 from tests.chaos.feature_checker import (
+    ABOVE_LIMIT,
     DUPLICATED,
     EARLY,
     EXPIRED,
@@ -71,6 +72,23 @@ def test_checker_reports_only_definite_violations(case: str) -> None:
 
 def test_the_summary_counts_every_kind() -> None:
     assert summarise(check(Ledger({"a": sent()}))).splitlines() == [
-        "1 lost, 0 early, 0 expired but delivered, 0 out of order, 0 unexpected, 0 duplicated",
+        "1 lost, 0 early, 0 expired but delivered, 0 out of order, 0 unexpected, 0 duplicated, 0 above a limit",
         "  lost: a in q: never acked, after 0 deliveries",
     ]
+
+
+@pytest.mark.parametrize(
+    ("options", "pauses", "is_broken"),
+    [
+        ({"rate_limit": 1, "rate_burst": 1}, [], True),
+        ({"max_unacked": 2}, [], True),
+        ({"group_max_unacked": 1}, [], True),
+        ({}, [(1.5, 3.5)], True),
+        ({"rate_limit": 1, "rate_burst": 2, "max_unacked": 3, "group_max_unacked": 2}, [(2.5, 9)], False),
+    ],
+)
+def test_three_deliveries_in_a_second_break_only_lower_limits(options: dict, pauses: list, is_broken: bool) -> None:
+    messages = {"a": sent(group="g"), "b": sent(group="g"), "c": sent()}
+    receipts = [acked(tag, 3, leased_after_s=2, acked_s=4) for tag in messages]
+    findings = check(Ledger(messages, receipts, {"q": options}, {"q": pauses}))
+    assert [kind for kind, _ in findings] == [ABOVE_LIMIT] * is_broken

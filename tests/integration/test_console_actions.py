@@ -351,6 +351,25 @@ async def test_a_queue_is_created_with_options_and_shows_what_steers_its_message
     assert policy == {"overflow": "drop_oldest", "max_priority": 5, "retry_delay_ms": 5_000}
 
 
+async def test_a_queue_is_paused_resumed_and_limited(page: Page, api: Api) -> None:
+    await log_in(page)
+    async with connect(api) as broker:
+        await broker.create_queue("jobs")
+        await broker.publish_many("jobs", [b"job"] * 5)
+        await page.goto("/queues?name=jobs")
+        await page.get_by_role("button", name="Pause").click()
+        await fill(page, "Pause", "jobs is paused.")
+        await expect(page.get_by_label("Delivery")).to_contain_text("Held back bypaused")
+        await page.get_by_role("button", name="Resume").click()
+        await fill(page, "Resume", "jobs is resumed.")
+        await page.get_by_role("button", name="Options").click()
+        await fill(page, "Change", "The options were updated.", rate_limit="2/h")
+        async with broker.consume("jobs") as jobs:
+            await jobs.receive()
+            await page.goto("/queues")
+            await expect(page.get_by_text("rate-limit 2/h")).to_be_visible()
+
+
 async def test_an_exchange_is_created_bound_and_deleted(page: Page, api: Api, client: Client) -> None:
     await client.create_queue("orders")
     await log_in(page)

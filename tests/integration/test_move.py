@@ -288,3 +288,16 @@ def test_a_mistake_is_named(
     source.fill("any")
     assert main(["move", source.api, source.api, *more.split()]) == status
     assert text in "".join(capsys.readouterr())
+
+
+async def test_a_moved_message_keeps_its_group(clusters: tuple[Cluster, Cluster], source: Side, target: Side) -> None:
+    source.fill("tenants")
+    target.fill("tenants")
+    old, new = (sybline.connect(*each.addresses, username=ADMIN, password=ADMIN_PASSWORD) for each in clusters)
+    async with old, new:
+        await old.publish("tenants", b"1", group="ann")
+        with source.channel() as channel:
+            channel.basic_publish("", "tenants", b"2", pika.BasicProperties(headers={"x-sybline-group": "ann"}))
+        assert (await asyncio.to_thread(move, source, target, "tenants"))["tenants"]["moved"] == 2
+        assert (await new.queue_info("tenants")).blocked == 1
+    assert [each.headers for _, each, _ in target.drain("tenants")] == [{"x-sybline-group": "ann"}] * 2

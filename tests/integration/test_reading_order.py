@@ -20,7 +20,11 @@ from tests.support.waiting import HANG_S, wait_for, wait_until
 pytestmark = pytest.mark.integration
 
 NAVIGATION: Final = re.findall(r"^ +- (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
-GUIDE: Final = set(NAVIGATION[: NAVIGATION.index("clients.md")]) - {"docker.md", "tutorials/kubernetes.md"}
+GUIDE: Final = set(NAVIGATION[: NAVIGATION.index("clients.md")]) - {
+    "docker.md",
+    "tutorials/celery.md",
+    "tutorials/kubernetes.md",
+}
 # The examples of the remaining pages need other programs, and have tests of their own.
 OTHERS: Final = {
     "tracing.md",

@@ -20,6 +20,7 @@ from urllib.parse import quote
 
 import sybline
 from tests.soak import programs, timers
+from tests.soak.limited import LimitedQueue
 from tests.support.certificates import IDENTITY, Authority, SecretVolume
 from tests.support.channels import Trust
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
@@ -185,6 +186,7 @@ class Soak:
         async with asyncio.TaskGroup() as tasks:
             publishing = tasks.create_task(self.keep_publishing(broker))
             endless = [tasks.create_task(each) for each in (self.keep_crashing(broker), broker.consume("busy").run(id))]
+            endless.append(tasks.create_task((limited := LimitedQueue(broker)).run()))
             for number in range(rounds):
                 began_s = time.monotonic()
                 await asyncio.gather(self.restart_members(), *map(self.replace, WORKERS))
@@ -199,11 +201,12 @@ class Soak:
                 await asyncio.sleep(0.5)
             for task in endless:
                 task.cancel()
-        print(dict(Counter(kind for kind, _, _ in self.effects())), f"{dead} dead letters")
+        print(dict(Counter(kind for kind, _, _ in self.effects())), f"{dead} dead letters, {limited.jobs} limited jobs")
         growth = {name: f"{name}: {before[name]} MiB, then {after[name]}" for name in after}
         print(*growth.values(), sep="\n")
         return [
             *judge(self.effects(), self.sent),
+            *limited.findings(),
             *([] if dead else ["no poison message was dead-lettered"]),
             *(f"{name} has exited" for name, each in self.workers.items() if each.poll() is not None),
             *(f"member {each.id} has exited" for each in self.cluster.members.values() if not each.is_running),

@@ -181,6 +181,13 @@ groups:
         annotations:
           summary: "Messages of the queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay unacked: a consumer may be stuck"
           runbook_url: docs/operations/queues.md#a-message-stays-unacked
+      - alert: SyblineQueuePaused
+        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_held{by="paused"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour"
+          runbook_url: docs/flow-control.md#pause
       # Together, these two watch every deletion that no consumer and no administrator asked for.
       - alert: SyblineMessagesDeleted
         expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m])) > 0

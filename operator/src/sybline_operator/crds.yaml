@@ -2540,6 +2540,35 @@ spec:
               singleActiveConsumer:
                 description: Delivers only to the oldest consumer; the next one takes over when it ends.
                 type: boolean
+              paused:
+                description: Delivers no messages; publishes and acks go on. Without this field, the queue stays paused or
+                  running, so the operator does not undo `sybline queues pause`.
+                type: boolean
+              rateLimit:
+                description: Most deliveries to all consumers together, such as 100/m, or a number per ratePeriod.
+                x-kubernetes-int-or-string: true
+                anyOf:
+                - type: integer
+                - type: string
+                minimum: 0
+                maxLength: 32
+                pattern: ^[0-9]+(/[0-9a-z.]+)?$
+              ratePeriod:
+                description: The period of a rateLimit that is a number. Defaults to 1s.
+                type: string
+                maxLength: 32
+                pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
+              rateBurst:
+                description: Most deliveries at once under rateLimit. Defaults to one second's worth, and at least 2.
+                type: integer
+                minimum: 0
+                maximum: 1000000000
+              maxUnacked:
+                description: Most messages that all consumers together hold; 0 means no limit.
+                type: integer
+                format: int64
+                minimum: 0
+                maximum: 4294967295
               name:
                 description: Name of the queue in the broker. Defaults to the resource's name. It cannot be changed.
                 type: string
@@ -2649,6 +2678,13 @@ spec:
                 minimum: 0
                 maxLength: 24
                 pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
+              groupMaxUnacked:
+                description: Most messages of one group that consumers hold. With it, groups take turns. By default, consumers
+                  get one message of each group, the oldest first.
+                type: integer
+                format: int64
+                minimum: 0
+                maximum: 4294967295
               deadLetters:
                 description: Also creates the dead-letter queue NAME-dlq. It cannot be changed.
                 type: boolean
@@ -2683,6 +2719,35 @@ spec:
                   singleActiveConsumer:
                     description: Delivers only to the oldest consumer; the next one takes over when it ends.
                     type: boolean
+                  paused:
+                    description: Delivers no messages; publishes and acks go on. Without this field, the queue stays paused
+                      or running, so the operator does not undo `sybline queues pause`.
+                    type: boolean
+                  rateLimit:
+                    description: Most deliveries to all consumers together, such as 100/m, or a number per ratePeriod.
+                    x-kubernetes-int-or-string: true
+                    anyOf:
+                    - type: integer
+                    - type: string
+                    minimum: 0
+                    maxLength: 32
+                    pattern: ^[0-9]+(/[0-9a-z.]+)?$
+                  ratePeriod:
+                    description: The period of a rateLimit that is a number. Defaults to 1s.
+                    type: string
+                    maxLength: 32
+                    pattern: ^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$
+                  rateBurst:
+                    description: Most deliveries at once under rateLimit. Defaults to one second's worth, and at least 2.
+                    type: integer
+                    minimum: 0
+                    maximum: 1000000000
+                  maxUnacked:
+                    description: Most messages that all consumers together hold; 0 means no limit.
+                    type: integer
+                    format: int64
+                    minimum: 0
+                    maximum: 4294967295
                   maxMessages:
                     description: Maximum number of dead letters. Defaults to the queue's limit.
                     type: integer

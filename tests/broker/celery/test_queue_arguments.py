@@ -163,3 +163,13 @@ async def test_an_old_cluster_has_countdowns_events_and_temporary_queues_but_no_
     await use(old_api, program)
     assert old_api.log.machine.vhost(0).queue_names() == ["tasks"]
     assert warnings(caplog) == []
+
+
+async def test_the_arguments_of_flow_control_and_the_group_header_take_effect(api: Api) -> None:
+    def program(connection: Connection) -> int:
+        queue = Queue("tasks", queue_arguments={"x-group-max-unacked": 2})
+        for _ in range(3):
+            Producer(connection).publish(1, routing_key="tasks", headers={"x-sybline-group": 7}, declare=[queue])
+        return info(connection, "tasks").blocked
+
+    assert await use(api, program) == 1

@@ -50,11 +50,18 @@ POLICY: dict[str, Any] = {
     "drop_unroutable_dead_letters": True,
     "single_active_consumer": True,
     "expires_ms": 86_400_000,
+    "paused": True,
+    "rate_limit": 100,
+    "rate_period_ms": 60_000,
+    "rate_burst": 7,
+    "max_unacked": 20,
+    "group_max_unacked": 5,
 }
 POLICY_FLAGS = (
     "--overflow drop_oldest --message-ttl 1m30s --max-priority 3 --retry-delay 1500ms --retry-delay-max 2h "
     "--retry-factor 3 --retry-jitter-percent 0 --dead-letter-exchange failed --dead-letter-routing-key late "
-    "--single-active-consumer --expires 1d --limits-exclude-unacked --drop-unroutable-dead-letters"
+    "--single-active-consumer --expires 1d --limits-exclude-unacked --drop-unroutable-dead-letters "
+    "--paused --rate-limit 100/m --rate-burst 7 --max-unacked 20 --group-max-unacked 5"
 )
 
 

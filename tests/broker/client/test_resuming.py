@@ -61,6 +61,19 @@ async def test_unacked_message_and_active_consumer_survive_a_member_failure(
     assert api.server.services.gate.consumers.resumes == 1
 
 
+async def test_a_resume_is_no_delivery_for_flow_control(api: Api, broker: sybline.Broker) -> None:
+    await broker.create_queue("jobs", rate_limit="1/h", rate_burst=2, max_unacked=1, group_max_unacked=1)
+    await broker.publish_many("jobs", [b"1", b"2"], group="g")
+    async with broker.consume("jobs", prefetch=3) as consumer:
+        job = await anext(consumer)
+        for is_paused in (True, False):
+            await broker.update_queue("jobs", paused=is_paused)
+            await renew(api, consumer)
+        assert await consumer.receive(0.05) is None
+        await job.ack()
+        assert (await consumer.receive(WAIT_S)).body == b"2"
+
+
 async def test_resumes_keep_the_prefetch_and_every_kind_of_ack(api: Api, broker: sybline.Broker) -> None:
     await broker.publish_many("q", [b"x"] * 9)
     async with broker.consume("q", prefetch=3) as consumer:

@@ -30,7 +30,7 @@ def test_scheduled_messages_count_toward_limits_but_not_the_backlog() -> None:
     assert page['sybline_queue_blocked_messages{queue="q"}'] == 2
     assert sum(value for name, value in page.items() if name.startswith("sybline_queue_messages{")) == 8
     assert page['sybline_queue_fill_ratio{queue="q",limit="messages"}'] == 0.8
-    assert page['sybline_queue_backlog{queue="q"}'] == 3
+    assert page['sybline_queue_backlog{queue="q"}'] == 1
 
 
 def test_unacked_messages_do_not_fill_a_queue_whose_limits_exclude_them() -> None:

@@ -463,6 +463,15 @@ spec:
       for: 3m
       labels:
         severity: warning
+    - alert: SyblineQueuePaused
+      annotations:
+        runbook_url: https://git.example/sybline/docs/flow-control.md#pause
+        summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
+          }}/{{ $labels.sybline_io_cluster }} has been paused for over an hour
+      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_held{by="paused"}) > 0
+      for: 1h
+      labels:
+        severity: warning
     - alert: SyblineMessagesDeleted
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/queues.md#messages-were-deleted

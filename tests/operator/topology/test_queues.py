@@ -250,3 +250,23 @@ async def test_arguments_without_effect_get_warnings(world: World) -> None:
     await world.settle()
     missing, misspelt = world.status(path)["warnings"]
     assert ("shop.typo does not exist" in missing, "did you mean x-max-length" in misspelt) == (True, True)
+
+
+async def test_a_resource_sets_limits_and_ends_a_pause_only_if_it_names_it(world: World) -> None:
+    path = world.queue("orders", paused=True)
+    await world.settle()
+    world.publish(QUEUE)
+    world.queue("orders", rateLimit="100/m", maxUnacked=4, groupMaxUnacked=2)
+    await world.settle()
+    await world.settle()
+    options = world.machine.queue_options(QUEUE)
+    assert (options.paused, options.rate, options.max_unacked, options.group_max_unacked) == (
+        True,
+        (100, 60_000, 2),
+        4,
+        2,
+    )
+    assert (world.reason(path), world.status(path)["backlog"], world.events()) == ("Applied", 0, [])
+    world.queue("orders", paused=False)
+    await world.settle()
+    assert not world.machine.queue_options(QUEUE).controls_flow

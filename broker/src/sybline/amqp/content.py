@@ -11,7 +11,7 @@ from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
 from sybline.amqp_codec.methods import BasicPublish
-from sybline.amqp_codec.properties import ORIGIN_HEADER, join_properties, split_properties
+from sybline.amqp_codec.properties import GROUP_HEADER, ORIGIN_HEADER, join_properties, split_properties
 from sybline.service.amqp_model.errors import AmqpError, ReplyCode, precondition_failed
 from sybline.service.amqp_model.messages import check_copies, check_user_id, read_delivery_options, split_origin
 from sybline.service.amqp_model.names import check_text, stored_exchange
@@ -160,7 +160,7 @@ class ContentReader:
         self.target, self._last_method = Target(self.target.method, self.target.destination, moved_from), b""
         self._headers, self._delivery_options = (
             amqp_header_set(properties, has_copies=has_copies),
-            read_delivery_options(values, {}),
+            read_delivery_options(values, {GROUP_HEADER: headers[GROUP_HEADER]} if GROUP_HEADER in headers else {}),
         )
         self._hold(len(properties))
 

@@ -12,8 +12,9 @@ from sybline.amqp_codec.fields import encode_name
 from sybline.amqp_codec.frames import append_deliveries, append_message
 from sybline.amqp_codec.method_codec import IDS
 from sybline.delivery.rows import Rows
-from sybline.service.amqp_model.messages import amend_properties, delivered_properties, shown_exchange
+from sybline.service.amqp_model.messages import add_group, amend_properties, delivered_properties, shown_exchange
 from sybline.service.wall_time import wall_time
+from sybline.state_machine.metadata.header_values import is_amqp_set
 from sybline.state_machine.queues.dead_lettering.deaths import Route
 
 _DELIVER: Final = IDS[methods.BasicDeliver]
@@ -32,6 +33,8 @@ def encode_messages(client: Client, channel: int, tags: DeliveryTags, owner: Amq
     for row in read.rows:
         first, count, label, earlier = row.position, row.count, row.label, row.delivery.acquired_count - 1
         route, properties = (label.exchange, label.routing_key), sets[read.headers[row.headers]]
+        if label.group and not is_amqp_set(row.headers):
+            properties = add_group(properties, label.group)
         dead_letter_info = read.dead_letter_info.get(row.delivery.position)
         if dead_letter_info is not None or label.priority or (earlier and owner.counts_deliveries):
             counted = earlier if owner.counts_deliveries else 0

@@ -88,7 +88,7 @@ class Fetcher:
                 if has_work:
                     if response := await self._lease(call, queue, amount, is_repeated=False):
                         return response
-                elif self._machine().ready_messages(call.caller.key(queue)):
+                elif self._machine().ready_messages(key := call.caller.key(queue)) and self._is_open(key):
                     await asyncio.sleep(_WITHHELD_S)  # They are withheld from this consumer (N-6).
                 else:
                     wake.clear()
@@ -99,6 +99,10 @@ class Fetcher:
                         with suppress(SyblineError):  # Without a leader, the client's next call fails.
                             await self._gate.catch_up(call, note=note)
         return _NOTHING
+
+    def _is_open(self, queue: QueueKey) -> bool:
+        """Return whether flow control lets a message through. If not, the scheduler knows when it will."""
+        return self._machine().allowance(queue, self._log.now_ms())[0] > 0
 
     def _report_interval_s(self, queue: QueueKey) -> float:
         """Return how long a long poll may be silent. An expiring queue must learn in time that it is in use (F-10)."""

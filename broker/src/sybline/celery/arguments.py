@@ -7,8 +7,13 @@ from typing import Any, Final
 from kombu.exceptions import ChannelError
 
 from sybline import limits
+from sybline.amqp_codec.properties import GROUP_HEADER
 from sybline.celery.notices import log_once
 from sybline.client.publish_options import PublishKeywords
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_ARGUMENTS,
+    read_flow_keys,
+)
 
 # By argument: the option, and its range. RabbitMQ's ranges are wider, so a value is clamped and not rejected.
 _OPTIONS: Final = {
@@ -25,9 +30,12 @@ def read_queue_arguments(queue: str, arguments: Mapping[str, Any]) -> dict[str, 
     Raises:
         ChannelError: a value is not a number, or is negative.
     """
-    options: dict[str, Any] = {}
+    try:
+        options = read_flow_keys(arguments, "x-")
+    except ValueError as error:
+        raise ChannelError(f"queue {queue!r}: {error}", (50, 10), "Channel.queue_declare", "406") from error
     for argument, given in arguments.items():
-        if given is None or (argument in _WITHOUT_MEANING and given != "stream"):
+        if given is None or argument in FLOW_ARGUMENTS or (argument in _WITHOUT_MEANING and given != "stream"):
             continue
         if argument not in _OPTIONS:
             advice = "create the queue beforehand with `sybline queues create` and the options that it needs"
@@ -58,6 +66,8 @@ def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_
     delay_s = min(delay_s, limits.DELAY_MS_MAX / 1000)
     if delay_s > 0:
         options["delay"] = delay_s
+    if GROUP_HEADER in headers and (group := headers[GROUP_HEADER]) not in (None, ""):
+        options["group"] = str(group) if type(group) is int else group
     if priority := _read_property(properties, "priority"):
         options["priority"] = min(priority, limits.PRIORITY_MAX)
     if (ttl_ms := _read_property(properties, "expiration")) is not None:

@@ -76,7 +76,7 @@ class Declarations:
             if error.reason != "MEMBERS_TOO_OLD":
                 raise
             _create(broker, declared, size)
-            advice = "Upgrade all members to release 0.3.0, then delete the queue so that it is declared again."
+            advice = "Upgrade all members, then delete the queue so that it is declared again."
             _report(declared, f"is used without {_describe(options)}, which the cluster does not support yet. {advice}")
         else:
             if options and not is_as_declared:

@@ -288,6 +288,12 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
             expires_ms (int): Delete the queue after this long without a consumer, fetch or declaration.
             retention_ms (int): Streams only: delete the messages that are older than this.
             retention_bytes (int): Streams only: keep this many bytes of the newest bodies, and delete older messages.
+            paused (bool): Deliver no messages. Publishes and acks go on.
+            rate_limit (int | str): The most deliveries per period to all consumers together, such as `"100/m"`.
+            rate_period_ms (int): The period of a `rate_limit` that is a number. Default: one second.
+            rate_burst (int): The most deliveries at once. Default: one second's worth, and at least 2.
+            max_unacked (int): The most messages that all consumers together hold.
+            group_max_unacked (int): The same for each group, and groups take turns.
 
         Raises:
             ValueError: an option is out of range.

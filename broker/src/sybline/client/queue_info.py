@@ -28,6 +28,7 @@ class QueueInfo(compat.QueueInfoAliases):
         queue_type: `classic`, `quorum` or `stream`, or "" for a queue that was declared without a type.
         arguments: The arguments that it was declared with.
         offsets: The offsets that a stream retains, or None for an ordinary queue.
+        held_by: The option of flow control that holds messages back now, such as `rate_limit`, or "".
     """
 
     ready: int
@@ -44,6 +45,7 @@ class QueueInfo(compat.QueueInfoAliases):
     queue_type: str = field(default="", compare=False)
     arguments: dict[str, Any] = field(default_factory=dict, compare=False)
     offsets: range | None = None
+    held_by: str = ""
 
     @classmethod
     def from_proto(cls, queue: queues_pb2.Queue) -> "QueueInfo":
@@ -63,5 +65,6 @@ class QueueInfo(compat.QueueInfoAliases):
             operator_policy=queue.operator_policy,
             queue_type=queue.definition.type,
             arguments=json.loads(queue.definition.arguments or "{}"),
+            held_by=queue.flow.held_by,
             offsets=range(queue.stream.first_offset, queue.stream.next_offset) if queue.HasField("stream") else None,
         )

@@ -15,6 +15,9 @@ from starlette.responses import HTMLResponse, Response
 from sybline.queue_options import FEATURE_FIELDS, LIMITS
 from sybline.queue_options.combinations import RETENTION_OPTIONS
 from sybline.state_machine.declared import policy_keys
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_KEYS,
+)
 
 _STATIC: Final = Path(__file__).parent / "static"
 _TYPES: Final = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
@@ -65,6 +68,7 @@ def _write_queue_fields() -> str:
             policy_keys.CONSUMER_TIMEOUT,
             policy_keys.ALTERNATE,
             policy_keys.MAX_AGE,
+            *FLOW_KEYS,
         ],
         "RETENTION": RETENTION_OPTIONS,
     }

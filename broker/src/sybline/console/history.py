@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, Final
 
-from sybline.console.troubles import REJECTED_WITHIN_S, Trend, Trouble, count_rejected, find_troubles
+from sybline.console.troubles import REJECTED_WITHIN_S, Trend, Trouble, count_rejected, describe_hold, find_troubles
 from sybline.v1 import queues_pb2 as pb
 
 EVERY_S: Final = 2.0
@@ -100,6 +100,7 @@ class History:
             "delayed": counts.delayed + counts.waiting,
             "scheduled": counts.scheduled,
             "blocked": counts.blocked,
+            **({"held_by": describe_hold(queue)} if queue.flow.held_by else {}),
             "dead_letters": counts.dead_letters,
             "in": known.rates_in[-1] if known.rates_in else None,
             "out": known.rates_out[-1] if known.rates_out and not queue.HasField("stream") else None,

@@ -8,6 +8,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from sybline.queue_options import count_messages, fill_ratios
+from sybline.queue_options.rates import Rate
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import vhosts_pb2
@@ -16,6 +17,7 @@ ALMOST_FULL: Final = 0.9  # of either limit
 READER_LAG_PERCENT: Final = 75  # of the retention
 REJECTED_WITHIN_S: Final = 300  # Older rejections are no longer reported.
 UNACKED_S: Final = 60  # A consumer that holds a message for longer may hang.
+LONG_PAUSE_S: Final = 3_600  # After this time, a pause may have been forgotten.
 SKIPPED: Final = "skipped"  # in QueueTotals.refused; the publish succeeded for all other queues
 _BACKLOG_MIN: Final = 1_000  # ready messages; a smaller queue is not reported as growing
 _GROWTH_MIN: Final = 1.1  # times as many ready messages as a minute ago
@@ -31,6 +33,7 @@ class TroubleKind(StrEnum):
     READER_LAGS = "reader lags"
     ALMOST_FULL = "almost full"
     EXPIRY_SUSPENDED = "expiry suspended"
+    LONG_PAUSE = "long pause"
     OLD_UNACKED = "old unacked"
     NO_CONSUMER = "no consumer"
     GROWING = "growing"
@@ -65,6 +68,16 @@ def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
     """
     found = (*_capacity_troubles(queue, trend), *_retention_troubles(queue), *_consumer_troubles(queue, trend))
     return sorted(found, key=lambda each: _RANKS[each.kind])
+
+
+def describe_hold(queue: pb.Queue) -> str:
+    """Return the limit that holds messages back, such as `rate-limit 100/m`, or "". That alone is no trouble."""
+    name = queue.flow.held_by
+    if name in ("", "paused"):
+        return name
+    options = queue.effective_options if queue.HasField("effective_options") else queue.options
+    value = Rate.of(options.rate_limit, options.rate_period_ms) if name == "rate_limit" else getattr(options, name)
+    return f"{name.replace('_', '-')} {value}"
 
 
 def describe_vhost_limits(vhost: vhosts_pb2.Vhost) -> list[str]:
@@ -141,13 +154,17 @@ def _consumer_troubles(queue: pb.Queue, trend: Trend | None) -> Iterator[Trouble
     if unacked_ms >= UNACKED_S * 1000:
         text = f"A message has been unacked for {unacked_ms // 60_000} min; its consumer may hang."
         yield Trouble(TroubleKind.OLD_UNACKED, text)
+    if queue.flow.paused_ms >= LONG_PAUSE_S * 1000:
+        yield Trouble(TroubleKind.LONG_PAUSE, f"It has been paused for {queue.flow.paused_ms // 3_600_000} h.")
     if not ready:
         return
     # Only a built-in dead-letter queue has no routing key. Any queue can get dead letters through an exchange.
     if not queue.routing_keys or (queue.counts.dead_letters >= ready and not queue.counts.consumers):
         text = f"{format_count(ready, 'message')} to inspect, and then to redrive or delete."
         yield Trouble(TroubleKind.DEAD_LETTERS, text)
-    elif not queue.counts.consumers:
+    elif queue.flow.paused_ms:
+        return
+    elif not (queue.counts.consumers or queue.flow.held_by):  # Consumers that get nothing are not counted.
         yield Trouble(TroubleKind.NO_CONSUMER, f"No consumer fetches its {format_count(ready, 'message')}.")
     elif trend and ready > max(_BACKLOG_MIN, trend.ready_before * _GROWTH_MIN) and trend.rate_in > trend.rate_out:
         yield Trouble(TroubleKind.GROWING, f"{ready:,} ready; {trend.rate_in:,.0f}/s in, {trend.rate_out:,.0f}/s out.")

@@ -38,7 +38,10 @@ from sybline.queue_options import (
     Number,
     QueueField,
     QueueOptions,
+    RateLimit,
+    split_rate,
 )
+from sybline.queue_options.rates import parse_rate
 from sybline.queue_options.setting_names import documented_setting, stored_setting
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, QUEUE_TYPES
 from sybline.state_machine.declared.policy_keys import APPLY_TO, CONSUMER_TIMEOUT, LIMIT_KEYS
@@ -271,6 +274,9 @@ def _read_option(field: QueueField, entry: _Entry) -> Any:
         return limits.QUEUE_NUMBER_MAX if field.name == "max_messages" else 0
     elif field.name == "max_messages" and _parse_integer(entry.value) == 0:
         return 0  # It is valid only in a combination, which `_read_queue` checks.
+    elif isinstance(field, RateLimit) and isinstance(entry.value, str) and not entry.value.isdigit():
+        if parse_rate(value := str(entry.value)):
+            return value  # `_read_queue` splits it.
     elif isinstance(field, Number):
         value = entry.as_number(0 if field.zero else field.minimum, field.maximum, is_size=field.is_size)
     else:
@@ -401,6 +407,7 @@ def _read_queue(entry: _Entry) -> Definition:
     for name in filter(queue.get, ("exclusive",) if "type" in queue else ("exclusive", "auto_delete")):
         raise entry.error(f"a queue with {name} is deleted with its consumers, so only they can declare it", at=name)
     try:
+        queue = split_rate(queue)
         read_queue_request(queue).define(QueueOptions())
     except InvalidOption as error:
         raise entry.error(str(error), at=error.option if error.option in queue else None) from error

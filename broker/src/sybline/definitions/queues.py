@@ -48,11 +48,12 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
             definition = _define(name, given, has or {}, defaults)
             queue = {**given, **QueueOptions(**derive_options(definition, {})).to_keys()}
             queue["routing_keys"] = [*dict.fromkeys(given.get("routing_keys") or [name])]
+            keeps_pause = has is not None and not read_queue_request(given).states_pause
             is_stored = current.state_version >= DEFINITIONS_SINCE
             if has is None:
                 yield from _create_queue(name, queue, definition if is_stored or definition.type else None)
             else:
-                yield from _change_queue(name, has, queue, definition if is_stored else None)
+                yield from _change_queue(name, has, queue, definition if is_stored else None, keeps_pause=keeps_pause)
             if queue.get("dead_letters"):
                 yield from _plan_dead_letter_queue(name + limits.DEAD_LETTER_SUFFIX, queue, current, wanted)
 
@@ -75,7 +76,10 @@ def _define(name: str, given: Definition, has: Definition, defaults: QueueOption
         return wanted
     kept: Definition = {key: has[key] for key in ("type", "durable", "arguments", "dead_letters") if key in has}
     definition = read_queue_request(kept).define(defaults).with_defaults(dict(wanted.defaults))
-    return definition.with_options(dict(wanted.options)).matching(derive_options(wanted, {}))
+    own = derive_options(wanted, {})
+    if "paused" not in given and "x-paused" in definition.table:  # The kept argument must not change the pause.
+        own["paused"] = bool(has.get("paused"))
+    return definition.with_options(dict(wanted.options)).matching(own)
 
 
 def warn_of_arguments(queue: Definition) -> Iterator[str]:
@@ -148,13 +152,15 @@ def _check_dead_letter_queue(name: str, given: Definition) -> None:
 def _change_dead_letter_queue(name: str, has: Definition, given: Definition, defaults: Definition) -> Iterator[Change]:
     keys = [*dict.fromkeys(given.get("routing_keys", ()))]
     queue = {**_inherit_limits(defaults), **given, "routing_keys": keys}
-    return _change_queue(name, has, queue, None)
+    return _change_queue(name, has, queue, None, keeps_pause="paused" not in given)
 
 
 def _change_queue(
-    name: str, has: Definition, queue: Definition, definition: QueueDefinition | None
+    name: str, has: Definition, queue: Definition, definition: QueueDefinition | None, *, keeps_pause: bool
 ) -> Iterator[Change]:
     pb = queues_pb2
+    if keeps_pause and not queue.get("paused") and has.get("paused"):  # The member keeps a pause that is not named.
+        has = {**has, "paused": False}
     if bool(has.get("dead_letters")) != bool(queue.get("dead_letters")):
         raise InvalidDefinitions(
             f"queue {name}: dead_letters cannot change; make another queue, or delete this one first"
@@ -180,6 +186,8 @@ def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list
     origins = show_differences(_show_origins(current, unchanged), _show_origins(wanted, unchanged))
     action = changes[-1].action if changes and not origins else f"definition of queue {name}"
     request = queues_pb2.DefineQueueRequest(name=name, definition=_build_definition(wanted), replace=True)
+    if old["paused"] and not new["paused"]:
+        request.definition.options.paused = False
     details = "; ".join(filter(None, (origins, *(each.details for each in changes))))
     yield Change(action, "Queues.DefineQueue", request, details)
 

@@ -36,6 +36,7 @@ from sybline.state_machine.replies import Leased, Reason, Rejected
 from sybline.state_machine.vhosts.names import QueueKey, name_of
 
 _QUICK_SCAN_QUEUES: Final = 100  # With waiting consumers on more queues, scans are spaced out.
+_REFILL_SLACK_S: Final = 0.005  # Estimates of log time differ by about this much.
 _SCAN_PAUSE_FACTOR: Final = 20  # The pause after such a scan, as a multiple of the time that it took.
 
 
@@ -85,6 +86,7 @@ class _Demand:
         "in_flight",
         "is_yielding",
         "queue",
+        "refill",
         "requested",
         "standby",
         "takers",
@@ -100,6 +102,7 @@ class _Demand:
         self.requested = 0  # Ready messages that they have asked for.
         self.is_yielding = False  # Messages are left to other members, and a timer will check on them.
         self.has_priorities = False  # It has had a taker whose priority is not 0.
+        self.refill: asyncio.TimerHandle | None = None  # It fires when the rate limit allows the next lease.
 
     def top_priority(self) -> int:
         """Return the highest priority of the takers."""
@@ -113,12 +116,14 @@ class LeaseScheduler:
         self,
         machine: Callable[[], StateMachine],
         clock: Clock,
+        log_time_ms: Callable[[], int],
         request_flush: Callable[[], None],
         submit: Callable[[ConsumerCommand, OnOutcome], None],
     ) -> None:
         """`request_flush` and `submit` are those of the multiplexer."""
         self._machine = machine
         self._clock = clock
+        self._log_time_ms = log_time_ms
         self._request_flush = request_flush
         self._submit = submit
         self.process = new_consumer()[:PROCESS_BYTES]  # Identifies this member process in the log.
@@ -185,6 +190,8 @@ class LeaseScheduler:
     def _drop_if_idle(self, demand: _Demand) -> None:
         if not (demand.consumers or demand.takers or demand.in_flight):
             self._demands.pop(demand.queue, None)
+            if demand.refill is not None:
+                demand.refill.cancel()
 
     # --- messages that are ready ---
     def scan(self) -> None:
@@ -221,12 +228,32 @@ class LeaseScheduler:
 
     def _check(self, demand: _Demand, machine: StateMachine) -> None:
         supply = machine.supply(demand.queue)
-        if supply is None or supply[0] > demand.requested:
+        if supply is None or (supply[0] > demand.requested and (not supply[3] or self._allowance(demand, machine) > 0)):
             self._due.setdefault(demand.queue, 0)
             self._request_flush()
         if supply is None or demand.in_flight or machine.version < AnnounceConsumers.since:
             return  # With lease commands in flight, it is not yet known whose leases the queue has counted.
         self._announce_if_due(demand, supply[1], machine)
+
+    def _allowance(self, demand: _Demand, machine: StateMachine) -> int:
+        """Return how many more messages flow control lets this member ask for.
+
+        A rate limit refills without a log entry, so a timer checks again.
+        """
+        allowed, wait_ms = machine.allowance(demand.queue, self._log_time_ms())
+        if wait_ms:
+            loop = asyncio.get_running_loop()
+            due_s = loop.time() + wait_ms / 1000
+            if demand.refill is not None and demand.refill.when() > due_s + _REFILL_SLACK_S:  # The rate was raised.
+                demand.refill.cancel()
+                demand.refill = None
+            demand.refill = demand.refill or loop.call_at(due_s, self._on_refill, demand)
+        return max(0, allowed - demand.requested)
+
+    def _on_refill(self, demand: _Demand) -> None:
+        demand.refill = None
+        if demand.takers:
+            self._check(demand, self._machine())
 
     def _announce_if_due(self, demand: _Demand, delivered: int, machine: StateMachine) -> None:
         priority = demand.top_priority() if machine.version >= AnnouncePriority.since else 0
@@ -279,15 +306,18 @@ class LeaseScheduler:
                 while demand.takers:
                     demand.takers.popitem()[0].on_lease(0, Rejected(Reason.QUEUE_NOT_FOUND, name_of(queue)))
             else:
-                ready, delivered, announced = supply
+                ready, delivered, announced, is_throttled = supply
                 ready = max(0, ready - demand.requested)
+                available = ready + coming
+                if is_throttled:
+                    available = min(available, self._allowance(demand, machine) + min(0, coming))
                 consumers = max(demand.consumers, len(demand.takers))
                 own = consumers, demand.top_priority()
-                allowed = demand.fair_share.allowance(ready + coming, own, delivered, announced, machine.now_ms)
+                allowed = demand.fair_share.allowance(available, own, delivered, announced, machine.now_ms)
                 self._share(demand, ready, allowed)
-                if allowed < ready + coming and demand.takers and not demand.is_yielding:
+                if allowed < available and demand.takers and not demand.is_yielding:
                     demand.is_yielding = True
-                    taken = delivered + ready + coming
+                    taken = delivered + available
                     asyncio.get_running_loop().call_later(YIELD_S, self._end_yield, demand, taken)
             self._drop_if_idle(demand)
 

@@ -40,6 +40,7 @@ from sybline.state_machine.commands import (
     Nack,
     PositionRange,
 )
+from sybline.state_machine.metadata.header_values import is_amqp_set
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Consume, Perform
 from sybline.state_machine.permissions.privileges import USE_MESSAGES
@@ -233,6 +234,8 @@ def _show_row(request: ManagementRequest, rows: Rows, row: Row) -> Json:
     label, dead_letter_info = row.label, rows.dead_letter_info.get(row.delivery.position)
     route = label.exchange, label.routing_key
     stored = messages.delivered_properties(row.headers)
+    if label.group and not is_amqp_set(row.headers):
+        stored = messages.add_group(stored, label.group)
     properties = messages.amend_properties(
         stored, label.priority, 0, dead_letter_info, route, wall_time(request.api_context)
     )

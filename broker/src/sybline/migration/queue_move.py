@@ -19,6 +19,9 @@ _TEMPORARY: Final = "temporary queues are not moved; let their consumers drain t
 _STREAM: Final = "streams are not moved; delete it at the source once its readers have reached its end"
 _MISSING: Final = "the target has no such queue; import the definitions again"
 CONSUMED: Final = "the queue has consumers at the source, which may hold unacked messages"
+_SILENT: Final = (
+    "the source delivers nothing; another consumer may be the single active one, or it is paused or limited"
+)
 _FULL: Final = "the queue is full at the target"
 
 
@@ -98,7 +101,7 @@ class QueueMove:
         if not queue.pending and self.source.depth.ready and room.count_fitting([1]):
             queue.take(self._size_batch())
             if not queue.pending:
-                self._obstacle = "the source delivers nothing; another consumer may be the single active one"
+                self._obstacle = _SILENT
                 return False
             self._mean_bytes = max(1, sum(each.size for each in queue.pending) // len(queue.pending))
         before = len(queue.pending)

@@ -110,7 +110,9 @@ class SourceQueue:
             tag = self._channel.basic_consume(self.listed.name)
             with contextlib.suppress(TimeoutError):
                 while len(self.pending) - before < min(count, self.depth.ready):
-                    client.drain_events(_SHARED_DELIVERY_S if self.depth.consumers else _DELIVERY_S)
+                    # Sybline counts messages as ready that wait for an ack in their group, or for a limit.
+                    may_be_held = len(self.pending) > 0 and not self._connection.is_rabbitmq
+                    client.drain_events(_SHARED_DELIVERY_S if self.depth.consumers or may_be_held else _DELIVERY_S)
             self._channel.basic_cancel(tag)
         taken = len(self.pending) - before
         self.depth = self.depth._replace(ready=max(0, self.depth.ready - taken))

@@ -9,13 +9,33 @@ The command line imports this package at every start, so it must not import prot
 
 from sybline.queue_options.combinations import check_combination, check_dead_letter_queue, check_stream
 from sybline.queue_options.fill import count_messages, fill_ratios
-from sybline.queue_options.kinds import Duration, Flag, InvalidOption, Limit, Name, Number, OneOf, QueueField
-from sybline.queue_options.options import DEFAULTS, FEATURE_FIELDS, FIELDS, LIMITS, QueueKeywords, QueueOptions
+from sybline.queue_options.kinds import (
+    Duration,
+    Flag,
+    InvalidOption,
+    Limit,
+    Name,
+    Number,
+    OneOf,
+    QueueField,
+    RateLimit,
+    split_rate,
+)
+from sybline.queue_options.options import (
+    DEFAULTS,
+    FEATURE_FIELDS,
+    FIELDS,
+    FLOW_OPTIONS,
+    LIMITS,
+    QueueKeywords,
+    QueueOptions,
+)
 
 __all__ = [
     "DEFAULTS",
     "FEATURE_FIELDS",
     "FIELDS",
+    "FLOW_OPTIONS",
     "LIMITS",
     "Duration",
     "Flag",
@@ -27,9 +47,11 @@ __all__ = [
     "QueueField",
     "QueueKeywords",
     "QueueOptions",
+    "RateLimit",
     "check_combination",
     "check_dead_letter_queue",
     "check_stream",
     "count_messages",
     "fill_ratios",
+    "split_rate",
 ]

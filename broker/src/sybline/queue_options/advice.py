@@ -4,12 +4,18 @@ from collections.abc import Callable, Iterator
 
 from sybline.exchange_kinds import BY_QUEUE_NAME, PREDECLARED
 from sybline.queue_options.options import DEFAULTS, QueueOptions
+from sybline.util.durations import write_duration
+from sybline.util.text import format_count
 
 _BACKOFF = ("retry_factor", "retry_delay_max_ms", "retry_jitter_percent")
 
 
 def find_warnings(
-    options: QueueOptions, *, has_exchange: Callable[[str], bool], has_route: Callable[[str, str], bool]
+    options: QueueOptions,
+    *,
+    has_exchange: Callable[[str], bool],
+    has_route: Callable[[str, str], bool],
+    expiring: int = 0,
 ) -> Iterator[str]:
     """Yield the warnings about all options of a queue.
 
@@ -19,11 +25,16 @@ def find_warnings(
         options: The options.
         has_exchange: Returns whether an exchange exists.
         has_route: Returns whether a dead letter with this exchange and routing key reaches a queue.
+        expiring: The number of its messages that have a TTL.
     """
     options = options.completed()
     for name in _BACKOFF:
         if not options.retry_delay_ms and getattr(options, name) != getattr(DEFAULTS, name):
             yield f"{name} has no effect without a retry delay"
+    for name in ("rate_period_ms", "rate_burst"):
+        if not options.rate_limit and getattr(options, name):
+            yield f"{name} has no effect without a rate limit"
+    yield from warn_of_pause(options, expiring)
     exchange, key = options.dead_letter_exchange or "", options.dead_letter_routing_key or ""
     fate = f"so dead letters are {'deleted' if options.drop_unroutable_dead_letters else 'parked'} until"
     if exchange and exchange != BY_QUEUE_NAME and exchange not in PREDECLARED and not has_exchange(exchange):
@@ -32,3 +43,17 @@ def find_warnings(
         yield f"the dead-letter routing key {key or repr(key)} reaches no queue, {fate} it does"
     elif options.drop_unroutable_dead_letters and not (exchange or key):
         yield "drop_unroutable_dead_letters has no effect without a dead-letter exchange or routing key"
+
+
+def warn_of_pause(options: QueueOptions, expiring: int) -> Iterator[str]:
+    """Yield the ways in which a paused queue can lose messages. `expiring` of its messages have a TTL."""
+    if not options.paused:
+        return
+    if options.message_ttl_ms:
+        yield f"messages still expire during the pause, after their TTL of {write_duration(options.message_ttl_ms)}"
+    elif expiring:
+        yield f"messages still expire during the pause, and it has {format_count(expiring, 'message')} with a TTL"
+    if options.overflow == "drop_oldest":
+        yield "if the queue reaches its length limit during the pause, it drops its oldest messages"
+    elif options.overflow == "skip":
+        yield "if the queue reaches its length limit during the pause, it does not store new messages"

@@ -1,12 +1,13 @@
 """The kinds of queue options. Each kind knows which values it allows, and how they are written as text."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal
 
 from sybline import limits
+from sybline.queue_options.rates import parse_rate
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms, write_duration
@@ -165,6 +166,30 @@ class Duration(Number):
 
     def show(self, value: Any) -> str:
         return write_duration(value)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RateLimit(Number):
+    """A number of deliveries. As text, it may name its period too, which `split_rate` moves to its own option."""
+
+    @property
+    def allowed(self) -> str:
+        period = write_duration(limits.RATE_PERIOD_MS_MAX)
+        return f"a rate such as 100/m or 5/10s, with a period of up to {period}, or a number from 0 to {self.maximum}"
+
+
+def split_rate(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return options in which a `rate_limit` such as `100/m` is replaced by a number and a period.
+
+    Raises:
+        InvalidOption: the period is given twice.
+    """
+    if (parsed := parse_rate(options.get("rate_limit"))) is None:
+        return dict(options)
+    if options.get("rate_period_ms") is not None:
+        text = f"the rate limit {options['rate_limit']} includes its period; leave out the rate period"
+        raise InvalidOption("rate_period_ms", text)
+    return {**options, "rate_limit": parsed[0], "rate_period_ms": parsed[1]}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,7 +6,8 @@ from datetime import timedelta
 from typing import Any, Final, Literal, TypeAlias, TypedDict, get_args
 
 from sybline import limits
-from sybline.queue_options.kinds import Duration, Flag, Limit, Name, Number, OneOf, QueueField
+from sybline.queue_options.kinds import Duration, Flag, Limit, Name, Number, OneOf, QueueField, RateLimit, split_rate
+from sybline.queue_options.rates import RATE_OPTIONS
 
 Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
 
@@ -205,6 +206,57 @@ class QueueOptions:
             description="streams only: keep this many bytes of the newest messages, and delete older ones",
         )
     )
+    paused: bool | None = _option(
+        Flag(
+            applies_to_dead_letters=True,
+            label="Paused",
+            description="deliver no messages; publishes and acks go on",
+        )
+    )
+    rate_limit: int | None = _option(
+        RateLimit(
+            maximum=limits.RATE_LIMIT_MAX,
+            zero="no limit",
+            applies_to_dead_letters=True,
+            label="Rate limit",
+            description="most deliveries per rate period, to all consumers together; 100/m sets the period too",
+        )
+    )
+    rate_period_ms: int | None = _option(
+        Duration(
+            maximum=limits.RATE_PERIOD_MS_MAX,
+            zero="one second",
+            applies_to_dead_letters=True,
+            label="Rate period",
+            description="the time to which the rate limit refers",
+        )
+    )
+    rate_burst: int | None = _option(
+        Number(
+            maximum=limits.RATE_LIMIT_MAX,
+            zero="one second's worth, and at least 2",
+            applies_to_dead_letters=True,
+            label="Rate burst",
+            description="most deliveries at once, after the rate limit was not used for a while",
+        )
+    )
+    max_unacked: int | None = _option(
+        Number(
+            maximum=limits.QUEUE_NUMBER_MAX,
+            zero="no limit",
+            applies_to_dead_letters=True,
+            label="Max unacked",
+            description="most messages that all consumers together hold",
+        )
+    )
+    group_max_unacked: int | None = _option(
+        Number(
+            maximum=limits.QUEUE_NUMBER_MAX,
+            zero="one of each group, the oldest first",
+            label="Max unacked per group",
+            description="most messages of one group that consumers hold, and groups take turns",
+        )
+    )
 
     def __repr__(self) -> str:
         return f"QueueOptions({', '.join(f'{name}={value!r}' for name, value in self.specified().items())})"
@@ -259,6 +311,7 @@ class QueueOptions:
             InvalidOption: one is out of range.
             TypeError: one is unknown.
         """
+        given = split_rate(given)
         values: dict[str, Any] = {**given, **{each.name: each.read(given.get(each.name)) for each in FIELDS}}
         options = cls(**values)
         options.check()
@@ -373,11 +426,18 @@ class QueueKeywords(TypedDict, total=False):
     expires_ms: int | timedelta | str | None
     retention_ms: int | timedelta | str | None
     retention_bytes: int | str | None
+    paused: bool | None
+    rate_limit: int | str | None
+    rate_period_ms: int | timedelta | str | None
+    rate_burst: int | None
+    max_unacked: int | None
+    group_max_unacked: int | None
 
 
 FIELDS: Final[tuple[QueueField, ...]] = tuple(
     replace(each.metadata["definition"], name=each.name) for each in fields(QueueOptions)
 )
+FLOW_OPTIONS: Final = ("paused", *RATE_OPTIONS, "max_unacked", "group_max_unacked")
 LIMITS: Final = tuple(each for each in FIELDS if isinstance(each, Limit))
 FEATURE_FIELDS: Final = tuple(each for each in FIELDS if not isinstance(each, Limit))
 _FEATURE_DEFAULTS: Final[dict[str, Any]] = {each.name: each.default for each in FEATURE_FIELDS}

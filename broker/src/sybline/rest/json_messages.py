@@ -19,7 +19,7 @@ from google.protobuf.message_factory import GetMessageClass
 from sybline import limits
 from sybline.documents.document import VALUES_MAX, DocumentError
 from sybline.documents.json_reader import parse_json
-from sybline.queue_options import FIELDS, LIMITS
+from sybline.queue_options import FIELDS, LIMITS, InvalidOption, split_rate
 from sybline.rest.defaults import find_warnings
 from sybline.rest.selections import check_selection
 from sybline.service.errors import CallError, Word, escape
@@ -159,9 +159,15 @@ def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str])
     if not isinstance(given, dict):
         raise _wrong(place, "a JSON object")
     prefix, fields = f"{place}." if place else "", descriptor.fields_by_name
+    named = name_fields(given, tuple(fields), prefix)
+    if "rate_limit" in named:
+        try:
+            named = split_rate(named)
+        except InvalidOption as error:
+            raise invalid(prefix + error.option, "{}", Word(error)) from error
     checked = {
         name: _check_field(fields[name], value, prefix + name, warnings)
-        for name, value in name_fields(given, tuple(fields), prefix).items()
+        for name, value in named.items()
         if value is not None
     }
     for oneof in descriptor.oneofs if len(checked) > 1 else ():

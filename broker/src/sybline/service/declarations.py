@@ -12,13 +12,24 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from msgspec import structs
 
 from sybline import limits
-from sybline.queue_options import InvalidOption, QueueOptions, check_combination, check_dead_letter_queue, check_stream
+from sybline.queue_options import (
+    FLOW_OPTIONS,
+    InvalidOption,
+    QueueOptions,
+    check_combination,
+    check_dead_letter_queue,
+    check_stream,
+)
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.validation import check_dead_letter_target
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, Caller, ConfigureQueue, DeclareQueue
 from sybline.state_machine.declared import arguments
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_ARGUMENTS,
+    read_flow_keys,
+)
 from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.queue_definition import QueueDefinition, derive_own
 from sybline.state_machine.declared.queue_requests import QueueRequest
@@ -154,6 +165,8 @@ class QueueDeclarations:
         if _is_dead_letter_queue(queue):
             check_dead_letter_queue(options)
         check_stream(options, is_stream=queue.stream is not None)
+        if options.rate_limit == 0:
+            options = options.with_defaults(QueueOptions(rate_period_ms=0, rate_burst=0))
         own = queue.declared.own
         wanted = options.with_defaults(QueueOptions(**own.by_name())).fit_backoff(options)
         for name in (name for name in FIXED_FIELDS if getattr(wanted, name) != getattr(own.features, name)):
@@ -161,7 +174,9 @@ class QueueDeclarations:
         check_combination(wanted, dead_letters=own.config.dead_letter)
         command = self._build_change(queue, _change(own, wanted.specified()))
         if self._has_definitions:
-            command = structs.replace(command, explicit=tuple(options.specified()))
+            # Members of release 0.5.0 do not know the names of flow control, and no default would replace those.
+            explicit = tuple(name for name in options.specified() if name not in FLOW_OPTIONS)
+            command = structs.replace(command, explicit=explicit)
         if self._machine().version < ConfigureQueue.fields_since["expected"]:
             return command
         expected = own.config.size, own.config.retry_limit, own.config.max_bytes, own.features
@@ -178,7 +193,7 @@ class QueueDeclarations:
         definition = self._define(replace(request, dead_letters=bool(queue.dead_letters)))
         own = derive_own(definition)
         command = structs.replace(self._build_change(queue, own), features=own.features, definition=definition)
-        return await self._propose(command)
+        return await self._propose(structs.replace(command, explicit=("paused",) * request.states_pause))
 
 
 def _is_dead_letter_queue(queue: QueueStats) -> bool:
@@ -236,5 +251,9 @@ def _compare_arguments(has: QueueDefinition, request: QueueRequest, translated: 
         received = {"durable": request.durable} | received
     compared = arguments.STREAM_ARGUMENTS if has.type == arguments.STREAM else arguments.COMPARED_ARGUMENTS
     received |= {name: request.arguments.get(name) for name in compared}
+    # A program that does not know the limits of flow control can share the queue with one that declares them.
+    flow = read_flow_keys(request.arguments, "x-")
+    if any(_compare(flow, own)):
+        received |= {name: request.arguments[name] for name in FLOW_ARGUMENTS if name in request.arguments}
     current = has.table | {"durable": has.durable, "auto_delete": own["auto_delete"], arguments.QUEUE_TYPE: has.type}
     return _compare(received | {arguments.QUEUE_TYPE: request.queue_type}, current)

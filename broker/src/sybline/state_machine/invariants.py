@@ -28,6 +28,7 @@ def check_invariants(state: State) -> None:
     for queue in state.queues.values():
         _check_lists(queue)
         _check_marks(queue)
+        _check_groups(queue)
         _check_sums(queue)
         _check_leases(state, queue)
         _check_origins(queue)
@@ -75,13 +76,31 @@ def _check_marks(queue: Queue) -> None:
     assert tables.schedule.earliest_ms() == min((row[2] for row in tables.schedule), default=None)
     for span in tables.overdue:
         assert queue.leased.at(span.key) or queue.parked.spans.at(span.key), "an expired message is not requeued (F-4)"
-    for first, *others in tables.groups:
-        assert queue.holds_key(first)
-        assert tables.blocked.at(first) is None, "the first message of a group can be delivered (F-8)"
-        assert all(map(tables.blocked.at, others)), "the others wait for it (F-8)"
-    assert sum(len(keys) - 1 for keys in tables.groups) == tables.blocked.messages
     by_priority = [(each, span.key, span.count) for each in queue.priorities for span in queue.blocked_at(each) or ()]
     assert by_priority == sorted((queue.priority_of(span.key), span.key, span.count) for span in tables.blocked)
+
+
+def _check_groups(queue: Queue) -> None:
+    tables, turns, limit = queue.marked, queue.turns, queue.options.group_max_unacked
+    assert (queue.throttle is not None) == (queue.options.controls_flow or turns is not None)
+    assert limit == (0 if turns is None else turns.limit)
+    if tables is None:
+        return
+    groups = tables.groups.values()
+    for group in groups:
+        assert queue.holds_key(group.key_at(0))
+        for index in range(group.slots + group.blocked):
+            is_blocked = tables.blocked.at(group.key_at(index)) is not None
+            assert is_blocked == (index >= group.slots), "the first messages of a group hold its slots (F-8)"
+        if turns is None or turns.sweep is None:
+            assert group.slots or group.ticket, "every group can proceed"
+            assert group.deliverable == max(0, min(group.blocked, limit - group.slots))
+            assert bool(group.ticket) == bool(group.deliverable), "a group with a free slot is in line (F-17)"
+    assert sum(group.blocked for group in groups) == tables.blocked.messages
+    if turns is not None:
+        in_line = {(ticket, number) for line in turns.lines.values() for ticket, _, number in line}
+        assert in_line == {(group.ticket, number) for number, group in tables.groups.items() if group.ticket}
+        assert turns.deliverable == sum(group.deliverable for group in groups)
 
 
 def _ranges(spans: RangeSet) -> list[tuple[int, int]]:

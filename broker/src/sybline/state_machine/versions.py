@@ -96,6 +96,7 @@ HEALTH_REPORTS: Final = 6  # A member that announces this version understands a 
 RETENTION_GRACE: Final = 6  # A lowered retention spares the existing messages for a grace period (ADR-0038).
 RETAINED_HEADERS: Final = 6  # The headers that count toward `max_bytes` of a virtual host count toward retention too.
 CHANGE_BATCHES: Final = 6  # Changes of policies, options and bindings can take effect in one entry (ADR-0038).
+FLOW_CONTROL: Final = 6  # A queue can be paused, and can limit its rate and its unacked messages (ADR-0041).
 SUSPENDED_EXPIRY: Final = 6  # A restore can suspend TTLs, queue expiry and retention (ADR-0038).
 COUNTED_VHOST_FULL: Final = 6  # A queue counts the publishes to it that its full virtual host has rejected (V-4).
 

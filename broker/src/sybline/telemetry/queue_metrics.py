@@ -21,6 +21,7 @@ from sybline.state_machine.queues.enqueue.overflow import SKIPPED
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.queues.removal import CYCLE, QUEUE_EXPIRED, UNROUTABLE
+from sybline.state_machine.reads.flow import HOLDING_OPTIONS, count_backlog, find_holding_option
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
@@ -48,6 +49,17 @@ _PUSH_CONSUMERS: Final = Family(
     "gauge",
     "Consumers that are connected to this member, even idle ones, except those that poll. Sum it over the members.",
 )
+_BACKLOG: Final = Family(
+    "sybline_queue_backlog",
+    "gauge",
+    "Unacked messages, plus the ready ones that further consumers would get: the number to scale consumers by.",
+)
+_HELD: Final = Family(
+    "sybline_queue_held",
+    "gauge",
+    "1 while the option in the label `by` holds messages back: `paused`, `max_unacked`, `rate_limit` or "
+    "`group_max_unacked`. Only queues with that option have the series. For `_other`, the number of such queues.",
+)
 _FILL: Final = Family(
     "sybline_queue_fill_ratio",
     "gauge",
@@ -61,10 +73,6 @@ _NO_SKIPS: Final = {SKIPPED: 0}
 _NO_REMOVALS: Final = dict.fromkeys((EXPIRED, OVERFLOW, DELIVERY_LIMIT, CYCLE, UNROUTABLE, QUEUE_EXPIRED), 0)
 _DELETED_SHOWN_MS: Final = 600_000
 _PLAIN: Final[tuple[tuple[Family, Callable[[QueueStats], int]], ...]] = (
-    (
-        Family("sybline_queue_backlog", "gauge", "Ready plus unacked messages: the number to scale consumers by."),
-        lambda q: q.ready + q.leased,
-    ),
     (
         Family("sybline_queue_blocked_messages", "gauge", "Ready messages behind an earlier one of their group."),
         lambda q: q.blocked,
@@ -159,11 +167,16 @@ class QueueTable:
         removed[_OTHER_LABELS] = _NO_REMOVALS | counters.removed  # It never vanishes, as temporary queues come and go.
         fills = [sample for labels, queue in rows for sample in _fill_samples(labels, [queue])]
         consumers = [(labels, self._consumers_of(queue)) for labels, queue in rows]
+        backlogs = [(labels, count_backlog(queue)) for labels, queue in rows]
+        held = [sample for labels, queue in rows for sample in _held_samples(labels, [queue], now_ms)]
         if others:
+            backlogs.append((_OTHER_LABELS, sum(map(count_backlog, others))))
+            held += _held_samples(_OTHER_LABELS, others, now_ms)
             consumers.append((_OTHER_LABELS, sum(map(self._consumers_of, others))))
             rows.append((_OTHER_LABELS, _sum(others, counters)))
             fills += _fill_samples(_OTHER_LABELS, others)
         parts = [write_family(_MESSAGES, _state_samples(rows)), write_family(_PUSH_CONSUMERS, consumers)]
+        parts += [write_family(_BACKLOG, backlogs), write_family(_HELD, held)]
         for family, value_of in _PLAIN:
             parts.append(write_family(family, [(labels, value_of(queue)) for labels, queue in rows]))
         ages = [(labels, _age_s(queue.oldest_ms, now_ms)) for labels, queue in rows]
@@ -206,6 +219,14 @@ def _state_samples(rows: _Rows) -> Iterator[tuple[str, int]]:
         yield f'{labels},state="delayed"', queue.delayed
         yield f'{labels},state="parked"', queue.parked
         yield f'{labels},state="scheduled"', queue.scheduled
+
+
+def _held_samples(labels: str, queues: Iterable[QueueStats], now_ms: int) -> Iterator[tuple[str, int]]:
+    throttled = [queue for queue in queues if queue.throttle is not None]
+    holding = [find_holding_option(queue, now_ms) for queue in throttled]
+    for name in HOLDING_OPTIONS if throttled else ():
+        if any(getattr(queue.options, name) for queue in throttled):
+            yield f"{labels},{label_text(by=name)}", holding.count(name)
 
 
 def _reason_samples(rows: _Rows, reasons_of: _ByReason) -> Iterator[tuple[str, int]]:

@@ -38,7 +38,7 @@ MESSAGE_STATE_BLOCKED: MessageState
 MESSAGE_STATE_RETAINED: MessageState
 
 class Queue(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition", "stream", "expiry_suspended")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition", "stream", "expiry_suspended", "flow")
     class OptionSourcesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -64,6 +64,7 @@ class Queue(_message.Message):
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     STREAM_FIELD_NUMBER: _ClassVar[int]
     EXPIRY_SUSPENDED_FIELD_NUMBER: _ClassVar[int]
+    FLOW_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
@@ -82,7 +83,20 @@ class Queue(_message.Message):
     definition: QueueDefinition
     stream: StreamCounts
     expiry_suspended: bool
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ..., expiry_suspended: _Optional[bool] = ...) -> None: ...
+    flow: FlowStatus
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ..., expiry_suspended: _Optional[bool] = ..., flow: _Optional[_Union[FlowStatus, _Mapping]] = ...) -> None: ...
+
+class FlowStatus(_message.Message):
+    __slots__ = ("held_by", "backlog", "paused_ms", "warnings")
+    HELD_BY_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_MS_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    held_by: str
+    backlog: int
+    paused_ms: int
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, held_by: _Optional[str] = ..., backlog: _Optional[int] = ..., paused_ms: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class StreamCounts(_message.Message):
     __slots__ = ("first_offset", "next_offset", "first_ms", "readers", "held", "pending_deletion", "slowest_reader")
@@ -187,7 +201,7 @@ class PartialLimits(_message.Message):
     def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ...) -> None: ...
 
 class QueueOptions(_message.Message):
-    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes")
+    __slots__ = ("max_messages", "max_bytes", "max_attempts", "overflow", "message_ttl_ms", "max_priority", "retry_delay_ms", "retry_delay_max_ms", "retry_factor", "retry_jitter_percent", "dead_letter_exchange", "dead_letter_routing_key", "single_active_consumer", "exclusive", "auto_delete", "expires_ms", "limits_exclude_unacked", "drop_unroutable_dead_letters", "empty_dead_letter_routing_key", "retention_ms", "retention_bytes", "paused", "rate_limit", "rate_period_ms", "rate_burst", "max_unacked", "group_max_unacked")
     MAX_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     MAX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -209,6 +223,12 @@ class QueueOptions(_message.Message):
     EMPTY_DEAD_LETTER_ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
     RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_BYTES_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
+    RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    RATE_PERIOD_MS_FIELD_NUMBER: _ClassVar[int]
+    RATE_BURST_FIELD_NUMBER: _ClassVar[int]
+    MAX_UNACKED_FIELD_NUMBER: _ClassVar[int]
+    GROUP_MAX_UNACKED_FIELD_NUMBER: _ClassVar[int]
     max_messages: int
     max_bytes: int
     max_attempts: int
@@ -230,7 +250,13 @@ class QueueOptions(_message.Message):
     empty_dead_letter_routing_key: bool
     retention_ms: int
     retention_bytes: int
-    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ...) -> None: ...
+    paused: bool
+    rate_limit: int
+    rate_period_ms: int
+    rate_burst: int
+    max_unacked: int
+    group_max_unacked: int
+    def __init__(self, max_messages: _Optional[int] = ..., max_bytes: _Optional[int] = ..., max_attempts: _Optional[int] = ..., overflow: _Optional[str] = ..., message_ttl_ms: _Optional[int] = ..., max_priority: _Optional[int] = ..., retry_delay_ms: _Optional[int] = ..., retry_delay_max_ms: _Optional[int] = ..., retry_factor: _Optional[int] = ..., retry_jitter_percent: _Optional[int] = ..., dead_letter_exchange: _Optional[str] = ..., dead_letter_routing_key: _Optional[str] = ..., single_active_consumer: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., auto_delete: _Optional[bool] = ..., expires_ms: _Optional[int] = ..., limits_exclude_unacked: _Optional[bool] = ..., drop_unroutable_dead_letters: _Optional[bool] = ..., empty_dead_letter_routing_key: _Optional[bool] = ..., retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., paused: _Optional[bool] = ..., rate_limit: _Optional[int] = ..., rate_period_ms: _Optional[int] = ..., rate_burst: _Optional[int] = ..., max_unacked: _Optional[int] = ..., group_max_unacked: _Optional[int] = ...) -> None: ...
 
 class QueueAccess(_message.Message):
     __slots__ = ("producers", "consumers")

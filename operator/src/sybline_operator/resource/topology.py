@@ -8,8 +8,9 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic.alias_generators import to_camel
 
-from sybline.queue_options import FIELDS, Number, QueueField, QueueOptions
+from sybline.queue_options import FIELDS, Number, QueueField, QueueOptions, RateLimit, split_rate
 from sybline.queue_options import Duration as DurationField
+from sybline.queue_options.rates import parse_rate
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.resource.metadata import SecretMetadata
@@ -25,6 +26,8 @@ QUEUE_OPTIONS: Final = {
 }
 Bytes = Annotated[int | str, Schema(minimum=0, max_length=24, pattern="^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$")]
 MessageCount = Annotated[int, Schema(format="int64", minimum=1, maximum=4_294_967_295)]
+UnackedCount = Annotated[int, Schema(format="int64", minimum=0, maximum=4_294_967_295)]
+RateText = Annotated[int | str, Schema(minimum=0, max_length=32, pattern="^[0-9]+(/[0-9a-z.]+)?$")]
 DurationText = Annotated[
     str, Schema(max_length=32, pattern=r"^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$")
 ]
@@ -84,6 +87,22 @@ class SharedOptions(Part):
     single_active_consumer: bool | None = field(
         "Delivers only to the oldest consumer; the next one takes over when it ends.", None
     )
+    paused: bool | None = field(
+        "Delivers no messages; publishes and acks go on. Without this field, the queue stays paused or running, so "
+        "the operator does not undo `sybline queues pause`.",
+        None,
+    )
+    rate_limit: RateText | None = field(
+        "Most deliveries to all consumers together, such as 100/m, or a number per ratePeriod.", None
+    )
+    rate_period: DurationText | None = field("The period of a rateLimit that is a number. Defaults to 1s.", None)
+    rate_burst: int | None = field(
+        "Most deliveries at once under rateLimit. Defaults to one second's worth, and at least 2.",
+        None,
+        minimum=0,
+        maximum=1_000_000_000,
+    )
+    max_unacked: UnackedCount | None = field("Most messages that all consumers together hold; 0 means no limit.", None)
 
 
 class DeadLetterOptions(SharedOptions):
@@ -187,6 +206,11 @@ class QueueSpec(SharedOptions, InVhost):
     retention_bytes: Bytes | None = field(
         "Streams only. Keeps this many bytes of the newest messages, such as 5Gi, and deletes older ones.", None
     )
+    group_max_unacked: UnackedCount | None = field(
+        "Most messages of one group that consumers hold. With it, groups take turns. By default, consumers get one "
+        "message of each group, the oldest first.",
+        None,
+    )
     dead_letters: bool = field("Also creates the dead-letter queue NAME-dlq. It cannot be changed.", False)
     dead_letter_queue: Json = field("Options of the dead-letter queue.", {}, shape=DeadLetterOptions)
     producers: AccessList | None = field(
@@ -224,7 +248,9 @@ def read_options(section: Json, where: str) -> QueueOptions:
         ValueError: one is out of range.
     """
     given = ((key, option) for key, option in QUEUE_OPTIONS.items() if section.get(key) is not None)
-    return QueueOptions(**{each.name: _read_option(each, section[key], f"{where}.{key}") for key, each in given})
+    return QueueOptions(
+        **split_rate({each.name: _read_option(each, section[key], f"{where}.{key}") for key, each in given})
+    )
 
 
 def _read_option(option: QueueField, value: Any, where: str) -> Any:
@@ -232,7 +258,10 @@ def _read_option(option: QueueField, value: Any, where: str) -> Any:
         if (milliseconds := option.parse(str(value))) is None:
             raise ValueError(f"{where} must be {option.allowed_text}")
         return milliseconds
-    if isinstance(option, Number) and isinstance(value, str):
+    if isinstance(option, RateLimit) and "/" in str(value):
+        if parse_rate(value):
+            return value
+    elif isinstance(option, Number) and isinstance(value, str):
         value = bytes_of(value)
     value = option.read(value)
     if not option.allows(value):

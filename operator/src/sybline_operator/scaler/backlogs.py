@@ -49,7 +49,7 @@ class Backlogs:
         self._threads = ThreadPoolExecutor(limits.WORKERS_MAX, thread_name_prefix="scaler")
 
     async def read(self, namespace: str, name: str, reader: str = "") -> int:
-        """Return the ready plus unacked messages of a SyblineQueue, or a reader's lag, or raise ScalerError."""
+        """Return the backlog of a SyblineQueue, or a reader's lag, or raise ScalerError."""
         try:
             async with asyncio.timeout(limits.SCALER_TIMEOUT_S):
                 self._forget_unused()

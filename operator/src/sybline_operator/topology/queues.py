@@ -191,7 +191,12 @@ def _plan(current: Definitions, resource: Resource) -> list[Change]:
     if spec.dead_letters:
         letters = name + limits.DEAD_LETTER_SUFFIX
         kept = _keep(current.queues.get(letters, {}), "routing_keys", *SIDES)
-        wanted[letters] = {**kept, **_keep(lists, "consumers"), **letters_options.to_keys()}
+        wanted[letters] = {
+            **kept,
+            **_keep(lists, "consumers"),
+            **letters_options.to_keys(),
+            **letters_options.features(),
+        }
     try:
         return list(change_queues(current, Definitions(wanted, {}, {}, {})))
     except InvalidDefinitions as error:

@@ -17,7 +17,7 @@ from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_removal
 from sybline.api.admin.streams import show_risks
 from sybline.queue_options import LIMITS, QueueOptions
-from sybline.queue_options.advice import find_warnings
+from sybline.queue_options.advice import find_warnings, warn_of_pause
 from sybline.role_names import ROLE_PREFIX
 from sybline.service.call import Call
 from sybline.service.consumers import ConsumerDirectory
@@ -36,6 +36,7 @@ from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import DeclareReplyQueue
 from sybline.state_machine.permissions.privileges import LIST_EVERYTHING, See
+from sybline.state_machine.reads.flow import count_backlog, find_holding_option
 from sybline.state_machine.reads.state import QueueStats
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.vhosts.names import QueueKey
@@ -113,7 +114,13 @@ class QueueAdministration:
             return bool(vhost.queues_of(key, exchange) or (not exchange and machine.queue_number(vhost.key(key))))
 
         options = QueueOptions.from_features(machine.queue_options(vhost.key(name)))
-        warnings = find_warnings(options, has_exchange=lambda each: bool(vhost.exchange(each)), has_route=has_route)
+        stats = machine.queue(vhost.key(name)) if options.paused else None
+        warnings = find_warnings(
+            options,
+            has_exchange=lambda each: bool(vhost.exchange(each)),
+            has_route=has_route,
+            expiring=0 if stats is None else stats.expiring,
+        )
         misspelled = list_misspellings(machine.queue_definition(vhost.key(name)).table)
         return [*warnings, *(f"the argument {each} has no effect; did you mean {meant}?" for each, meant in misspelled)]
 
@@ -279,6 +286,7 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.source,
         access={"producers": producers, "consumers": consumers},
+        flow=_show_flow(stats, now_ms),
         counts={
             "ready": stats.ready,
             "leased": stats.leased,
@@ -307,6 +315,17 @@ def show_queue(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], n
             "removed": counters.removed or None,
             "refused": counters.refused or None,
         },
+    )
+
+
+def _show_flow(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
+    if stats.throttle is None:
+        return None
+    return pb.FlowStatus(
+        held_by=find_holding_option(stats, now_ms),
+        backlog=count_backlog(stats),
+        paused_ms=_age_ms(stats.throttle.paused_at_ms, now_ms),
+        warnings=warn_of_pause(QueueOptions.from_features(stats.options), stats.expiring),
     )
 
 

@@ -7,7 +7,17 @@ from functools import partial
 from typing import Any
 
 from sybline.cli.arguments import one_of, parse_text, print_lines, warn_of_missing_unit, whole_number
-from sybline.queue_options import Duration, Flag, Limit, Name, Number, OneOf, QueueField
+from sybline.queue_options import (
+    Duration,
+    Flag,
+    Limit,
+    Name,
+    Number,
+    OneOf,
+    QueueField,
+    RateLimit,
+)
+from sybline.queue_options.rates import parse_rate
 from sybline.util.text import trim
 
 
@@ -30,6 +40,8 @@ def _value_of(field: QueueField) -> dict[str, Any]:
     """Return the arguments of `add_argument` that say how the value is written."""
     if isinstance(field, Duration):
         return {"type": partial(_parse_duration, field), "metavar": "DURATION"}
+    if isinstance(field, RateLimit):
+        return {"type": partial(_parse_rate_limit, field), "metavar": "RATE"}
     if isinstance(field, Number):
         return {
             "type": whole_number(field.minimum, field.maximum, is_size=field.is_size),
@@ -40,6 +52,14 @@ def _value_of(field: QueueField) -> dict[str, Any]:
     if isinstance(field, Flag):
         return {"action": argparse.BooleanOptionalAction}
     return {"type": parse_text, "metavar": "NAME"}
+
+
+def _parse_rate_limit(field: RateLimit, text: str) -> int | str:
+    """Return a number, or a text such as `100/m` for `split_rate`."""
+    value = int(text) if trim(text).isdecimal() else text
+    if not (field.allows(value) or parse_rate(value)):
+        raise argparse.ArgumentTypeError(f"{text!a} is not allowed; allowed: {field.allowed}")
+    return value
 
 
 def _parse_duration(field: Duration, text: str) -> int:

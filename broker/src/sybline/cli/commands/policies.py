@@ -4,14 +4,17 @@ import json
 from argparse import Namespace
 from typing import Final
 
-from sybline.cli.arguments import check_text, one_of, signed_number
+from sybline.cli.arguments import check_text, one_of, print_lines, signed_number
 from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.commands.previews import DRY_RUN, dry_run, print_effects
 from sybline.cli.commands.removals import name_vhost, remove
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table
+from sybline.client.listing import list_all
 from sybline.state_machine.declared.policy_keys import APPLY_TO
+from sybline.util.text import escape_controls
 from sybline.v1 import vhosts_pb2 as pb
+from sybline.v1.queues_pb2 import ListQueuesRequest, ListQueuesResponse
 
 POLICIES: Final = CommandGroup("""\
 examples:
@@ -95,7 +98,18 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
         return await dry_run(client, put_policy=request)
     await print_effects(client, put_policy=request)
     await client.call_newer("Vhosts.PutPolicy", request)
+    if json.loads(policy.definition).get("paused"):
+        await _warn_of_pause(client, policy)
     return CommandResult(policy, f"{_name_kind(is_operator=policy.operator)} {policy.name} is set")
+
+
+async def _warn_of_pause(client: MemberClient, policy: pb.Policy) -> None:
+    listed = await list_all(client.call, "Queues.ListQueues", ListQueuesRequest(), ListQueuesResponse())
+    for queue in listed.queues:
+        if (queue.operator_policy if policy.operator else queue.policy) == policy.name:
+            print_lines(
+                [escape_controls(f"queue {queue.name}: {each}") for each in queue.flow.warnings], kind="warning: "
+            )
 
 
 @POLICIES.command("delete", "delete a policy; its queues return to their own options", _NAME, _OPERATOR, DRY_RUN)

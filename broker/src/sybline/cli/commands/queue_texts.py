@@ -13,7 +13,16 @@ from sybline.cli.output import (
     with_owners,
     without_empty_columns,
 )
-from sybline.queue_options import FEATURE_FIELDS, FIELDS, LIMITS, Limit, QueueField, QueueOptions
+from sybline.console.troubles import describe_hold
+from sybline.queue_options import (
+    FEATURE_FIELDS,
+    FIELDS,
+    LIMITS,
+    Limit,
+    QueueField,
+    QueueOptions,
+)
+from sybline.queue_options.rates import Rate
 from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 
@@ -51,6 +60,7 @@ def _queue_row(queue: pb.Queue) -> _Row:
         "SCHEDULED": _count(counts.scheduled),
         "BLOCKED": _count(counts.blocked),
         "PARKED": _count(counts.waiting),
+        "HELD BY": describe_hold(queue),
         "OPTIONS": _describe_options(QueueOptions.effective_of(queue)),
         "POLICY": ", ".join(filter(None, (queue.policy, queue.operator_policy))),
         "TYPE": queue.definition.type,
@@ -131,6 +141,8 @@ def _show_value(field: QueueField, value: object) -> str:
 def _describe_options(options: QueueOptions) -> str:
     """Return the options that differ from their defaults, named like their flags."""
     policy = options.custom_features()
+    if options.rate_limit:
+        policy["rate_limit"] = Rate.of(options.rate_limit, policy.pop("rate_period_ms", 0))
     return ", ".join(
         each.flags[0].removeprefix("--") + ("" if policy[each.name] is True else f" {each.show(policy[each.name])}")
         for each in FEATURE_FIELDS

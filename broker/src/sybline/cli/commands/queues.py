@@ -29,7 +29,7 @@ from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
 from sybline.client.declarations import OPTION_METHODS, build_definition, plan_declaration, update_limits, update_queue
 from sybline.client.listing import list_all
-from sybline.queue_options import FIELDS, LIMITS, InvalidOption, QueueOptions, count_messages
+from sybline.queue_options import FIELDS, LIMITS, InvalidOption, QueueOptions, count_messages, split_rate
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2
 from sybline.v1 import queues_pb2 as pb
@@ -39,6 +39,8 @@ examples:
   sybline queues list --watch                              list all queues every 2 seconds
   sybline queues create orders --max-attempts 5 --dead-letters
   sybline queues update orders --message-ttl 1h --retry-delay 5s
+  sybline queues update orders --rate-limit 100/m          for all consumers together
+  sybline queues pause orders                              deliver nothing until `queues resume`
   sybline queues peek orders-dlq                           show dead letters and their reasons
   sybline queues redrive orders                            move dead letters back to orders
   sybline queues replay events orders --from 2h            add the last two hours of a stream to orders
@@ -145,8 +147,28 @@ async def _set_limits(client: MemberClient, arguments: Namespace) -> CommandResu
     return CommandResult(queue, describe_queue(queue))
 
 
+@QUEUES.command("pause", "stop the deliveries of a queue; publishes and acks go on", _NAME)
+async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
+    queue = await update_queue(partial(_call_with_options, client), arguments.name, QueueOptions(paused=True))
+    unacked = f"; consumers still hold {format_count(queue.counts.leased, 'message')}" if queue.counts.leased else ""
+    return CommandResult(queue, f"queue {queue.name} is paused{unacked}")
+
+
+@QUEUES.command("resume", "end the pause of a queue", _NAME)
+async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
+    queue = await update_queue(partial(_call_with_options, client), arguments.name, QueueOptions(paused=False))
+    if source := queue.option_sources.get("paused"):
+        name = queue.policy if source == "policy" else queue.operator_policy
+        raise CommandFailed(f"queue {queue.name} is still paused by the {source} {name}; remove the key paused there")
+    return CommandResult(queue, f"queue {queue.name} is resumed")
+
+
 def _read_options(arguments: Namespace) -> QueueOptions:
-    return QueueOptions(**{each.name: getattr(arguments, each.name) for each in FIELDS if each.name in arguments})
+    given = {each.name: getattr(arguments, each.name) for each in FIELDS if each.name in arguments}
+    try:
+        return QueueOptions(**split_rate(given))
+    except InvalidOption as error:
+        raise UsageError(str(error)) from error
 
 
 async def _call_with_options(client: MemberClient, method: str, request: object) -> Any:

@@ -14,7 +14,7 @@ from sybline.client.connection import NO_SESSION, Connection
 from sybline.client.errors import AccessError, BrokerError, UnavailableError
 from sybline.client.listing import list_all
 from sybline.console.history import EVERY_S, Histories, History
-from sybline.console.troubles import TroubleKind, severity
+from sybline.console.troubles import TroubleKind, describe_hold, severity
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import admin_pb2, queues_pb2, vhosts_pb2
@@ -30,7 +30,7 @@ class ClusterFigures(NamedTuple):
     """The result of one poll of the cluster."""
 
     headline: str
-    queue_columns: tuple[str, ...]  # QUEUE_COLUMNS, with VHOST if there are several virtual hosts
+    queue_columns: tuple[str, ...]  # QUEUE_COLUMNS, with VHOST if there are several virtual hosts, and HELD BY
     queues: Rows  # those with trouble first, then the fullest
     members: Rows  # as MEMBER_COLUMNS; empty if the user lacks the permission
 
@@ -40,6 +40,7 @@ class _QueueRow(NamedTuple):
     name: str
     vhost: str
     cells: tuple[str, ...]
+    held_by: str
 
 
 class Watcher:
@@ -79,6 +80,9 @@ class Watcher:
         has_several = len(listings) > 1
         columns = (QUEUE_COLUMNS[0], *["VHOST"] * has_several, *QUEUE_COLUMNS[1:])
         rows = [(each.name, *[each.vhost] * has_several, *each.cells) for each in sorted(found)]
+        if any(each.HasField("flow") for queues in listings.values() for each in queues):
+            columns = (*columns[:-1], "HELD BY", columns[-1])
+            rows = [(*row[:-1], each.held_by or "-", row[-1]) for row, each in zip(rows, sorted(found), strict=True)]
         messages = sum(count_messages(each.counts) for queues in listings.values() for each in queues)
         headline = f"{format_count(len(rows), 'queue')}, {format_count(messages, 'message')}"
         headline += f" in {_describe_vhosts(list(listings))}"
@@ -144,6 +148,7 @@ def _queue_rows(history: History, vhost: str, queues: Sequence[queues_pb2.Queue]
             queue.name,
             vhost,
             (*_cells(history, queue, totals), ", ".join(troubles[queue.name]) or "-"),
+            describe_hold(queue),
         )
         for queue in shown
     ]

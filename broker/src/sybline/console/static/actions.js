@@ -149,6 +149,30 @@ export function actionsOf(name, state, done) {
         },
       });
     },
+    pause: () =>
+      ask({
+        title: `Pause ${name}`,
+        text: "Consumers get no further messages, and keep those that they hold. Publishes and acks go on.",
+        action: "Pause",
+        shown: () => command("queues pause", name),
+        async run() {
+          const { queue } = await call("Queues/ConfigureQueue", { name, options: { paused: true } });
+          return [`${name} is paused.`, ...queue.flow.warnings.map((each) => `Warning: ${each}.`)].join(" ");
+        },
+      }),
+    resume: () =>
+      ask({
+        title: `Resume ${name}`,
+        text: `Consumers get messages again. It has ${messages(state().counts.ready)} ready.`,
+        action: "Resume",
+        shown: () => command("queues resume", name),
+        async run() {
+          const { queue } = await call("Queues/ConfigureQueue", { name, options: { paused: false } });
+          const source = queue.option_sources.paused;
+          if (source) throw new Error(`${name} is still paused by its ${source}. Remove the key paused there.`);
+          return `${name} is resumed.`;
+        },
+      }),
     trim: () =>
       ask({
         title: `Trim ${name} now`,

@@ -63,13 +63,15 @@ function describe({ limits, routing_keys: keys, dead_letter_queue: letters, coun
 }
 
 /** Return the counts of the delivery features that the queue uses, and its options. */
-function features({ counts, totals, options, effective_options: effective, definition }) {
+function features({ counts, totals, options, effective_options: effective, definition, flow }, heldBy) {
   const ifAny = (...numbers) => {
     const sum = numbers.reduce((total, each) => total + Number(each ?? 0), 0);
     return sum > 0 && count(sum);
   };
   const lost = (reason) => ifAny(totals.removed[reason], totals.dead_lettered[reason]);
   return [
+    ["Held back by", heldBy, "more consumers would get no further message now"],
+    ["During the pause", flow?.warnings.join("; "), "a pause stops only deliveries"],
     ["Type", definition?.type, "decides its defaults, and which policies match"],
     ["Arguments", definition?.arguments, "as they were declared"],
     ["Scheduled", ifAny(counts.scheduled), "published with a delay that has not passed yet"],
@@ -112,6 +114,8 @@ export function queuePage(main, name) {
   );
 
   const trim = button("Trim now", act.trim, "danger");
+  const pause = button("Pause", act.pause),
+    resume = button("Resume", act.resume, "primary");
 
   function drawActions() {
     const isOrdinary = origin === null;
@@ -119,6 +123,7 @@ export function queuePage(main, name) {
       actions,
       can("RedriveQueue", name) && redrive,
       queue.routing_keys.some((key) => can(...toPublish(key))) && button("Publish", act.publish, "primary"),
+      ...(!queue.stream && can("CreateQueue", name) ? [pause, resume] : []),
       can("CreateQueue", name) && button("Limits", act.limits),
       can("CreateQueue", name) && button("Options", act.options),
       isOrdinary && can("AddRoutingKey", name) && can("DeleteRoutingKey", name) && button("Routing keys", act.keys),
@@ -165,6 +170,8 @@ export function queuePage(main, name) {
       redrivable = countRedrivable(data.shown);
       redrive.hidden = origin === null && !redrivable;
       trim.hidden = !queue.stream?.pending_deletion;
+      pause.hidden = queue.flow?.held_by === "paused";
+      resume.hidden = !pause.hidden;
       if (isFirst) drawActions();
       if (named && !readers) showAsStream();
       readers?.draw(named ?? [], queue.consumers);
@@ -176,7 +183,7 @@ export function queuePage(main, name) {
         troubles,
         data.shown.troubles.map(({ kind, text }) => h("li", h("span.warn", kind), text)),
       );
-      put(delivery, pairs(features(queue)));
+      put(delivery, pairs(features(queue, data.shown.held_by)));
       consumers.draw(queue);
       depth.draw([data.ready]);
       if (!readers) flow.draw([data.ins, data.outs]);

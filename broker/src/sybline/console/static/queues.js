@@ -150,7 +150,7 @@ export function queuesPage(main) {
     setText(cells.oldest_s, age(q.oldest_s));
     setText(cells.type, q.type || "–");
     setText(cells.policy, q.policy || "–");
-    setText(note, q.troubles.map(({ kind }) => kind).join(", "));
+    setText(note, [q.held_by, ...q.troubles.map(({ kind }) => kind)].filter(Boolean).join(", "));
     setText(moves, q.trouble ? "" : `${rate(q.in)} in · ${rate(q.out)} out`);
     row.classList.toggle("calm", !q.ready && !q.leased && !q.in);
     spark.draw(q.trend);

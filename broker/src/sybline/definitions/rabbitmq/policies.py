@@ -25,11 +25,14 @@ from sybline.definitions.vhosts import show_policy
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared import policy_keys
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_KEYS,
+)
 from sybline.state_machine.declared.policy_keys import ALTERNATE, CONSUMER_TIMEOUT, EXCHANGE, INERT_KEYS, QUEUE_KEYS
 from sybline.state_machine.patterns.matcher import NamePattern, compile_pattern
 from sybline.state_machine.vhosts.policies import CompiledPolicy, Policies, compile_policy
 
-_KNOWN_KEYS: Final = INERT_KEYS | {*QUEUE_KEYS, policy_keys.MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE}
+_KNOWN_KEYS: Final = INERT_KEYS | {*QUEUE_KEYS, *FLOW_KEYS, policy_keys.MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE}
 
 
 def _explain_unknown(key: str) -> str:

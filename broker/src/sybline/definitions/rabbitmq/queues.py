@@ -10,6 +10,9 @@ from sybline.definitions.rabbitmq.export import RabbitQueue, RabbitVhost
 from sybline.definitions.rabbitmq.policies import RabbitPolicies
 from sybline.queue_options import FIELDS, LIMITS, QueueOptions
 from sybline.state_machine.declared.arguments import EFFECTIVE_ARGUMENTS, MAX_AGE, QUEUE_TYPE, STREAM, queue_options
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_ARGUMENTS,
+)
 from sybline.state_machine.declared.policy_keys import INERT_KEYS
 from sybline.state_machine.declared.queue_definition import BUILT_IN, TYPES, derive_options
 
@@ -177,7 +180,7 @@ def _explain_arguments(arguments: Mapping[str, Any], kind: str) -> Iterator[str]
     """Those that tune RabbitMQ's storage need no note, because every queue is on disk on all members."""
     for key in arguments:
         if (
-            key not in EFFECTIVE_ARGUMENTS
+            key not in (*EFFECTIVE_ARGUMENTS, *FLOW_ARGUMENTS)
             and key.removeprefix("x-") not in INERT_KEYS
             and (key, kind) != (MAX_AGE, STREAM)
             and not key.startswith("x-quorum-")

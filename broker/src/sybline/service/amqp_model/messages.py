@@ -1,6 +1,7 @@
 """The properties of a message: what a publish asks for with them, and what a delivery adds to them."""
 
 import re
+from contextlib import suppress
 from typing import Final
 
 from sybline import limits
@@ -13,7 +14,13 @@ from sybline.amqp_codec.fields import (
     split_table,
     to_json,
 )
-from sybline.amqp_codec.properties import DELIVERY_COUNT_HEADER, ORIGIN_HEADER, join_properties, split_properties
+from sybline.amqp_codec.properties import (
+    DELIVERY_COUNT_HEADER,
+    GROUP_HEADER,
+    ORIGIN_HEADER,
+    join_properties,
+    split_properties,
+)
 from sybline.auth.claims import account_named
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.service.amqp_model.actor import Actor
@@ -81,17 +88,36 @@ def split_origin(values: dict[str, bytes], origin: object) -> tuple[tuple[str, s
 
 
 def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> DeliveryOptions:
-    """Return the delay, the TTL and the priority of a message."""
+    """Return the delay, the TTL, the priority and the group of a message."""
     if not DELAY_MISSPELLINGS.isdisjoint(headers):
         warn_of_delay_header()
-    if DELAY not in headers and "expiration" not in properties and "priority" not in properties:
+    if (
+        DELAY not in headers
+        and GROUP_HEADER not in headers
+        and "expiration" not in properties
+        and "priority" not in properties
+    ):
         return NO_DELIVERY_OPTIONS
     delivery_options = DeliveryOptions(
         delay_ms=_read_delay_ms(headers),
         ttl_ms=_read_ttl_ms(properties["expiration"]) if "expiration" in properties else 0,
         priority=int.from_bytes(properties.get("priority", b"")),
+        group=_read_group(headers[GROUP_HEADER]) if GROUP_HEADER in headers else "",
     )
     return NO_DELIVERY_OPTIONS if delivery_options == NO_DELIVERY_OPTIONS else delivery_options
+
+
+def _read_group(value: object) -> str:
+    """Many tenants are known by a number, and some clients send every text as bytes."""
+    if value is None:
+        return ""
+    with suppress(UnicodeError):
+        group = value.decode() if isinstance(value, bytes) else str(value) if type(value) is int else value
+        if isinstance(group, str) and len(group.encode()) <= limits.GROUP_BYTES_MAX:
+            return group
+    raise precondition_failed(
+        f"invalid header {GROUP_HEADER}: it must be an integer, or a text of at most {limits.GROUP_BYTES_MAX} bytes"
+    )
 
 
 def _read_ttl_ms(expiration: bytes) -> int:
@@ -117,6 +143,13 @@ def delivered_properties(stored: bytes) -> bytes:
     if not (delay := delay_ms(decode_table(values.get("headers", b"")))):
         return properties
     entries = split_table(values["headers"]) | {DELAY: encode_table({DELAY: -delay})}
+    return join_properties(values | {"headers": b"".join(entries.values())})
+
+
+def add_group(properties: bytes, group: str) -> bytes:
+    """Add the header with the group of a message that was published over another protocol."""
+    values = split_properties(properties)
+    entries = split_table(values.get("headers", b"")) | {GROUP_HEADER: encode_table({GROUP_HEADER: group})}
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 

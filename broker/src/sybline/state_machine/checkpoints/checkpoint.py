@@ -129,7 +129,8 @@ def begin_capture(state: State, capture: Capture) -> Capture:
 
 
 def _turns(state: State) -> _Turns:
-    turns = tuple(tuple(sorted(timers.served.items())) for timers in state.timers if timers is not state.timers.trims)
+    without_turns = state.timers.trims, state.timers.sweeps
+    turns = tuple(tuple(sorted(timers.served.items())) for timers in state.timers if timers not in without_turns)
     return turns if any(turns) else ()
 
 

@@ -15,8 +15,10 @@ def _dead_letter_names(features: QueueFeatures | None) -> tuple[str, ...]:
     return () if features is None else (features.dead_letter_exchange, features.dead_letter_routing_key)
 
 
-def _options_since(size: int, features: QueueFeatures | None) -> int:
+def _options_since(size: int, features: QueueFeatures | None, definition: QueueDefinition | None) -> int:
     features = features or DEFAULT_FEATURES
+    if features.controls_flow or (definition is not None and definition.has_flow_arguments):
+        return versions.FLOW_CONTROL
     is_wider = not size or features.max_priority > _PRIORITY_MAX_BEFORE_V4 or features.empty_dead_letter_routing_key
     return versions.WIDER_OPTIONS if is_wider else versions.FIRST
 
@@ -46,7 +48,7 @@ class DeclareQueue(Command, frozen=True, tag=16):
         return self.name, self.routing_key, *_dead_letter_names(self.features)
 
     def values_since(self) -> int:
-        return _options_since(self.size, self.features)
+        return _options_since(self.size, self.features, self.definition)
 
 
 class DeleteQueue(Command, frozen=True, tag=17):
@@ -115,7 +117,7 @@ class ConfigureQueue(Command, frozen=True, tag=23):
     features: QueueFeatures | None = None  # None keeps the features.
     # The size, retry limit, max bytes and features that the change was derived from. The queue must still have them.
     expected: tuple[int, int, int, QueueFeatures] | None = None
-    explicit: tuple[str, ...] = ()  # These options become explicit even if their values stay.
+    explicit: tuple[str, ...] = ()  # These options become explicit even if their values stay. See also F-14.
     definition: QueueDefinition | None = None  # It replaces the queue's. The fields above have its options.
     since = 2
     fields_since: ClassVar = {"features": 3, "expected": 3, "explicit": 5, "definition": 5}
@@ -124,7 +126,7 @@ class ConfigureQueue(Command, frozen=True, tag=23):
         return _dead_letter_names(self.features)
 
     def values_since(self) -> int:
-        return _options_since(self.size, self.features)
+        return _options_since(self.size, self.features, self.definition)
 
 
 class SetQueueOwner(Command, frozen=True, tag=24):

@@ -3,7 +3,11 @@
 from typing import ClassVar, TypeAlias
 
 from sybline.state_machine.commands.base import Caller, Command, Owner
-from sybline.state_machine.versions import SHARES, Stored
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_KEYS,
+)
+from sybline.state_machine.declared.policy_keys import parse_valid
+from sybline.state_machine.versions import FIRST, FLOW_CONTROL, SHARES, Stored
 
 
 class VhostSettings(Stored, frozen=True):
@@ -49,6 +53,9 @@ class PutPolicy(Command, frozen=True, tag=114):
     caller: Caller
     policy: Policy
     since = 4
+
+    def values_since(self) -> int:
+        return FIRST if FLOW_KEYS.keys().isdisjoint(parse_valid(self.policy.definition)) else FLOW_CONTROL
 
 
 class DeletePolicy(Command, frozen=True, tag=115):

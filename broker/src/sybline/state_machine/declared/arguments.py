@@ -12,6 +12,10 @@ from typing import Any, Final, TypeVar
 from sybline import limits
 from sybline.exchange_kinds import AMQP_TYPES, BY_QUEUE_NAME, HASH_PROPERTIES, ROUTING_KEYS_ALIAS, ExchangeKind
 from sybline.queue_options import QueueOptions
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_ARGUMENTS,
+    write_flow_keys,
+)
 from sybline.util.choices import to_choice
 
 _T = TypeVar("_T", str, bool)
@@ -223,7 +227,9 @@ def from_queue_options(options: QueueOptions) -> dict[str, object]:
         "x-single-active-consumer": options.single_active_consumer or None,
         "x-delivery-limit": options.max_attempts - 1 if options.max_attempts else None,
     }
-    return {name: value for name, value in found.items() if value is not None}
+    return {name: value for name, value in found.items() if value is not None} | write_flow_keys(
+        options.specified(), "x-"
+    )
 
 
 def exchange_kind(type_name: str, arguments: Mapping[str, object]) -> ExchangeKind:
@@ -264,7 +270,8 @@ def alternate_exchange(arguments: Mapping[str, object]) -> str:
 
 def list_misspellings(names: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Yield each argument of a queue that differs from a known one in case, separators or the prefix, with that one."""
+    known = (*COMPARED_ARGUMENTS, *FLOW_ARGUMENTS)
     for name in names:
-        for meant in {to_choice(name, COMPARED_ARGUMENTS), to_choice(f"x-{name}", COMPARED_ARGUMENTS)}:
-            if meant != name and meant in COMPARED_ARGUMENTS:
+        for meant in {to_choice(name, known), to_choice(f"x-{name}", known)}:
+            if meant != name and meant in known:
                 yield name, meant

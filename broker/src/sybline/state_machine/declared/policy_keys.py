@@ -6,6 +6,12 @@ from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
 from sybline.state_machine.declared import arguments
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_KEYS,
+    choose_stricter,
+    read_flow_keys,
+    write_flow_keys,
+)
 
 Definition: TypeAlias = Mapping[str, Any]
 EXCHANGE: Final = "exchange"  # A kind of object, beside the types of queues.
@@ -33,14 +39,14 @@ _QUORUM_KEYS: Final = frozenset({"max-in-memory-length", "max-in-memory-bytes", 
 _STORAGE_KEYS: Final = frozenset({"queue-mode", "queue-version", "queue-master-locator", "queue-leader-locator"})
 # These tune how RabbitMQ stores a queue. They are kept without effect, because every queue is on disk on all members.
 INERT_KEYS: Final = (_STREAM_KEYS - {MAX_AGE}) | _MIRROR_KEYS | _QUORUM_KEYS | _STORAGE_KEYS
-_KEYS: Final = (*QUEUE_KEYS, MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE)
-_OPERATOR_KEYS: Final = (*LIMIT_KEYS, "overflow")
+_KEYS: Final = (*QUEUE_KEYS, MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE, *FLOW_KEYS)
+_OPERATOR_KEYS: Final = (*LIMIT_KEYS, "overflow", *FLOW_KEYS)
 _INERT_OPERATOR_KEYS: Final = _MIRROR_KEYS | _QUORUM_KEYS | {"queue-version"}
 # As in RabbitMQ, a policy with one of these keys does not match such a queue at all, so one of a lower priority may.
 _FOREIGN_KEYS: Final = {
     EXCHANGE: frozenset[str](),
     "classic": _STREAM_KEYS | _QUORUM_KEYS | {"delivery-limit", "dead-letter-strategy"},
-    "stream": _QUORUM_KEYS | _MIRROR_KEYS | {"queue-mode", *QUEUE_KEYS} - {"max-length-bytes"},
+    "stream": _QUORUM_KEYS | _MIRROR_KEYS | {"queue-mode", *QUEUE_KEYS, *FLOW_KEYS} - {"max-length-bytes"},
     "quorum": _STREAM_KEYS | _MIRROR_KEYS | {"queue-mode", "queue-master-locator"},
 }
 
@@ -65,6 +71,7 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
             raise ValueError(f"the key {key!r} is not supported; {whose} has {', '.join(known)}")
         if value is None or isinstance(value, dict | float):
             raise ValueError(f"the key {key!r} cannot have the value {json.dumps(value)}")
+    read_flow_keys(definition)
     given = to_arguments(definition)
     if "x-dead-letter-routing-key" in given:  # The exchange may be the queue's own.
         given.setdefault("x-dead-letter-exchange", "amq.direct")
@@ -96,4 +103,8 @@ def list_kinds(apply_to: str, definition: Definition) -> tuple[str, ...]:
 def combine(definition: Definition, operators: Definition) -> dict[str, Any]:
     """Return the effective definition of a policy and an operator policy. A negative limit is no limit."""
     both = {key: (definition[key], operators[key]) for key in LIMIT_KEYS if key in definition and key in operators}
-    return {**definition, **operators} | {key: max(pair) if min(pair) < 0 else min(pair) for key, pair in both.items()}
+    combined = {**definition, **operators}
+    if not (FLOW_KEYS.keys().isdisjoint(definition) or FLOW_KEYS.keys().isdisjoint(operators)):
+        stricter = write_flow_keys(choose_stricter(read_flow_keys(definition), read_flow_keys(operators)))
+        combined = {key: value for key, value in combined.items() if key not in FLOW_KEYS} | stricter
+    return combined | {key: max(pair) if min(pair) < 0 else min(pair) for key, pair in both.items()}

@@ -13,6 +13,10 @@ from msgspec import Struct, structs
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.declared import arguments, policy_keys
 from sybline.state_machine.declared.binding_arguments import read_arguments
+from sybline.state_machine.declared.flow_keys import (
+    choose_stricter,
+    read_flow_keys,
+)
 from sybline.state_machine.declared.policy_keys import Definition as PolicyKeys
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, NO_LIMITS, Options, StoredOptions
 
@@ -62,6 +66,8 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
     dead_letters: bool = False  # It has a dead-letter queue of its own.
     options: tuple[tuple[str, bool | int | str], ...] = ()  # The explicit ones, sorted. They override the arguments.
     defaults: tuple[tuple[str, int], ...] = ()  # The limits that apply unless something else sets them, sorted.
+    # Earlier releases stored arguments such as `x-rate-limit` as unknown ones, and those must stay without effect.
+    has_flow_arguments: bool = False
 
     @property
     def table(self) -> dict[str, Any]:
@@ -69,9 +75,15 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         return read_arguments(self.arguments)
 
     @property
+    def translated(self) -> Options:
+        """Return the options that the arguments stand for."""
+        options = translate(self.arguments, self.type)
+        return {**options, **read_flow_keys(self.table, "x-")} if self.has_flow_arguments else options
+
+    @property
     def stated(self) -> dict[str, Any]:
         """Return the options that the declaration states, explicitly or as arguments."""
-        return {**translate(self.arguments, self.type), **dict(self.options)}
+        return {**self.translated, **dict(self.options)}
 
     def with_defaults(self, defaults: Options) -> "QueueDefinition":
         """Return the definition with these defaults for the limits that it does not state."""
@@ -88,7 +100,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
         defaults = tuple((name, value) for name, value in self.defaults if name not in options)
         dependent = {name: options.pop(name) for name in _DEPENDENT if name in options}
 
-        implied = {**BUILT_IN, **translate(self.arguments, self.type)}
+        implied = {**BUILT_IN, **self.translated}
         kept = [(name, value) for name, value in options.items() if value != implied[name]]
 
         # A dependent option is also stored if it has the built-in value, because a policy could replace that.
@@ -120,6 +132,7 @@ def _list_sources(queue_type: str) -> tuple[_Source, ...]:
     return (
         # Source              Options                       It has a value if
         _lower_limits,        # lengths, attempts, TTLs     the policy has that limit; a lower stated one is kept
+        _stricter_flow,       # pause, rate, unacked limits the queue or the policy has that limit; both are kept
         _policy_target,       # dead-letter exchange, key   the policy has a part that the queue does not state
         _rejecting_policy,    # overflow                    the policy's `reject-publish` meets the option `drop_oldest`
         _explicit_options,    # any                         the user has set the option
@@ -181,6 +194,11 @@ def _lower_limits(definition: QueueDefinition, policy: PolicyKeys, above: Option
     }
 
 
+def _stricter_flow(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
+    of_policy = read_flow_keys(policy)
+    return of_policy and choose_stricter(definition.stated, of_policy)
+
+
 def _policy_target(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
     """Return the policy's dead-letter target, or only its routing key if the queue states only an exchange."""
     exchange, key, has_empty_key = map(definition.stated.get, _TARGET)
@@ -237,7 +255,7 @@ def _rabbitmq_strategy(definition: QueueDefinition, policy: PolicyKeys, above: O
 
 
 def _arguments(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    return translate(definition.arguments, definition.type)
+    return definition.translated
 
 
 def _unlimited_lengths(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:

@@ -18,6 +18,10 @@ from sybline.state_machine.declared.arguments import (
     with_type,
 )
 from sybline.state_machine.declared.binding_arguments import DIGEST, write_json
+from sybline.state_machine.declared.flow_keys import (
+    FLOW_ARGUMENTS,
+    read_flow_keys,
+)
 from sybline.state_machine.declared.queue_definition import TYPES, QueueDefinition, derive_options
 
 
@@ -45,6 +49,7 @@ class QueueRequest:
         """
         try:
             translated = queue_options(with_type(self.arguments, self.type))
+            flow = read_flow_keys(self.arguments, "x-", is_stream=self.queue_type == STREAM)
         except ValueError as error:
             raise InvalidOption("arguments", str(error)) from error
         types = f"{', '.join(QUEUE_TYPES[:-1])} or {QUEUE_TYPES[-1]}"
@@ -58,7 +63,12 @@ class QueueRequest:
             raise InvalidOption(
                 "type", "a stream cannot have dead_letters" if self.durable else "a stream must be durable"
             )
-        return translated
+        return replace(translated, **flow) if flow else translated
+
+    @property
+    def states_pause(self) -> bool:
+        """Return whether it says if the queue is paused. Otherwise an existing queue stays as it is (F-14)."""
+        return self.options.paused is not None or self.arguments.get("x-paused") is not None
 
     def define(self, cluster_defaults: QueueOptions) -> QueueDefinition:
         """Return the definition of a new queue.
@@ -78,6 +88,7 @@ class QueueRequest:
             durable=self.durable,
             arguments=_write_arguments(self.arguments),
             dead_letters=self.dead_letters,
+            has_flow_arguments=any(self.arguments.get(name) is not None for name in FLOW_ARGUMENTS),
         )
         definition = definition.with_defaults(defaults).with_options(explicit)
         check_combination(QueueOptions(**derive_options(definition, {}) | explicit), dead_letters=self.dead_letters)
@@ -89,7 +100,7 @@ def _write_arguments(arguments: Mapping[str, Any]) -> bytes:
     encoded = write_json(arguments)
     if len(encoded) <= limits.QUEUE_ARGUMENTS_BYTES_MAX:
         return encoded
-    effective = {name: arguments[name] for name in EFFECTIVE_ARGUMENTS if name in arguments}
+    effective = {name: arguments[name] for name in (*EFFECTIVE_ARGUMENTS, *FLOW_ARGUMENTS) if name in arguments}
     if parse_age_ms(arguments.get(MAX_AGE)):
         effective[MAX_AGE] = arguments[MAX_AGE]
     return write_json(effective | {DIGEST: hashlib.sha256(encoded).hexdigest()})

@@ -6,6 +6,8 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias
 from msgspec import Struct, structs
 
 from sybline import limits
+from sybline.queue_options import FLOW_OPTIONS
+from sybline.queue_options.rates import Rate
 from sybline.state_machine.versions import Stored
 
 Overflow: TypeAlias = Literal["reject", "skip", "drop_oldest"]
@@ -44,6 +46,23 @@ class QueueFeatures(Struct, frozen=True, kw_only=True, omit_defaults=True, forbi
     empty_dead_letter_routing_key: bool = False  # From state version 4 on.
     retention_ms: int = 0  # Only a stream has these two.
     retention_bytes: int = 0
+    # From state version 6 on. msgspec omits only a default that is the same object, so the period's is not 1000.
+    paused: bool = False
+    rate_limit: int = 0
+    rate_period_ms: int = 0
+    rate_burst: int = 0
+    max_unacked: int = 0
+    group_max_unacked: int = 0
+
+    @property
+    def controls_flow(self) -> bool:
+        """Return whether any option of flow control is set."""
+        return any(getattr(self, name) for name in FLOW_OPTIONS)
+
+    @property
+    def rate(self) -> Rate | None:
+        """Return the rate limit with its defaults filled in, or None if there is none."""
+        return Rate.of(self.rate_limit, self.rate_period_ms, self.rate_burst) if self.rate_limit else None
 
     @property
     def routes_dead_letters(self) -> bool:

@@ -6,6 +6,8 @@ Every decision checks in the same order: session and permission, existence, limi
 from collections.abc import Sequence
 from dataclasses import replace
 
+from msgspec import structs
+
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import (
@@ -21,6 +23,7 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import (
+    DEFAULT_FEATURES,
     FIXED_FIELDS,
     NO_RETRY_LIMIT,
     QueueConfig,
@@ -31,7 +34,7 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise, decide
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import DefineQueue
-from sybline.state_machine.queues import deletion, options, peeking, removal
+from sybline.state_machine.queues import deletion, flow_control, options, peeking, removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
@@ -124,6 +127,7 @@ def _shown(value: int | str) -> str | int:
 def _create(state: State, command: DeclareQueue, declared: Declared) -> AnyReply:
     vhost = state.vhost_of(command.caller)
     queue = state.add_queue(vhost.number, command.name, declared, dead_letter_of="")
+    flow_control.follow_options(state, queue, DEFAULT_FEATURES)
     subscriptions.track(state, queue, command.caller)
     if command.dead_letter:
         _attach_dead_letter_queue(state, queue)
@@ -187,7 +191,10 @@ def _read_options(queue: Queue, command: ConfigureQueue) -> StoredOptions:
     own = queue.declared.own
     retry_limit = NO_RETRY_LIMIT if queue.dead_letter_of else command.retry_limit
     config = QueueConfig(command.size, retry_limit, own.config.dead_letter, command.max_bytes)
-    return StoredOptions(config, command.features or own.features)
+    features = command.features or own.features
+    if command.definition is not None and own.features.paused and "paused" not in command.explicit:
+        features = structs.replace(features, paused=True)  # A deployment must not end a pause by omitting it (F-14).
+    return StoredOptions(config, features)
 
 
 def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared:

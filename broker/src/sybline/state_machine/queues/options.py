@@ -10,6 +10,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.stored_options import StoredOptions
+from sybline.state_machine.queues import flow_control
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
@@ -102,7 +103,9 @@ def _set(
         ):
             queue.keys_kept_from = state.first_free_key
         retention.spare_messages(state, queue, features)
+        before = queue.options
         queue.set_options(features)
+        flow_control.follow_options(state, queue, before)
         subscriptions.track(state, queue, caller, grace_ms=grace_ms)
         dead_letters.reroute(state, queue)
     state.timers.trims.arm(queue)

@@ -18,12 +18,15 @@ from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueConfig, QueueFeatures, StoredOptions
+from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.lanes import LanesPages
 from sybline.state_machine.queues.structures.messages import QueueMessages
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
+from sybline.state_machine.queues.structures.throttle import Throttle
+from sybline.state_machine.queues.structures.turns import GroupTurns, TurnsPages
 from sybline.state_machine.streams.history import GracePeriod, HistoryPages, StreamHistory
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, queue_key
@@ -116,6 +119,8 @@ class QueuePage(Stored, frozen=True):
     history: HistoryPages | None = None
     discarded: tuple[tuple[int, int], ...] = ()  # See `StreamHistory`.
     grace: GracePeriod | None = None
+    throttle: Throttle | None = None
+    turns: TurnsPages | None = None
     fields_since: ClassVar = {
         **dict.fromkeys(("declared", "delayed", "own_sizes"), 2),
         **dict.fromkeys(("features", "declared_features", "levels", "marked", "subscribers", "declaration"), 3),
@@ -125,6 +130,7 @@ class QueuePage(Stored, frozen=True):
         "history": versions.STREAMS,
         "discarded": versions.LOST_MESSAGES,
         "grace": versions.RETENTION_GRACE,
+        **dict.fromkeys(("throttle", "turns"), versions.FLOW_CONTROL),
     }
 
 
@@ -160,6 +166,7 @@ class Queue(QueueMessages):
         "source",
         "subscribers",
         "surplus",
+        "throttle",
         "vhost",
     )
 
@@ -194,6 +201,7 @@ class Queue(QueueMessages):
         self.keys_kept_from = 0  # Only the log has the routing keys of earlier positions without that mark (D-8).
         self.found_keys: dict[int, tuple[str, bytes]] = {}  # See `RouteDeadLetters`.
         self.surplus: Surplus | None = None
+        self.throttle: Throttle | None = None  # Only with an option of flow control, or with `turns`.
         # The log time of the last publish rejected for lack of room. It is for display only, and is not checkpointed.
         self.last_rejected_ms: int | None = None
         self.last_vhost_full_ms: int | None = None  # Likewise, for lack of room in its virtual host.
@@ -278,6 +286,9 @@ class Queue(QueueMessages):
     def surplus_due_ms(self) -> int | None:
         return None if self.surplus is None else self.surplus.since_ms
 
+    def sweep_due_ms(self) -> int | None:
+        return None if self.turns is None or self.turns.sweep is None else self.turns.sweep.due_ms
+
     def trim_due_ms(self) -> int | None:
         return None if self.history is None else self.history.trim_due_ms(self.options, self.retained_bytes)
 
@@ -324,6 +335,8 @@ class Queue(QueueMessages):
             keys_kept_from=self.keys_kept_from,
             found_keys=tuple(self.found_keys.items()),
             surplus=self.surplus,
+            throttle=self.throttle,
+            turns=None if self.turns is None else self.turns.capture(capture),
             vhost=self.vhost,
             **self._encode_options(),
         )
@@ -367,6 +380,8 @@ class Queue(QueueMessages):
             *filter(None, (self.vhost, saved("policies"), saved("definitions"))),
             *(() if self.history is None else self.history.discarded),
             *(() if self.history is None else self.history.dump(expand)),
+            *(() if self.throttle is None else (self.throttle,)),
+            *(() if self.turns is None else self.turns.dump(expand)),
         )
 
     @classmethod
@@ -393,6 +408,7 @@ class Queue(QueueMessages):
         if saved.marked:
             queue.mark_tables().load_pages(saved.marked, reader)
             queue.rebuild_groups()
+        queue._load_flow_control(saved, reader)
         if saved.own_sizes:  # Skip the scan of all runs if there are no sizes.
             queue.own_sizes.load(saved.own_sizes, reader)
             queue.own_sizes.keep_only(queue.with_own_sizes())
@@ -422,6 +438,13 @@ class Queue(QueueMessages):
         ):
             queue._pages.extend(column_from(PAGE_NUMBERS, column))
         return queue, saved.source
+
+    def _load_flow_control(self, saved: QueuePage, reader: PageReader) -> None:
+        self.throttle = saved.throttle
+        if saved.turns is not None:
+            self.turns = GroupTurns(self, self.options.group_max_unacked)
+            self.turns.load_pages(saved.turns, reader, Groups() if self.marked is None else self.marked.groups)
+            self._pages.extend(column_from(PAGE_NUMBERS, b"".join(pages for _, pages in saved.turns.lines)))
 
     def _load_history(self, saved: HistoryPages, reader: PageReader) -> None:
         assert self.history is not None

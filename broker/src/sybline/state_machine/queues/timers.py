@@ -105,9 +105,11 @@ class QueueTimers(NamedTuple):
     subscribers: Timers  # These two are in log time.
     surpluses: Timers
     trims: Timers  # In timer time. Streams take no turns, so a checkpoint has none.
+    sweeps: Timers  # In log time. Each sweep stores its own turn.
 
     @classmethod
     def of(cls, numbers: Mapping[int, Queue]) -> "QueueTimers":
         """Return unarmed timers for the queues in a mapping, which may change."""
         kinds = (Queue.delay_due_ms, Queue.schedule_due_ms, Queue.expiry_due_ms, Queue.subscribers_due_ms)
-        return cls(*(Timers(numbers, due_of) for due_of in (*kinds, Queue.surplus_due_ms, Queue.trim_due_ms)))
+        later = (Queue.surplus_due_ms, Queue.trim_due_ms, Queue.sweep_due_ms)
+        return cls(*(Timers(numbers, due_of) for due_of in (*kinds, *later)))

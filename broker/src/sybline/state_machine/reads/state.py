@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, structs
 
+from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, Enqueue, Owner, PositionRange, Redrive
 from sybline.state_machine.declared.declared_queue import Declared
@@ -27,6 +28,7 @@ from sybline.state_machine.queues.peeking import Peeked
 from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.routing import destinations
 from sybline.state_machine.queues.structures.moves import COPY
+from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply, Delivery, Moved, Rejected
 from sybline.state_machine.settings.common_settings import CommonSettings
@@ -81,6 +83,8 @@ class QueueStats(Struct, frozen=True):
     policies: PolicyMatch = NO_MATCH
     retained: int = 0  # The messages of a stream. They are not `ready`, because they are no backlog.
     stream: StreamStats | None = None
+    throttle: Throttle | None = None
+    expiring: int = 0  # The messages that have a TTL.
 
     @property
     def key(self) -> QueueKey:
@@ -172,9 +176,13 @@ class StateReads:
             return None
         holding = found.holdings.get(consumer)
         can_renew = is_repeated or self._state.version < versions.FETCH_RETURNS_NEW
-        if found.fresh.messages > 0 or (can_renew and holding is not None and holding.messages > 0):
+        renews = can_renew and holding is not None and holding.messages > 0
+        at_ms, throttle = self._state.now_ms if now_ms is None else now_ms, found.throttle
+        if throttle is not None and not throttle.allowance(found.options, found.leased.messages, at_ms):
+            return renews or subscriptions.is_fetch_unnoted(found, at_ms)
+        if renews or found.fresh.messages > 0 or (found.turns is not None and found.turns.deliverable):
             return True
-        if subscriptions.is_fetch_unnoted(found, self._state.now_ms if now_ms is None else now_ms):
+        if subscriptions.is_fetch_unnoted(found, at_ms):
             return True
         if now_ms is None or not found.ready:
             return found.ready > 0
@@ -217,14 +225,32 @@ class StateReads:
         return [] if found is None else upcoming(found, index, cache_bytes)
 
     def ready_messages(self, queue: QueueKey) -> int | None:
-        """Return how many messages could be leased now, or None if the queue is unknown."""
+        """Return how many messages could be leased without the queue's throttle, or None if the queue is unknown."""
         found = self._state.queues.get(queue)
-        return None if found is None else found.ready
+        return None if found is None else found.ready if found.turns is None else found.deliverable
 
-    def supply(self, queue: QueueKey) -> tuple[int, int, Mapping[bytes, tuple[int, int, int]]] | None:
-        """Return a queue's ready messages, its count of leased ones and `Queue.announced`; None if it is unknown."""
+    def supply(self, queue: QueueKey) -> tuple[int, int, Mapping[bytes, tuple[int, int, int]], bool] | None:
+        """Return `ready_messages`, the count of leases, `Queue.announced`, and whether `allowance` applies.
+
+        Return None if the queue is unknown.
+        """
         found = self._state.queues.get(queue)
-        return None if found is None else (found.ready, found.counted.delivered, found.announced)
+        if found is None:
+            return None
+        ready = found.ready if found.turns is None else found.deliverable
+        return ready, found.counted.delivered, found.announced, found.throttle is not None
+
+    def allowance(self, queue: QueueKey, now_ms: int) -> tuple[int, int]:
+        """Return how many messages of an existing queue to ask for at this log time, and when to check again.
+
+        The latter is in milliseconds from now. It is 0 unless the rate limit is exhausted.
+        """
+        found = self._state.queues[queue]
+        if (throttle := found.throttle) is None:
+            return limits.QUEUE_NUMBER_MAX, 0
+        if (rate := found.options.rate) is not None and (wait_ms := throttle.next_batch_ms(rate) - now_ms) > 0:
+            return 0, wait_ms
+        return throttle.allowance(found.options, found.leased.messages, now_ms), 0
 
     def dead_letters(
         self, queue: QueueKey, deliveries: Sequence[Delivery]
@@ -409,7 +435,9 @@ def _stats(queue: Queue) -> QueueStats:
         declared=queue.declared,
         options=queue.options,
         scheduled=queue.scheduled,
-        blocked=queue.blocked,
+        blocked=queue.blocked - (0 if queue.turns is None else queue.turns.deliverable),
+        throttle=queue.throttle,
+        expiring=0 if queue.marked is None else queue.marked.expiries.messages,
         excluded_bytes=queue.excluded_bytes,
         dead_letters_held=queue.moves.dead_letters,
         vhost=queue.vhost,

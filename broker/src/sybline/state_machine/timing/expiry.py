@@ -10,7 +10,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts import login
 from sybline.state_machine.commands import Tick
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import ttl
+from sybline.state_machine.queues import flow_control, ttl
 from sybline.state_machine.queues.dead_lettering import unparking
 from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.leases import leasing, requeuing, subscriptions
@@ -62,6 +62,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
             unparking.take_turns(state)
             vhosts.clear_deleted(state)
             policy_admin.match_stale_queues(state)
+            flow_control.sweep_groups(state)
         return Done()
 
     return change
@@ -85,7 +86,8 @@ def _dues(state: State) -> Iterator[int]:
     if (due_ms := subscriptions.next_due_ms(state)) is not None:
         yield due_ms
     memories = (state.idempotency, state.producers, state.retries, state.requests)
-    for part in (state.timers.surpluses, state.sessions, state.outside, state.accounts.operations, *memories):
+    queues = (state.timers.surpluses, state.timers.sweeps)
+    for part in (*queues, state.sessions, state.outside, state.accounts.operations, *memories):
         due_ms = part.next_due_ms()
         if due_ms is not None:
             yield due_ms

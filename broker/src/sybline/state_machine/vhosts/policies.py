@@ -10,6 +10,9 @@ from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared import policy_keys
+from sybline.state_machine.declared.flow_keys import (
+    read_flow_keys,
+)
 from sybline.state_machine.patterns import version4
 from sybline.state_machine.patterns.matcher import NamePattern, SearchCost, compile_pattern
 
@@ -42,6 +45,7 @@ def compile_policy(policy: Policy, version: int = versions.KNOWN) -> CompiledPol
     if policy.apply_to not in policy_keys.APPLY_TO:
         raise ValueError(f"apply-to must be one of {', '.join(policy_keys.APPLY_TO)}, not {policy.apply_to!r}")
     definition = policy_keys.read_definition(policy.definition, is_operator=policy.is_operator)
+    read_flow_keys(definition, is_stream=policy.apply_to == "streams" or policy_keys.MAX_AGE in definition)
     syntax = versions.PCRE_PATTERNS if version >= versions.PCRE_PATTERNS else versions.VHOSTS
     try:
         pattern = _COMPILERS[syntax](policy.pattern)

@@ -20,6 +20,14 @@ const (
 
 func randomSize() int { return bodyBytesMax - rand.IntN(bodyBytes+1) }
 
+// randomGroups returns the group of one message, or nil without the flag -groups.
+func randomGroups() []string {
+	if *groups == 0 {
+		return nil
+	}
+	return []string{fmt.Sprint("tenant-", rand.IntN(*groups))}
+}
+
 // newIDs returns a message id and a W3C trace context.
 func newIDs() (id, traceparent string) {
 	id = fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())

@@ -102,7 +102,7 @@ func (c *syblineClient) publisher(address, queue string) (func([]byte) error, er
 		sequence++
 		_ = stream.Send(&sybline.PublishRequest{ // Recv returns the reason of a failure
 			Producer: producer, Sequence: sequence, RoutingKeys: []string{queue}, Sizes: []uint32{uint32(len(body))}, Bodies: body,
-			Headers: []*sybline.Headers{{Texts: newHeaders()}},
+			Headers: []*sybline.Headers{{Texts: newHeaders()}}, Groups: randomGroups(),
 		})
 		response, err := stream.Recv()
 		if err == nil && (len(response.Refusals) > 0 || response.Confirmed != sequence) {

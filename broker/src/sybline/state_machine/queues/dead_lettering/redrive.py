@@ -39,7 +39,8 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
     if command.target and command.target not in named:
         return Rejected(Reason.QUEUE_NOT_FOUND, command.target)
     amount = min(command.amount - before.count, limits.MOVES_PER_COMMAND_MAX)
-    if amount <= 0 or not source.ready or command.target == source.name:
+    has_messages = source.ready or (source.turns is not None and source.blocked)
+    if amount <= 0 or not has_messages or command.target == source.name:
         return before
     if not command.positions:
         first = _target_name(source, _first_ready(source).key, command.target)

@@ -26,6 +26,7 @@ from sybline.state_machine.queues.leases import requeuing, subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
+from sybline.state_machine.queues.structures.turns import GroupTurns
 from sybline.state_machine.replies import AnyReply, Delivery, Done, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 
@@ -33,6 +34,7 @@ _ID_FIELD_BYTES: Final = 2 + limits.MESSAGE_ID_BYTES
 # The most bytes that an encoded message needs besides its body.
 _OVERHEAD_MAX: Final = limits.MESSAGE_ID_BYTES + 2 + 2 * (1 + 4)
 _CONSUMERS_BEFORE_V3: Final = 10_000  # CONSUMERS_PER_QUEUE_MAX in state versions 1 and 2.
+_SKIPPED_GROUPS_MAX: Final = 100  # In one lease command, of the groups that a lowered limit has left without a slot.
 _SMALLER_GROUPS: Final = 10  # Messages that expired together are redelivered in batches of a tenth of their number.
 
 
@@ -94,12 +96,14 @@ class _Capacity:
 class _Plan:
     """The ranges that a lease command renews and leases, with numbers of messages. Only the last may be partial."""
 
-    __slots__ = ("fresh", "ready", "renewed")
+    __slots__ = ("for_turns", "fresh", "ready", "renewed")
 
     def __init__(self) -> None:
         self.renewed: list[tuple[MessageRange, int]] = []
         self.ready: list[tuple[MessageRange, int]] = []
         self.fresh: list[tuple[MessageRange, int]] = []  # The head of `fresh`, which is cheaper to take.
+        # If groups take turns, each lease decides which message is next. So the effect fills this room as it goes.
+        self.for_turns: _Capacity | None = None
 
 
 def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
@@ -139,7 +143,7 @@ def _decide_leases(state: State, queue: Queue, command: LeaseMessages) -> Decisi
     if not is_repeated and holding is not None and holding.messages >= limits.LEASED_PER_CONSUMER_MAX:
         return Rejected(Reason.LIMIT, "leased messages of a session", (limits.LEASED_PER_CONSUMER_MAX,))
     plan = _plan(state.now_ms, queue, command, is_repeated=is_repeated)
-    if not (plan.renewed or plan.ready or plan.fresh):
+    if not (plan.renewed or plan.ready or plan.fresh or plan.for_turns):
         return Leased(())
     if holding is None:
         most = limits.CONSUMERS_PER_QUEUE_MAX if state.version >= versions.FLEET_LIMITS else _CONSUMERS_BEFORE_V3
@@ -157,6 +161,12 @@ def _plan(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeated: boo
         if is_repeated:
             _plan_renewals(plan, queue, holding, capacity, command.lease_ms, now_ms)
         capacity.shrink(limits.LEASED_PER_CONSUMER_MAX - holding.messages)
+    if queue.throttle is not None:
+        capacity.shrink(queue.throttle.allowance(queue.options, queue.leased.messages, now_ms))
+        if queue.turns is not None:
+            if not capacity.is_full and (queue.turns.top_priority() >= 0 or queue.ready):
+                plan.for_turns = capacity
+            return plan
     # Whether delivery takes the returned messages and then the head of `fresh`, with no need to merge lists.
     is_simple = queue.marked is None or not (queue.max_priority or queue.returned.messages)
     if not is_simple:
@@ -304,14 +314,18 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
     for span, messages in plan.ready:
         span.count = messages
         queue.take(span)
-        if span.acquired_count:
-            queue.counters.redelivered += messages
         spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
+    if plan.for_turns is not None:
+        taken = _take_in_turns(queue, plan.for_turns, caller.consumer, state.now_ms)
+        spans += [_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms) for span in taken]
     if plan.fresh:
         _drop_fresh(queue, plan.fresh)
         for span, messages in plan.fresh:
             span.count = messages
             spans.append(_grant(queue, holding, span, caller.consumer, deadline_ms, state.now_ms))
+    if queue.throttle is not None and (rate := queue.options.rate) is not None:
+        granted = sum([span.count for span in spans[len(plan.renewed) :]])
+        queue.throttle = queue.throttle.spend(rate, granted, state.now_ms)
     if queue.excludes_leased:  # The leases have made room for parked dead letters (D-4).
         state.waits.wake(queue.number)
         if queue.source is not None and state.version < versions.WAIT_LISTS:
@@ -319,9 +333,67 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
     return Leased(tuple(_deliveries(queue, spans)))
 
 
+def _take_in_turns(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: int) -> Iterator[MessageRange]:
+    """Take messages out of their lists: by priority, first the requeued ones, and then one for each turn (F-17)."""
+    turns, skips_left = queue.turns, _SKIPPED_GROUPS_MAX
+    assert turns is not None
+    for priority, (fresh, returned) in zip(queue.priorities[::-1], queue.levels[::-1], strict=True):
+        if returned.messages:
+            requeued = _Plan()
+            _plan_ready(requeued, queue, returned, capacity, consumer, now_ms)
+            for span, messages in requeued.ready:
+                span.count = messages
+                returned.remove(span)
+                yield span
+        # The next message of a group that has had its turn may have a higher priority than this level.
+        while not capacity.is_full and ((top := turns.top_priority()) >= priority or fresh.messages):
+            if fresh.messages and (
+                top < priority or (top == priority and turns.ungrouped.get(top, 0) < turns.lines[top].first()[0])
+            ):
+                span = next(fresh.iterate())
+                if _fit(queue, span, span.count if top < priority else 1, capacity):
+                    fresh.remove(span.key, span.count)
+                    turns.end_ungrouped_turn(priority)
+                    yield span
+            elif (taken := _take_from_group(queue, turns, top, capacity, has_rival=fresh.messages > 0)) is not None:
+                yield taken
+            elif not (skips_left := skips_left - 1):
+                return
+
+
+def _take_from_group(
+    queue: Queue, turns: GroupTurns, priority: int, capacity: _Capacity, *, has_rival: bool
+) -> MessageRange | None:
+    """Take the next message of the first group in a line, or several if nothing else waits for a turn."""
+    tables, line = queue.mark_tables(), turns.lines[priority]
+    number = line.first()[2]
+    group = tables.groups[number]
+    if (free := (turns.limit or 1) - group.slots) <= 0:  # The sweep after a lowered limit has not reached it yet.
+        turns.remove(group)
+        return None
+    key = group.key_at(group.slots)
+    span = tables.blocked.part(key, key + free)[1]
+    assert span is not None
+    if not _fit(queue, span, 1 if has_rival or line.messages > 1 else span.count, capacity):
+        return None
+    queue.take_turn(number, group, span)
+    return span
+
+
+def _fit(queue: Queue, span: MessageRange, messages: int, capacity: _Capacity) -> bool:
+    """Shorten a range to as many of its first `messages` as fit, and return whether any do."""
+    fitting: list[tuple[MessageRange, int]] = []
+    span.count = messages
+    _put(fitting, queue, span, capacity)
+    span.count = fitting[0][1] if fitting else 0
+    return span.count > 0
+
+
 def _grant(
     queue: Queue, holding: Holding, span: MessageRange, consumer: bytes, deadline_ms: int, now_ms: int
 ) -> MessageRange:
+    if span.acquired_count:
+        queue.counters.redelivered += span.count
     if span.acquired_count < ATTEMPTS_MAX:
         span.acquired_count += 1
     span.holder = consumer

@@ -182,7 +182,7 @@ def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
     """Restart the idle time after which a queue without subscriptions is deleted (F-10, F-11)."""
     options, subscribers = queue.options, _subscribers(queue)
     unclaimed_ms = limits.UNCLAIMED_QUEUE_MS if _has_one_subscription(queue) else 0
-    idle_ms = min(filter(None, (options.expires_ms, unclaimed_ms)), default=0)
+    idle_ms = min(filter(None, (0 if options.paused else options.expires_ms, unclaimed_ms)), default=0)
     queue.changes()
     subscribers.idle_until_ms = idle_ms and max(subscribers.idle_until_ms, state.now_ms + idle_ms + grace_ms)
     state.timers.subscribers.arm(queue)
@@ -195,7 +195,7 @@ def note_fetch(state: State, queue: Queue) -> None:
 
 def is_fetch_unnoted(queue: Queue, now_ms: int) -> bool:
     """Return whether even an empty fetch must enter the log now, to keep an expiring queue alive."""
-    if not queue.options.expires_ms:
+    if not queue.options.expires_ms or queue.options.paused:
         return False
     subscribers = _subscribers(queue)
     return not subscribers.line and subscribers.idle_until_ms < now_ms + queue.options.expires_ms

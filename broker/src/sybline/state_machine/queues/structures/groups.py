@@ -1,14 +1,19 @@
 """The messages of each ordering group in a queue (F-8). This index is derived, so it is not part of a checkpoint."""
 
+import struct
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from typing import Final
 
+from msgspec import Struct
+
+from sybline.state_machine.queues.structures.key_table import END
 from sybline.util.binary import KEYS
 
-_KEY_BYTES: Final = 8
+_KEY: Final = struct.Struct(KEYS)
+_KEY_BYTES: Final = _KEY.size
 
 
 def group_number(name: str) -> int:
@@ -16,41 +21,64 @@ def group_number(name: str) -> int:
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "little") or 1 if name else 0
 
 
-class Groups:
-    """The ascending keys of each group. Only the first of them can be delivered."""
+class MessageGroup(Struct, gc=False):
+    """The messages of one group. The first ones hold its slots, and the others are blocked."""
 
-    __slots__ = ("_keys",)
+    keys: bytearray  # Ascending. Unlike an array, a bytearray drops its front in constant time.
+    slots: int = 0
+    ticket: int = 0  # Its place in a line of `GroupTurns`, or 0 if it is in none.
+    deliverable: int = 0  # Its part of `GroupTurns.deliverable`.
 
-    def __init__(self) -> None:
-        # Unlike an array, a bytearray drops its front in constant time.
-        self._keys: dict[int, bytearray] = {}
+    @property
+    def blocked(self) -> int:
+        return len(self.keys) // _KEY_BYTES - self.slots
 
-    def __len__(self) -> int:
-        return len(self._keys)
+    def key_at(self, index: int) -> int:
+        """Return the key of one of its messages."""
+        key: int = _KEY.unpack_from(self.keys, index * _KEY_BYTES)[0]
+        return key
 
-    def __iter__(self) -> Iterator[list[int]]:
-        """Yield the keys of each group."""
-        return (array(KEYS, bytes(keys)).tolist() for keys in self._keys.values())
 
-    def join(self, group: int, key: int, messages: int) -> bool:
-        """Append messages to a group, and return whether it was empty."""
-        is_new = group not in self._keys
+class Groups(dict[int, MessageGroup]):
+    """The groups that have messages, by number. Their order differs between members."""
+
+    __slots__ = ()
+
+    def join(self, number: int, key: int, messages: int) -> MessageGroup:
+        """Append messages to a group as blocked ones, and return the group."""
         added = array(KEYS, range(key, key + messages))
-        if is_new:
-            self._keys[group] = bytearray(added)
+        if number in self:
+            group = self[number]
+            group.keys += added
         else:
-            self._keys[group] += added
-        return is_new
+            group = self[number] = MessageGroup(bytearray(added))
+        return group
 
-    def leave(self, group: int, key: int, messages: int) -> int | None:
-        """Remove those of the messages that are in the group, and return its first key, or None if it is empty now."""
-        stored = self._keys.get(group)
-        if stored is None:
+    def leave(self, number: int, key: int, messages: int) -> MessageGroup | None:
+        """Remove those of the messages that are in a group. Return the group, or None if there was none."""
+        group = self.get(number)
+        if group is None:
             return None
-        with memoryview(stored).cast(KEYS) as keys:
+        with memoryview(group.keys).cast(KEYS) as keys:
             start, stop = bisect_left(keys, key), bisect_left(keys, key + messages)
-            first = keys[0] if start else keys[stop] if stop < len(keys) else None
-        del stored[start * _KEY_BYTES : stop * _KEY_BYTES]
-        if first is None:
-            del self._keys[group]
-        return first
+        del group.keys[start * _KEY_BYTES : stop * _KEY_BYTES]
+        if start < group.slots:
+            group.slots -= (stop if stop < group.slots else group.slots) - start
+        if not group.keys:
+            del self[number]
+        return group
+
+    def load(self, rows: Iterable[tuple[int, int, int]], blocked: Iterator[tuple[int, int]]) -> None:
+        """Fill this empty index from ascending (key, count, group) rows, and the (key, count) of the blocked ranges."""
+        first = blocked_count = 0
+        for key, count, number in rows:
+            while first + blocked_count <= key:
+                first, blocked_count = next(blocked, (END, 0))
+            added = _KEY.pack(key) if count == 1 else array(KEYS, range(key, key + count))
+            slots = 0 if first <= key else min(count, first - key)
+            if (group := self.get(number)) is None:
+                self[number] = MessageGroup(bytearray(added), slots)
+            else:
+                if slots and not group.blocked:
+                    group.slots += slots
+                group.keys += added

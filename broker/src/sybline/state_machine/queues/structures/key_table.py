@@ -178,6 +178,10 @@ class KeyTable:
         columns, at = self._chunks[place[0]].columns, place[1]
         return None if columns[0][at] > key else (key, 1, *[column[at] for column in columns[2:]])
 
+    def first(self) -> list[Any]:
+        """Return the first row of a table that is not empty."""
+        return [column[0] for column in self._chunks[0].columns]
+
     def __iter__(self) -> Iterator[Row]:
         return self.between(0, END)
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.checkpoints.rows import Expand, in_full
 from sybline.state_machine.queues.structures.groups import Groups
-from sybline.state_machine.queues.structures.key_table import OBJECTS, KeyTable, Timetable
+from sybline.state_machine.queues.structures.key_table import END, OBJECTS, KeyTable, Timetable
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.util.binary import KEYS, NUMBERS
 
@@ -40,7 +40,7 @@ class MarkTables:
         self.expiries = Timetable(owner)  # When messages expire, in timer time.
         self.overdue = RangeSet(owner)  # Messages whose TTL ended while they were leased (F-4).
         self.schedule = Timetable(owner, NUMBERS + NUMBERS)  # Delayed publishes: due time, size, second of entry.
-        self.blocked = RangeSet(owner)  # Messages behind the first one of their group.
+        self.blocked = RangeSet(owner)  # Messages that have none of the slots of their group.
         self.blocked_by_priority: dict[int, RangeSet] = {}  # The same, derived, in a queue with priorities (F-7).
         self.groups = Groups()
 
@@ -57,6 +57,12 @@ class MarkTables:
     def grouped(self, key: int, end: int) -> Iterator[tuple[int, int, int]]:
         """Yield group, key and count of the messages in [key, end) that have a group."""
         return ((group, first, count) for first, count, _, _, group, _ in self.marks.between(key, end) if group)
+
+    def grouped_and_due(self) -> Iterator[tuple[int, int, int]]:
+        """Yield key, count and group of all messages that have a group and are not scheduled."""
+        for keys, counts, _, _, groups, _ in self.marks.columns_between(0, END):
+            scheduled = {key for each in self.schedule.columns_between(keys[0], keys[-1] + 1) for key in each[0]}
+            yield from [row for row in zip(keys, counts, groups, strict=True) if row[2] and row[0] not in scheduled]
 
     def scheduled(self, key: int, end: int) -> Iterator[MessageRange]:
         """Yield the scheduled messages in [key, end), with their due time in `deadline_ms`."""

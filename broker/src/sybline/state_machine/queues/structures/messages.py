@@ -2,7 +2,7 @@
 
 A message is ready, leased, delayed, parked, scheduled or blocked. Each priority level has two lists of ready messages.
 Messages enter `fresh` at its tail and leave at its head. `returned` takes messages at any place: those that were
-requeued, and the first one of each group.
+requeued, and the first one of each group. If groups take turns, their messages are leased directly from `blocked`.
 """
 
 from array import array
@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from sybline.state_machine.checkpoints.pages import Paged
 from sybline.state_machine.metadata.sizes import OWN_SIZES, OwnSizes
 from sybline.state_machine.queues.structures.delays import DelayedRanges
-from sybline.state_machine.queues.structures.groups import Groups
+from sybline.state_machine.queues.structures.groups import Groups, MessageGroup
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.key_table import END, KeyTable
 from sybline.state_machine.queues.structures.marks import UNMARKED, MarkTables, MessageMarks
@@ -23,6 +23,7 @@ from sybline.state_machine.queues.structures.moves import MoveRecords
 from sybline.state_machine.queues.structures.parking import Parked, Parking
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.runs import Runs
+from sybline.state_machine.queues.structures.turns import GroupTurns
 from sybline.state_machine.streams.history import StreamHistory
 
 SECOND_MAX: Final = (1 << 32) - 1
@@ -81,6 +82,7 @@ class QueueMessages(Paged):
         "retained_bytes",
         "returned",
         "shared",
+        "turns",
     )
 
     def __init__(self, max_priority: int, *, orders_groups: bool) -> None:
@@ -95,6 +97,7 @@ class QueueMessages(Paged):
         self.parked = Parking(self)
         self.parked_bytes = 0  # It is derived, and not checkpointed.
         self.marked: MarkTables | None = None
+        self.turns: GroupTurns | None = None  # Only with `group_max_unacked`.
         self.own_sizes = OwnSizes()  # The sizes of messages in runs with mixed sizes.
         self.moves = MoveRecords(self)
         self.history: StreamHistory | None = (
@@ -123,6 +126,7 @@ class QueueMessages(Paged):
     def disown_lists(self) -> None:
         """Drop the references from the lists to a deleted queue, which would wait for the garbage collector."""
         self.changes()
+        self.turns = None
         nobody, marked = Paged(), self.marked
         tables = (
             ()
@@ -146,6 +150,11 @@ class QueueMessages(Paged):
         if not self.max_priority:
             return self.fresh.messages + self.returned.messages
         return sum([fresh.messages + returned.messages for fresh, returned in self.levels])
+
+    @property
+    def deliverable(self) -> int:
+        """`ready`, plus the blocked messages whose groups have a free slot. No command may read it."""
+        return self.ready + (0 if self.turns is None else self.turns.deliverable)
 
     @property
     def scheduled(self) -> int:
@@ -288,15 +297,53 @@ class QueueMessages(Paged):
             level.fresh.append(span.key, span.count, span.size_bytes, span.entered_s)
             return
         tables = self.mark_tables()
-        firsts = int(tables.groups.join(marks.group, span.key, span.count))
+        firsts = int(self.turns is None and marks.group not in tables.groups)
+        group = tables.groups.join(marks.group, span.key, span.count)
         if firsts:
+            group.slots = 1
             level.returned.add(MessageRange(span.key, 1, span.size_bytes, span.entered_s))
         if span.count > firsts:
             rest = MessageRange(span.key + firsts, span.count - firsts, span.size_bytes, span.entered_s)
             tables.blocked.add(rest)
             self._index_blocked(tables, rest)
+        if self.turns is not None:
+            self.update_turn(marks.group, group)
 
     # --- blocked ---
+    def update_turn(self, number: int, group: MessageGroup) -> None:
+        """Put a group into the line of its next message, or take it out, after its messages or its limit changed."""
+        turns = self.turns
+        assert turns is not None
+        if group.slots < turns.limit and group.blocked:
+            turns.line_up(number, group, self.max_priority and self.priority_of(group.key_at(group.slots)))
+            return
+        if group.ticket:
+            turns.remove(group)
+        if group.keys and not group.slots:
+            self._unblock_first(self.mark_tables(), group)
+
+    def take_turn(self, number: int, group: MessageGroup, span: MessageRange) -> None:
+        """Give slots to the next messages of a group, which goes to the end of the line. The caller leases them."""
+        assert self.turns is not None
+        self._unblock(self.mark_tables(), span)
+        group.slots += span.count
+        self.turns.remove(group)
+        self.update_turn(number, group)
+
+    def has_free_slot(self, key: int) -> bool:
+        """Return whether a blocked message waits only for its turn."""
+        if self.turns is None or self.marked is None:
+            return False
+        group = self.marked.groups[self.marks_of(key).group]
+        return group.deliverable > 0 and key <= group.key_at(group.slots + group.deliverable - 1)
+
+    def _unblock_first(self, tables: MarkTables, group: MessageGroup) -> None:
+        first = group.key_at(0)
+        if (span := tables.blocked.part(first, first + 1)[1]) is not None:  # Otherwise it is about to leave too.
+            self._unblock(tables, span)
+            (self.level_of(first) if self.max_priority else self.levels[0]).returned.add(span)
+            group.slots = 1
+
     def _index_blocked(self, tables: MarkTables, span: MessageRange) -> None:
         if self.max_priority:
             priority = self.priority_of(span.key)
@@ -407,11 +454,13 @@ class QueueMessages(Paged):
         tables = self.marked
         if tables is None or not tables.groups:
             return
-        for group, start, count in tables.grouped(key, key + messages):
-            first = tables.groups.leave(group, start, count)
-            if first is not None and (span := tables.blocked.part(first, first + 1)[1]) is not None:
-                self._unblock(tables, span)
-                self.level_of(first).returned.add(span)
+        for number, start, count in tables.grouped(key, key + messages):
+            if (group := tables.groups.leave(number, start, count)) is None:
+                continue
+            if self.turns is not None:
+                self.update_turn(number, group)
+            elif group.keys and not group.slots:
+                self._unblock_first(tables, group)
 
     def clear(self, *, keeps_leased: bool) -> int:
         """Remove all messages, or all that are not leased, and return how many."""
@@ -435,6 +484,8 @@ class QueueMessages(Paged):
             self.marked.keep_only(self.leased)
             self.shared.bytes += self.count_header_bytes()
             self.rebuild_groups()
+        if self.turns is not None:
+            self.turns.clear()
         self.own_sizes.keep_only(self.with_own_sizes())
         self.add_bytes(sum(self.body_bytes(span.key, span.count, span.size_bytes) for span in self.leased) - self.bytes)
         self.moves.keep_only((span.key, span.count) for span in self.leased)
@@ -447,7 +498,7 @@ class QueueMessages(Paged):
         for span in tables.blocked if self.max_priority else ():
             self._index_blocked(tables, span)
         if self.orders_groups and tables.marks.messages:
-            lists = (spans for spans in self.range_sets if spans is not self.parked.spans)
-            for span in merge(*lists, key=_key):
-                for group, key, count in tables.grouped(span.key, span.end):
-                    tables.groups.join(group, key, count)
+            tables.groups.load(tables.grouped_and_due(), tables.blocked.extents())
+            for key, messages in self.parked.spans.extents() if tables.groups else ():
+                for grouped in tables.grouped(key, key + messages):
+                    tables.groups.leave(*grouped)

@@ -336,6 +336,11 @@ class RangeSet:
                     yield chunk.span(place)
             number, at = number + 1, 0
 
+    def extents(self) -> Iterator[tuple[int, int]]:
+        """Yield the key and the count of each range, which is much faster than building the ranges."""
+        for chunk in self._chunks:
+            yield from zip(chunk.keys, chunk.counts, strict=True)
+
     def first(self) -> MessageRange | None:
         """Return the range with the smallest key."""
         return self._chunks[0].span(0) if self._chunks else None

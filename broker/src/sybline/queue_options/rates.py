@@ -1,0 +1,54 @@
+"""Rate limits: how people write them, their defaults, and which of two is stricter."""
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from sybline import limits
+from sybline.util.durations import parse_duration_ms, write_duration
+
+RATE_OPTIONS: Final = ("rate_limit", "rate_period_ms", "rate_burst")
+_SECOND_MS: Final = 1_000
+_BURST_MIN: Final = 2  # With a default of 1, the time of each commit would be lost from the rate.
+
+
+class Rate(NamedTuple):
+    """In any interval T, at most `burst + T * limit / period_ms` deliveries."""
+
+    limit: int
+    period_ms: int
+    burst: int
+
+    @classmethod
+    def of(cls, limit: int, period_ms: int = 0, burst: int = 0) -> "Rate":
+        """Return the rate of these options. The period defaults to a second, and the burst to one second's worth."""
+        period_ms = period_ms or _SECOND_MS
+        return cls(limit, period_ms, burst or max(_BURST_MIN, limit * _SECOND_MS // period_ms))
+
+    def __str__(self) -> str:
+        return f"{self.limit}/{re.sub('^1(?=[a-z])', '', write_duration(self.period_ms))}"
+
+
+def parse_rate(value: object) -> tuple[int, int] | None:
+    """Return the limit and the period of `100/m` or `5/10s`, or None if it is malformed or out of range.
+
+    A period of one second is returned as the default, 0, so that `5/s` and 5 are the same options.
+    """
+    found = re.fullmatch(r"([0-9]{1,10}) ?/ ?([0-9.]*)([a-z0-9 ]+)", value.strip()) if isinstance(value, str) else None
+    if found is None:
+        return None
+    limit, period_ms = int(found[1]), parse_duration_ms((found[2] or "1") + found[3]) or 0
+    if not (0 < limit <= limits.RATE_LIMIT_MAX and 0 < period_ms <= limits.RATE_PERIOD_MS_MAX):
+        return None
+    return limit, 0 if period_ms == _SECOND_MS else period_ms
+
+
+def choose_stricter_rate(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, int]:
+    """Return the RATE_OPTIONS that keep the bounds of both sets of options: the lower rate, with the lower burst."""
+    given = [{name: each.get(name, 0) for name in RATE_OPTIONS} for each in (first, second) if each.get("rate_limit")]
+    if len(given) <= 1:
+        return given[0] if given else {}
+    one, other = (Rate.of(*each.values()) for each in given)
+    slower = given[other.limit * one.period_ms < one.limit * other.period_ms]
+    burst = min(one.burst, other.burst)
+    return slower if Rate.of(*slower.values()).burst == burst else slower | {"rate_burst": burst}

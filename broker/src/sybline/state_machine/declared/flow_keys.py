@@ -1,0 +1,50 @@
+"""The policy keys of flow control, which are also arguments after `x-`, and how two sets of them combine (F-18)."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from sybline.queue_options import FIELDS, FLOW_OPTIONS, InvalidOption, split_rate
+from sybline.queue_options.rates import choose_stricter_rate
+
+FLOW_KEYS: Final = {each.text_name.replace("_", "-"): each for each in FIELDS if each.name in FLOW_OPTIONS}
+FLOW_ARGUMENTS: Final = tuple(f"x-{key}" for key in FLOW_KEYS)
+
+
+def read_flow_keys(table: Mapping[str, object], prefix: str = "", *, is_stream: bool = False) -> dict[str, Any]:
+    """Return the options of flow control in a policy, or with the prefix `x-` in the arguments of a queue.
+
+    Raises:
+        ValueError: one is invalid. The text names it.
+    """
+
+    def invalid(key: str, why: object) -> ValueError:
+        return ValueError(f"invalid {'arg' if prefix else 'key'} '{prefix}{key}': {why}")
+
+    given = {key: each for key, each in FLOW_KEYS.items() if table.get(prefix + key) is not None}
+    try:
+        options = split_rate({each.name: each.read(table[prefix + key]) for key, each in given.items()})
+    except InvalidOption as error:
+        raise invalid("rate-period", error) from error
+    for key, each in given.items():
+        if is_stream:
+            raise invalid(key, "a stream has no flow control, because each of its readers gets all messages")
+        if not each.allows(options[each.name]):
+            raise invalid(key, f"it must be {each.allowed}, not {table[prefix + key]!r:.60}")
+        if key in ("rate-period", "rate-burst") and "rate-limit" not in given:
+            raise invalid(key, f"it needs {prefix}rate-limit")
+    return options
+
+
+def write_flow_keys(options: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
+    """Reverse `read_flow_keys`, for the options that have an effect."""
+    effective = choose_stricter(options, {})
+    return {prefix + key: effective[each.name] for key, each in FLOW_KEYS.items() if effective.get(each.name)}
+
+
+def choose_stricter(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options of flow control that keep every limit in both sets of options."""
+    chosen: dict[str, Any] = choose_stricter_rate(first, second)
+    for name in ("paused", "max_unacked", "group_max_unacked"):
+        if values := [each[name] for each in (first, second) if each.get(name)]:
+            chosen[name] = min(values)
+    return chosen

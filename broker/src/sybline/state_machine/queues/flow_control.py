@@ -1,0 +1,65 @@
+"""Keeps the throttle and the turns of a queue in step with its options (F-14 to F-18). `leasing.py` enforces them.
+
+These functions are parts of an effect and cannot fail.
+"""
+
+from itertools import islice
+from typing import Final
+
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.queues.queue import Queue
+from sybline.state_machine.queues.structures.key_table import END
+from sybline.state_machine.queues.structures.throttle import Throttle
+from sybline.state_machine.queues.structures.turns import GroupTurns, Sweep
+from sybline.state_machine.state import State
+
+SWEPT_PER_TICK_MAX: Final = 1_000  # Rows of marks. Each takes up to 20 us.
+
+
+def follow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
+    """Apply the options that a queue has just got. Ticks apply a changed group limit to the groups that wait."""
+    queue.changes()
+    options = queue.options
+    if options.group_max_unacked != before.group_max_unacked:
+        turns = queue.turns = queue.turns or GroupTurns(queue, 0)
+        turns.limit = options.group_max_unacked
+        if queue.blocked:
+            turns.sweep = Sweep(0, state.now_ms)
+            state.timers.sweeps.arm(queue)
+        else:
+            _end_sweep(queue, turns)
+    is_needed = options.controls_flow or queue.turns is not None
+    queue.throttle = (queue.throttle or Throttle()).change(before, options, state.now_ms) if is_needed else None
+
+
+def sweep_groups(state: State) -> None:
+    """Apply changed limits to some groups. The queue that has waited longest is first. This is a part of a tick."""
+    left = SWEPT_PER_TICK_MAX
+    while left > 0 and (queue := state.timers.sweeps.first_due(state.now_ms)) is not None:
+        left -= 1 + _sweep(state, queue, left)
+
+
+def _sweep(state: State, queue: Queue, budget: int) -> int:
+    """Visit the groups in the order of their first blocked messages, which is the same on every member."""
+    turns, tables = queue.turns, queue.mark_tables()
+    assert turns is not None
+    assert turns.sweep is not None
+    queue.changes()
+    rows = list(islice(tables.marks.between(turns.sweep.key, END), budget + 1))
+    for key, count, _, _, number, _ in rows[:budget]:
+        group = tables.groups.get(number)
+        if group is not None and group.blocked and key <= group.key_at(group.slots) < key + count:
+            queue.update_turn(number, group)
+    if len(rows) > budget:
+        turns.sweep = Sweep(rows[-1][0], state.now_ms)
+    else:
+        _end_sweep(queue, turns)
+    return len(rows)
+
+
+def _end_sweep(queue: Queue, turns: GroupTurns) -> None:
+    turns.sweep = None
+    if not turns.limit:
+        queue.turns = None
+        if not queue.options.controls_flow:
+            queue.throttle = None

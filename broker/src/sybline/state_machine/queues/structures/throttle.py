@@ -1,0 +1,56 @@
+"""How many messages the pause, the rate limit and `max_unacked` of a queue let through (F-14 to F-16).
+
+The rate limit is a token bucket in log time, so neither a failover nor a step of the wall clock refills it.
+"""
+
+from typing import Final
+
+from sybline import limits
+from sybline.queue_options.rates import Rate
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.versions import Stored
+
+_BATCH_MS_MAX: Final = 20
+_BATCHES_PER_BURST: Final = 4
+
+
+class Throttle(Stored, frozen=True):
+    """What a queue with flow control stores besides its options. All times are log time."""
+
+    spent: int = 0  # The tokens missing from the bucket at `at_ms`, times the period, which keeps them whole numbers.
+    at_ms: int = 0
+    paused_at_ms: int | None = None
+
+    def _spent_at(self, rate: Rate, now_ms: int) -> int:
+        return max(0, self.spent - max(0, now_ms - self.at_ms) * rate.limit)
+
+    def tokens(self, rate: Rate, now_ms: int) -> int:
+        """Return how many deliveries the rate limit allows now."""
+        return (rate.burst * rate.period_ms - self._spent_at(rate, now_ms)) // rate.period_ms
+
+    def allowance(self, options: QueueFeatures, unacked: int, now_ms: int) -> int:
+        """Return how many more messages may be delivered now."""
+        if options.paused:
+            return 0
+        free = max(0, options.max_unacked - unacked) if options.max_unacked else limits.QUEUE_NUMBER_MAX
+        rate = options.rate
+        return free if rate is None else min(free, self.tokens(rate, now_ms))
+
+    def next_batch_ms(self, rate: Rate) -> int:
+        """Return when the next lease is worth a commit. At a high rate, one for each token would keep the log busy."""
+        missing = self.spent - (rate.burst - 1) * rate.period_ms
+        if missing <= 0:
+            return 0
+        linger_ms = min(_BATCH_MS_MAX, rate.burst * rate.period_ms // (rate.limit * _BATCHES_PER_BURST))
+        return self.at_ms + max(linger_ms, -(-missing // rate.limit))
+
+    def spend(self, rate: Rate, messages: int, now_ms: int) -> "Throttle":
+        """Return the throttle after these deliveries."""
+        return Throttle(self._spent_at(rate, now_ms) + messages * rate.period_ms, now_ms, self.paused_at_ms)
+
+    def change(self, before: QueueFeatures, after: QueueFeatures, now_ms: int) -> "Throttle":
+        """Return the throttle under other options. Spent tokens stay spent, so a change releases no second burst."""
+        spent, old, new = 0, before.rate, after.rate
+        if old is not None and new is not None:
+            spent = min(-(-self._spent_at(old, now_ms) * new.period_ms // old.period_ms), new.burst * new.period_ms)
+        return Throttle(spent, now_ms, (self.paused_at_ms or now_ms) if after.paused else None)

@@ -1,0 +1,118 @@
+"""The lines in which the groups of a queue with `group_max_unacked` take turns (F-17, ADR-0041).
+
+A group is in a line while it has a free slot and a blocked message. The lines have only the numbers of groups. Their
+messages stay in the list `blocked` until they are leased.
+"""
+
+from typing import Final
+
+from sybline import limits
+from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
+from sybline.state_machine.checkpoints.rows import Expand
+from sybline.state_machine.queues.structures.groups import Groups, MessageGroup
+from sybline.state_machine.queues.structures.key_table import END, KeyTable
+from sybline.state_machine.versions import Stored
+from sybline.util.binary import KEYS
+
+_PRIORITIES: Final = limits.QUEUE_PRIORITY_MAX + 1  # A ticket, modulo this, is the priority of its line.
+
+
+class Sweep(Stored, frozen=True):
+    """How far ticks have applied a changed limit to the existing groups."""
+
+    key: int
+    due_ms: int
+
+
+class TurnsPages(Stored, frozen=True):
+    """`GroupTurns` as it is stored."""
+
+    issued: int
+    lines: list[tuple[int, bytes]]
+    ungrouped: list[tuple[int, int]]
+    sweep: Sweep | None
+
+
+class GroupTurns:
+    """One line for each priority. A ticket is a place in a line, and the lowest one is served next."""
+
+    __slots__ = ("_issued", "_owner", "deliverable", "limit", "lines", "sweep", "ungrouped")
+
+    def __init__(self, owner: Paged, limit: int) -> None:
+        """`owner` is the part whose page references the pages of the lines."""
+        self._owner = owner
+        self.limit = limit  # The slots of each group. It is 0 while a sweep empties the lines.
+        self.lines: dict[int, KeyTable] = {}  # By priority. A row has a ticket as its key, and a group.
+        self.ungrouped: dict[int, int] = {}  # By priority, the ticket that the messages without a group share.
+        self.sweep: Sweep | None = None
+        self._issued = 0
+        # The blocked messages for which their groups have a free slot. During a sweep it depends on when the member
+        # has restarted, so no command may read it.
+        self.deliverable = 0
+
+    def _issue(self, priority: int) -> int:
+        self._owner.changes()
+        self._issued += 1
+        return self._issued * _PRIORITIES + priority
+
+    def line_up(self, number: int, group: MessageGroup, priority: int) -> None:
+        """Put a group at the end of a line, unless it is in that line already."""
+        if group.ticket and group.ticket % _PRIORITIES != priority:
+            self.remove(group)
+        if not group.ticket:
+            group.ticket = self._issue(priority)
+            if priority not in self.lines:
+                self.lines[priority] = KeyTable(self._owner, KEYS)
+            self.lines[priority].append(group.ticket, 1, number)
+        self._count(group)
+
+    def _count(self, group: MessageGroup) -> None:
+        deliverable = max(0, min(group.blocked, (self.limit or 1) - group.slots))
+        self.deliverable += deliverable - group.deliverable
+        group.deliverable = deliverable
+
+    def remove(self, group: MessageGroup) -> None:
+        """Take a group out of its line."""
+        self.lines[group.ticket % _PRIORITIES].remove(group.ticket, group.ticket + 1)
+        self.deliverable -= group.deliverable
+        group.ticket = group.deliverable = 0
+
+    def end_ungrouped_turn(self, priority: int) -> None:
+        """Move the messages without a group to the end of their line."""
+        self.ungrouped[priority] = self._issue(priority)
+
+    def top_priority(self) -> int:
+        """Return the highest priority whose line has a group, or -1 if none has."""
+        top = -1
+        for priority, line in self.lines.items():
+            if line.messages and priority > top:
+                top = priority
+        return top
+
+    def clear(self) -> None:
+        """Empty the lines, because no message is blocked any more."""
+        self._owner.changes()
+        self.lines, self.deliverable = {}, 0
+
+    # --- checkpoints ---
+    def capture(self, capture: Capture) -> TurnsPages:
+        """Include the lines and return their page references."""
+        lines = [(priority, line.capture(capture)) for priority, line in self.lines.items()]
+        return TurnsPages(self._issued, lines, list(self.ungrouped.items()), self.sweep)
+
+    def load_pages(self, saved: TurnsPages, reader: PageReader, groups: Groups) -> None:
+        """Fill this empty object from pages, and give the groups their tickets."""
+        self._issued, self.ungrouped, self.sweep = saved.issued, dict(saved.ungrouped), saved.sweep
+        for priority, pages in saved.lines:
+            line = self.lines[priority] = KeyTable(self._owner, KEYS)
+            line.load_pages(pages, reader)
+            for tickets, _, numbers in line.columns_between(0, END):
+                for ticket, number in zip(tickets, numbers, strict=True):
+                    group = groups[number]
+                    group.ticket = ticket
+                    self._count(group)
+
+    def dump(self, expand: Expand) -> tuple[object, ...]:
+        """Return everything as values to compare."""
+        lines = [(priority, expand(line)) for priority, line in self.lines.items()]
+        return self._issued, lines, list(self.ungrouped.items()), self.sweep

@@ -1,0 +1,133 @@
+"""Flow control together with versions, clocks, resumed consumers, queue expiry, sweeps and autoscaling."""
+
+import pytest
+
+from sybline.queue_options import QueueOptions
+from sybline.state_machine import commands as c
+from sybline.state_machine import versions
+from sybline.state_machine.checkpoints.slices import Cursor
+from sybline.state_machine.declared.queue_definition import QueueDefinition
+from sybline.state_machine.declared.queue_requests import QueueRequest
+from sybline.state_machine.declared.stored_options import QueueFeatures
+from sybline.state_machine.queues import flow_control
+from sybline.state_machine.reads.flow import count_backlog
+from sybline.state_machine.replies import Done
+from sybline.telemetry.queue_metrics import QueueTable
+from tests.support.checkpoints import restarted
+from tests.support.replicas import Replicas, frame
+
+
+def configure(replicas: Replicas, **options: int) -> None:
+    assert isinstance(
+        replicas.apply(c.ConfigureQueue(replicas.root, "q", 1_000, -1, 0, QueueFeatures(**options))), Done
+    )
+
+
+def filled(groups: str = "", **options: int) -> Replicas:
+    """Return a queue with ten messages for each letter of `groups`, or ten without a group."""
+    replicas = Replicas()
+    replicas.declare("q")
+    configure(replicas, **options)
+    for group in groups or [""]:
+        replicas.apply(frame(replicas.root, *[("q", b"job")] * 10, delivery_options=(c.DeliveryOptions(group=group),)))
+    return replicas
+
+
+def test_a_step_of_the_wall_clock_refills_no_token() -> None:
+    replicas = filled(rate_limit=1)
+    replicas.apply(c.SetClock(0))
+    assert len(replicas.fetch(replicas.root, "q")) == 2
+    replicas.apply(c.SetClock(3_600_000))
+    replicas.tick(999)
+    assert replicas.fetch(replicas.root, "q") == []
+    replicas.tick(1)
+    assert len(replicas.fetch(replicas.root, "q")) == 1
+
+
+def test_a_repeated_fetch_returns_its_messages_during_a_pause_and_takes_no_token() -> None:
+    replicas = filled(rate_limit=1)
+    held = replicas.fetch(replicas.root, "q", 1)
+    configure(replicas, rate_limit=1, paused=True)
+    assert replicas.fetch(replicas.root, "q", repeated=True) == held
+    configure(replicas, rate_limit=1)
+    assert len(replicas.fetch(replicas.root, "q")) == 1
+
+
+def test_an_expired_lease_frees_the_queue_but_keeps_the_slot_of_its_group() -> None:
+    replicas = filled("a", max_unacked=1, group_max_unacked=1)
+    held = replicas.fetch(replicas.root, "q", lease_ms=1_000)
+    replicas.tick(1_000)
+    assert replicas.fetch(replicas.session("other"), "q") == held
+
+
+def test_a_paused_queue_does_not_expire_and_needs_no_tick() -> None:
+    replicas = filled(expires_ms=1_000, paused=True)
+    assert replicas.tick(100_000) == 0
+    assert not replicas.machine.has_work("q", b"", replicas.now_ms)
+    configure(replicas, expires_ms=1_000)
+    replicas.tick(999)
+    assert replicas.machine.queue("q") is not None
+    replicas.tick(1)
+    assert replicas.machine.queue("q") is None
+
+
+@pytest.mark.parametrize(("limit", "unacked"), [(0, 6), (1, 6), (3, 18)])
+def test_a_changed_group_limit_holds_while_ticks_apply_it(monkeypatch, limit: int, unacked: int) -> None:
+    monkeypatch.setattr(flow_control, "SWEPT_PER_TICK_MAX", 1)
+    replicas = filled("abcdef", group_max_unacked=2)
+    replicas.fetch(replicas.root, "q", 4)
+    configure(replicas, group_max_unacked=limit)
+    replicas.apply(c.Tick())
+    assert restarted(replicas.machine).read_slice(Cursor(0)) == replicas.machine.read_slice(Cursor(0))
+    replicas.fetch(replicas.root, "q")
+    assert replicas.tick() == 5
+    replicas.fetch(replicas.root, "q")
+    assert replicas.stats("q").leased == unacked
+
+
+def test_an_argument_that_an_earlier_release_stored_stays_without_effect() -> None:
+    replicas = Replicas(version=5)
+    stored = QueueDefinition(type="quorum", arguments=b'{"x-paused":true,"x-rate-limit":"fast"}')
+    replicas.apply(c.DeclareQueue(replicas.root, "q", "q", 10, -1, False, definition=stored))
+    replicas.apply(c.RaiseVersion(versions.FLOW_CONTROL))
+    assert replicas.publish("q") == replicas.fetch(replicas.root, "q")
+
+
+def test_every_way_to_set_an_option_waits_for_the_state_version() -> None:
+    caller = c.Caller("root", b"")
+    definition = QueueRequest(type="quorum", arguments={"x-paused": False}).define(QueueOptions())
+    for command in (
+        c.DeclareQueue(caller, "q", "q", 10, -1, False, definition=definition),
+        c.ConfigureQueue(caller, "q", 10, -1, 0, QueueFeatures(rate_burst=1)),
+        c.PutPolicy(caller, c.Policy("p", "", '{"paused": false}')),
+    ):
+        assert versions.needed_by(command) == 6
+
+
+@pytest.mark.parametrize(
+    ("groups", "options", "held_by", "backlog"),
+    [
+        ("ab", {}, "", 2),
+        ("ab", {"group_max_unacked": 2}, "group_max_unacked", 4),
+        ("ab", {"group_max_unacked": 7}, "", 14),
+        ("", {"paused": True}, "paused", 0),
+        ("", {"max_unacked": 3}, "max_unacked", 3),
+        ("", {"max_unacked": 6}, "", 6),
+        ("", {"rate_limit": 3}, "rate_limit", 3 + 3),
+        ("", {"rate_limit": 120, "rate_period_ms": 3_600_000}, "rate_limit", 2 + 2),
+        ("", {"rate_limit": 100}, "", 10),
+    ],
+)
+def test_metrics_name_the_limit_and_count_only_what_consumers_would_get(groups, options, held_by, backlog) -> None:
+    replicas = filled(groups, **options)
+    replicas.fetch(replicas.root, "q", 4)
+    page = QueueTable().write([replicas.stats("q")], now_ms=replicas.now_ms, deleted={}, vhosts={0: ""}).splitlines()
+    assert f'sybline_queue_backlog{{queue="q"}} {backlog}' in page
+    held = [line for line in page if line.startswith("sybline_queue_held") and line.endswith(" 1")]
+    assert held == [f'sybline_queue_held{{queue="q",by="{held_by}"}} 1'] * bool(held_by)
+
+
+def test_one_worker_stays_while_a_group_waits_for_a_retry() -> None:
+    replicas = filled("a")
+    replicas.give_back(replicas.root, "q", replicas.fetch(replicas.root, "q"), delays_ms=[5_000])
+    assert count_backlog(replicas.stats("q")) == 1

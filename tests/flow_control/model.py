@@ -1,0 +1,177 @@
+"""One queue as docs/flow-control.md and the pages that it cites describe it, in plain lists."""
+
+from dataclasses import dataclass, field
+from fractions import Fraction
+
+SCHEDULED, READY, LEASED, DELAYED = "scheduled", "ready", "leased", "delayed"
+UNGROUPED = ""
+
+
+@dataclass(eq=False)
+class Message:
+    id: int
+    group: str
+    priority: int
+    ttl_ms: int = 0
+    state: str = READY
+    due_ms: int = 0
+    expires_ms: float = float("inf")
+    has_slot: bool = False
+    was_delivered: bool = False
+    failures: int = 0
+    holder: str = ""
+
+
+@dataclass(frozen=True)
+class Limits:
+    paused: bool = False
+    rate_limit: int = 0
+    rate_period_ms: int = 0
+    rate_burst: int = 0
+    max_unacked: int = 0
+    group_max_unacked: int = 0
+
+    @property
+    def per_ms(self) -> Fraction:
+        return Fraction(self.rate_limit, self.rate_period_ms or 1_000)
+
+    @property
+    def burst(self) -> int:
+        return self.rate_burst or max(2, int(self.per_ms * 1_000))
+
+
+@dataclass
+class Queue:
+    max_messages: int
+    max_priority: int
+    max_attempts: int
+    retry_delay_ms: int
+    limits: Limits = field(default_factory=Limits)
+    now_ms: int = 0
+    missing_tokens: Fraction = Fraction(0)
+    messages: list[Message] = field(default_factory=list)  # The oldest first.
+    dead_letters: list[Message] = field(default_factory=list)
+    lines: dict[int, list[str]] = field(default_factory=dict)
+
+    def in_state(self, *states: str) -> list[Message]:
+        return [each for each in self.messages if each.state in states]
+
+    def level(self, message: Message) -> int:
+        return min(message.priority, self.max_priority)
+
+    # --- groups ---
+    def _members(self, group: str) -> list[Message]:
+        return [each for each in self.messages if each.group == group and each.state != SCHEDULED]
+
+    def _startable(self, group: str) -> list[Message]:
+        """Return the messages for which a group has free slots."""
+        return [each for each in self._members(group)[: self.limits.group_max_unacked] if not each.has_slot]
+
+    def _line(self, level: int) -> list[str]:
+        return self.lines.setdefault(level, [UNGROUPED])
+
+    def _place(self, group: str) -> None:
+        """Put a group where it belongs after a change."""
+        if group == UNGROUPED:
+            return
+        for first in () if self.limits.group_max_unacked else self._members(group)[:1]:
+            first.has_slot = True
+        wanted = next(map(self.level, self._startable(group)), None)
+        for level in range(self.max_priority + 1):
+            if level != wanted and group in self._line(level):
+                self._line(level).remove(group)
+            elif level == wanted and group not in self._line(level):
+                self._line(level).append(group)
+
+    def listed_state(self, message: Message) -> str:
+        is_waiting = message.state == READY and message.group and not message.has_slot
+        return "blocked" if is_waiting and message not in self._startable(message.group) else message.state
+
+    # --- deliveries ---
+    def is_open(self) -> bool:
+        limits = self.limits
+        is_full = 0 < limits.max_unacked <= len(self.in_state(LEASED))
+        return not (limits.paused or is_full or (limits.rate_limit and limits.burst - self.missing_tokens < 1))
+
+    def _choose(self, level: int) -> Message | None:
+        ready = [each for each in self.in_state(READY) if self.level(each) == level]
+        if not self.limits.group_max_unacked:
+            return next((each for each in ready if each.has_slot or not each.group), None)
+        if requeued := [each for each in ready if each.has_slot or each.was_delivered]:
+            return requeued[0]
+        line = self._line(level)
+        for group in line:
+            if waiting := [each for each in ready if each.group == group]:
+                line.remove(group)
+                line.append(group)
+                return waiting[0]
+        return None
+
+    def deliver(self, consumer: str, amount: int) -> list[int]:
+        delivered: list[int] = []
+        while len(delivered) < amount and self.is_open():
+            message = next(filter(None, map(self._choose, range(self.max_priority, -1, -1))), None)
+            if message is None:
+                break
+            message.state, message.holder = LEASED, consumer
+            message.has_slot, message.was_delivered = bool(message.group), True
+            self.missing_tokens += bool(self.limits.rate_limit)
+            self._place(message.group)
+            delivered.append(message.id)
+        return delivered
+
+    def change(self, limits: Limits) -> None:
+        self.limits = limits
+        self.missing_tokens = Fraction(min(self.missing_tokens, limits.burst) if limits.rate_limit else 0)
+        for message in [each for each in self.in_state(READY) if not each.has_slot]:
+            self._place(message.group)
+        if not limits.group_max_unacked:
+            self.lines = {}
+
+    # --- the other features ---
+    def publish(self, messages: list[Message], delay_ms: int = 0) -> None:
+        for message in messages:
+            self.messages.append(message)
+            message.state, message.due_ms = SCHEDULED if delay_ms else READY, self.now_ms + delay_ms
+            if message.ttl_ms and not delay_ms:
+                message.expires_ms = self.now_ms + message.ttl_ms
+            self._place(message.group)
+        while len(self.messages) > self.max_messages:
+            self.dead_letter(min(self.in_state(READY), key=self.level))
+
+    def remove(self, message: Message) -> None:
+        self.messages.remove(message)
+        self._place(message.group)
+
+    def dead_letter(self, message: Message) -> None:
+        self.remove(message)
+        self.dead_letters.append(Message(message.id, message.group, message.priority))
+
+    def redrive(self) -> None:
+        if self.dead_letters and len(self.messages) < self.max_messages:
+            self.publish([self.dead_letters.pop(0)])
+
+    def requeue(self, message: Message, delay_ms: int = 0) -> None:
+        message.state, message.due_ms = DELAYED if delay_ms else READY, self.now_ms + delay_ms
+        if message.expires_ms <= self.now_ms:
+            self.dead_letter(message)
+
+    def nack(self, message: Message, delay_ms: int) -> None:
+        message.failures += 1
+        if message.failures >= self.max_attempts:
+            self.dead_letter(message)
+        else:
+            self.requeue(message, delay_ms or self.retry_delay_ms * 2 ** (message.failures - 1))
+
+    def pass_time(self, milliseconds: int) -> None:
+        self.now_ms += milliseconds
+        self.missing_tokens = max(Fraction(0), self.missing_tokens - milliseconds * self.limits.per_ms)
+        for message in sorted(self.in_state(READY, DELAYED), key=lambda each: each.expires_ms):
+            if message.expires_ms <= self.now_ms:
+                self.dead_letter(message)
+        for message in sorted(self.in_state(SCHEDULED, DELAYED), key=lambda each: each.due_ms):
+            if message.due_ms <= self.now_ms and message.state == DELAYED:
+                message.state = READY
+            elif message.due_ms <= self.now_ms:
+                self.messages.remove(message)
+                self.publish([message])
