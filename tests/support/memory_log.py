@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from sybline import limits
 from sybline.errors import DeadlinePassed, NotProposed, SyblineError
 from sybline.replication.calls import codec
-from sybline.replication.interface import AppliedHook, CommandSource, LostData, NoteHook, ReplicationStatus
+from sybline.replication.interface import CommandSource, LostData, NoteHook, ReplicationStatus
 from sybline.replication.pressure import ResourceAlarm
 from sybline.state_machine.commands import AnyCommand, ConsumerBatch, EnqueueBatch, Tick
 from sybline.state_machine.machine import StateMachine
@@ -44,7 +44,8 @@ class MemoryLog(MemoryMembership):
         self.released.set()
         self.disk_answers = asyncio.Event()  # bodies wait for it
         self.disk_answers.set()
-        self._applied_hooks: list[AppliedHook] = []
+        self._applied_hooks: list[Callable[[], None]] = []
+        self._commit_waiters: list[Callable[[], bool]] = []
         self._sources: list[CommandSource] = []
         self._replies: dict[int, AnyReply | None] = {}  # of the proposals that wait, by index
         self._clock = clock
@@ -99,14 +100,16 @@ class MemoryLog(MemoryMembership):
         """Return what the next entry is stamped with."""
         return self._clock.wall_ms()
 
-    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
+    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
         """Call `hear` after each entry."""
-        self._applied_hooks.append(AppliedHook(hear, is_awaited))
+        self._applied_hooks.append(hear)
+        if is_awaited is not None:
+            self._commit_waiters.append(is_awaited)
 
     @property
     def is_awaited(self) -> bool:
         """Return whether a follower would ask to hear of commits at once."""
-        return any(hook.is_awaited() for hook in self._applied_hooks)
+        return any(waits() for waits in self._commit_waiters)
 
     def add_command_source(self, source: CommandSource) -> None:
         """Register a source of commands."""
@@ -217,5 +220,5 @@ class MemoryLog(MemoryMembership):
             if self._applied in self._replies:
                 self._replies[self._applied] = found
         for hook in self._applied_hooks:
-            hook.hear()
+            hook()
         return found

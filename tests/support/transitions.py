@@ -60,7 +60,7 @@ def checking_every_step(api: Api) -> Iterator[None]:
     """Check the state after each log entry of the block. Copies of it get the publishes, and a minute of ticks."""
     api.log.apply(batch(api.admin, (STREAM, b"history")))
     states = [Checkpoint(api.log.machine)]
-    api.log.on_applied(lambda: states.append(Checkpoint(api.log.machine)), is_awaited=lambda: False)
+    api.log.on_applied(lambda: states.append(Checkpoint(api.log.machine)))
     yield
     for exchange, key in product(("", *EXCHANGES), KEYS):
         publish = frame(api.admin, *[(key, b"new")] * 3, exchanges=(exchange,))

@@ -67,7 +67,7 @@ class AmqpServer:
         self._acceptor = Acceptor(
             self._listener, accepted=self._accept, failed=_log_failure, has_room=self._has_room, lane=self._context.lane
         )
-        self._context.api_context.log.on_applied(self._on_applied, is_awaited=lambda: False)
+        self._context.api_context.log.on_applied(self._on_applied)
         self._context.activity.list_connections = self._list_connections
         self._releasing = asyncio.create_task(dead_members.release_earlier_locks(self._context))
         self._tick()

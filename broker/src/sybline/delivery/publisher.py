@@ -33,7 +33,7 @@ class MemberPublisher:
         # A publish above LARGE_BYTES holds this from before it is parsed, which copies it, until its outcome.
         self.memory = in_flight.replicating
         self.turns = VhostTurns(multiplexer.publish, machine, clock, in_flight.budget.pending_proposal_bytes)
-        log.on_applied(self.turns.survey, is_awaited=lambda: False)
+        log.on_applied(self.turns.survey)
 
     def find_blocker(self) -> PublishBlocked | None:
         """Return why the cluster accepts no publishes now, or None."""

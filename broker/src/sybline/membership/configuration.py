@@ -297,16 +297,8 @@ class ConfigurationHistory:
         """`base` is effective from `base_index` on."""
         self._indexes = [base_index]
         self._configurations = [base]
-
-    @property
-    def current(self) -> Configuration:
-        """Return the effective configuration."""
-        return self._configurations[-1]
-
-    @property
-    def index(self) -> int:
-        """Return the index of the effective configuration. The base's index is at most that of the checkpoint."""
-        return self._indexes[-1]
+        # The effective configuration and its index. The base's index is at most that of the checkpoint.
+        self.current, self.index = base, base_index
 
     def at(self, index: int) -> Configuration:
         """Return the configuration that was effective when `index` was the last entry, or the base if it is later."""
@@ -320,12 +312,14 @@ class ConfigurationHistory:
         """Add the configuration of a new entry."""
         self._indexes.append(index)
         self._configurations.append(configuration)
+        self.current, self.index = configuration, index
 
     def truncate_from(self, index: int) -> None:
         """Remove the configurations from `index` on."""
         while len(self._indexes) > 1 and self._indexes[-1] >= index:
             self._indexes.pop()
             self._configurations.pop()
+        self.current, self.index = self._configurations[-1], self._indexes[-1]
 
     def drop_before(self, index: int) -> None:
         """Make the effective configuration at `index` the base, because a checkpoint was made there."""

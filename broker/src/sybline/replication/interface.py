@@ -135,13 +135,6 @@ class CommandSource(Protocol):
         """Observe the future of a command that was just applied, ahead of its callbacks. Calls come in log order."""
 
 
-class AppliedHook(NamedTuple):
-    """See `ReplicatedLog.on_applied`."""
-
-    hear: Callable[[], None]
-    is_awaited: Callable[[], bool]
-
-
 class ReplicatedLog(Protocol):
     """Proposes commands and reads linearizably. Any member can do this, because followers forward to the leader.
 
@@ -181,10 +174,10 @@ class ReplicatedLog(Protocol):
     def now_ms(self) -> int:
         """Return the log time that an entry would get now. The estimate is never ahead of the leader's clock."""
 
-    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
+    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
         """Register `hear` to be called whenever entries were applied here. It must be quick.
 
-        While `is_awaited` returns False, commit notices may be delayed by `limits.COMMIT_NOTICE_DELAY_S`.
+        Unless `is_awaited` returns True, commit notices may be delayed by `limits.COMMIT_NOTICE_DELAY_S`.
         """
 
     def add_command_source(self, source: CommandSource) -> None:

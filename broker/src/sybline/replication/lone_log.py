@@ -74,7 +74,7 @@ class LoneLog:
         """Return the time of the next command."""
         return self._clock.wall_ms()
 
-    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
+    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
         """Call `hear` after each command."""
         self._hear.append(hear)
 

@@ -20,7 +20,6 @@ from sybline.replication.calls.machine_state import check_stored_state, load_sto
 from sybline.replication.counters import Counters, Observer, StorageUse
 from sybline.replication.engine import Engine, MemberSettings
 from sybline.replication.interface import (
-    AppliedHook,
     CommandSource,
     LostData,
     MemberIdentity,
@@ -59,7 +58,8 @@ class Member(ReplicatedLog):
         self._observer = observer
         self._edge = FailStopEdge(die, describe=self._describe_activity)
         self._engine: Engine | None = None
-        self._applied_hooks: list[AppliedHook] = []
+        self._applied_hooks: list[Callable[[], None]] = []
+        self._commit_waiters: list[Callable[[], bool]] = []
         self._command_sources: list[CommandSource] = []
         self.counters = Counters()
 
@@ -86,7 +86,7 @@ class Member(ReplicatedLog):
                 observer=self._observer,
                 on_note=self._on_note,
             )
-            engine.applied_hooks = self._applied_hooks
+            engine.applied_hooks, engine.commit_waiters = self._applied_hooks, self._commit_waiters
             engine.command_sources = self._command_sources
             await engine.start()
             undo.pop_all()
@@ -240,9 +240,11 @@ class Member(ReplicatedLog):
         """Return the estimate of log time, milliseconds; see `ReplicatedLog`."""
         return 0 if self._engine is None else self._engine.log_now_ms()
 
-    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool]) -> None:
+    def on_applied(self, hear: Callable[[], None], *, is_awaited: Callable[[], bool] | None = None) -> None:
         """Call `hear` from now on whenever entries were applied here; see `ReplicatedLog`."""
-        self._applied_hooks.append(AppliedHook(hear, is_awaited))
+        self._applied_hooks.append(hear)
+        if is_awaited is not None:
+            self._commit_waiters.append(is_awaited)
 
     def add_command_source(self, source: CommandSource) -> None:
         """Register a source of commands; see `ReplicatedLog`."""
@@ -336,7 +338,7 @@ class Member(ReplicatedLog):
 
     def voters_awaited(self) -> int:
         """Return how many voters this new cluster needs before it accepts messages, or 0 if it accepts them."""
-        return 0 if self._engine is None else self._engine.node.configuration.voters_awaited
+        return 0 if self._engine is None else self._engine.node.configurations.current.voters_awaited
 
     def resource_alarm(self) -> ResourceAlarm | None:
         """Return the resource alarm that blocks publishes, or None if there is none (Z-5)."""

@@ -54,6 +54,18 @@ _ROUTING_COMMANDS = frozenset(
         *get_args(commands.ExchangeCommand),
     )
 )
+# These change no permission, binding or queue definition, unless a lease opens a session, which may evict another.
+# Every other command empties the cache of publish routes.
+_TRAFFIC = frozenset(
+    (
+        commands.Enqueue,
+        commands.EnqueueFrame,
+        commands.EnqueueBatch,
+        commands.ConsumerBatch,
+        commands.Ack,
+        commands.LeaseMessages,
+    )
+)
 
 
 def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply:
@@ -69,8 +81,10 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply
         reply = decided
     else:
         reply = decided()
-        if state.waits.lists and type(command) in _ROUTING_COMMANDS:
-            state.waits.wake(wait_lists.ROUTES)
+        if type(command) not in _TRAFFIC or (type(command) is commands.LeaseMessages and command.login):
+            state.publish_routes.clear()
+            if state.waits.lists and type(command) in _ROUTING_COMMANDS:
+                state.waits.wake(wait_lists.ROUTES)
     caller: commands.Caller | None = getattr(command, "caller", None)
     if caller is not None and state.version >= versions.SESSION_EVICTION:
         state.sessions.use(caller.consumer, state.now_ms)

@@ -7,7 +7,7 @@ deduplication tables, but no rules.
 from collections import deque
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
-from typing import Final
+from typing import Any, Final
 
 from sybline import limits
 from sybline.state_machine import versions
@@ -109,6 +109,7 @@ class State:
         "overflowed",
         "ownership",
         "producers",
+        "publish_routes",
         "queues",
         "requests",
         "retired_queues",
@@ -170,6 +171,7 @@ class State:
         self.named_vhosts: dict[str, Vhost] = {}  # Those that are not deleted.
         self.busy_vhosts: set[int] = set()  # Those that are deleted or have stale queues, so that ticks have work.
         self.route_caches = RouteCaches()
+        self.publish_routes: dict[object, Any] = {}  # The cache of `Appender`. `machine.py` says what empties it.
         self.add_vhost(DEFAULT_VHOST, "")
         # Only while an entry is applied:
         self.first_free_key = 0  # The first key for messages that it moves.

@@ -142,18 +142,15 @@ class RealFile:
 
     def write_at(self, offset: int, parts: Sequence[bytes]) -> None:
         try:
-            self._write_all(offset, parts)
+            for start in range(0, len(parts), BUFFERS_PER_WRITE):
+                group = parts[start : start + BUFFERS_PER_WRITE]
+                total = sum(map(len, group))
+                written = os.pwritev(self._descriptor, group, offset)
+                if written < total:
+                    self._write_rest(offset + written, memoryview(b"".join(group))[written:])
+                offset += total
         except OSError as error:
             raise self._named(error) from error
-
-    def _write_all(self, offset: int, parts: Sequence[bytes]) -> None:
-        for start in range(0, len(parts), BUFFERS_PER_WRITE):
-            group = parts[start : start + BUFFERS_PER_WRITE]
-            total = sum(map(len, group))
-            written = os.pwritev(self._descriptor, group, offset)
-            if written < total:
-                self._write_rest(offset + written, memoryview(b"".join(group))[written:])
-            offset += total
 
     def _write_rest(self, offset: int, rest: memoryview) -> None:
         while rest:

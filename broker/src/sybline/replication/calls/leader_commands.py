@@ -52,6 +52,7 @@ class LeaderCommands:
         self._version_to_raise = version_to_raise
         self._counters = counters
         self.ticks = TickSource(state)
+        self._agreed_term = 0  # that of the last comparison, if the clocks agreed
         self._term = 0  # the term that the next four belong to
         self._version = 0  # of the last RaiseVersion on its way into the log; 0 if there is none
         self._offset_ms: int | None = None  # of the last SetClock on its way into the log
@@ -59,7 +60,7 @@ class LeaderCommands:
         self._has_warned = False
 
     def propose_due(self, now_s: float) -> None:
-        """Propose what is due. A ready leader calls this in every turn."""
+        """Propose what is due. A ready leader calls this at `ticks.next_check_s`."""
         self.correct_clock()
         if self.ticks.is_due(now_s, self._log_time.now_ms()):
             self._counters.ticks_proposed += 1
@@ -71,6 +72,16 @@ class LeaderCommands:
 
     def correct_clock(self) -> None:
         """Propose `SetClock` if the state's clock is off, and a majority of the voters confirms the leader's."""
+        node, machine = self._node, self._state.machine
+        current_ms = machine.calendar.offset_ms if self._offset_ms is None else self._offset_ms
+        if node.term == self._agreed_term and current_ms is not None:  # The usual case needs no exact reading.
+            drift_ms = self._clock.wall_ms() - self._log_time.now_ms() - CLOCK_LAG_MS - current_ms
+            if abs(drift_ms) <= CLOCK_DRIFT_MS_MAX:
+                return
+        self._agreed_term = 0
+        self._compare_clocks()
+
+    def _compare_clocks(self) -> None:
         node, machine = self._node, self._state.machine
         if not node.is_ready_leader:
             return
@@ -84,7 +95,7 @@ class LeaderCommands:
         current_ms = machine.calendar.offset_ms if self._offset_ms is None else self._offset_ms
         wanted_ms = self._measure_offset_ms()
         if current_ms is not None and abs(wanted_ms - current_ms) <= self._tolerance_ms:
-            self._tolerance_ms, self._has_warned = CLOCK_DRIFT_MS_MAX, False
+            self._tolerance_ms, self._has_warned, self._agreed_term = CLOCK_DRIFT_MS_MAX, False, node.term
         elif self._is_confirmed():
             self._set_clock(wanted_ms, by_ms=wanted_ms - (current_ms or 0))
 

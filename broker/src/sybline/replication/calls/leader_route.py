@@ -50,7 +50,7 @@ def send_message(wire: Wire, peer: int, message: Message) -> bool:
     """Queue a message for a peer and return whether there is a connection to take it."""
     if type(message) in CHECKED_MESSAGES and wire.known_state_version(peer) >= INTEGRITY_CHECKS:
         return wire.send(peer, *encode_checked(message))
-    return wire.is_connected(peer) and wire.send(peer, *encode_parts(message))
+    return wire.send(peer, *encode_parts(message))
 
 
 def overload_of(leader: int, obstacle: int) -> Overloaded | None:
@@ -258,10 +258,14 @@ class LeaderRoute:
 
     def send_commands(self, now_s: float, *, callers: int) -> None:
         """Forward all pending commands to the leader, unless they linger. `callers` is how many await a reply."""
-        if self._group_commit.should_linger(now_s, in_flight=self._count_forwarded(callers)):
+        if self._group_commit.waiting and self._group_commit.should_linger(
+            now_s, in_flight=self._count_forwarded(callers)
+        ):
             return
         proposed = self._group_commit.waiting  # counts callers, not the batches that `before_forward` makes of them
         self._before_forward()
+        if not self._group_commit.waiting:
+            return
         pending, is_urgent = self._pending, self._group_commit.is_urgent
         self.forget_commands()
         if pending and self.leader is not None:

@@ -36,20 +36,17 @@ class LogTime:
 
     def now_ms(self) -> Milliseconds:
         """Return the estimate, or 0 before the first stamp."""
-        return self._elapsed_ms() if self._base_ms else 0
+        return self._base_ms and self._base_ms + int((self._clock.monotonic_s() - self._since_s) * 1000)
 
     def stamp_ms(self) -> Milliseconds:
         """Return the time for the next entry. The first one of a cluster is the time of the wall clock."""
         if not self._base_ms:
             self._start(max(1, self._clock.wall_ms()))
-        return self._elapsed_ms()
+        return self.now_ms()
 
     def _start(self, base_ms: Milliseconds) -> None:
         self._base_ms = base_ms
         self._since_s = self._clock.monotonic_s()
-
-    def _elapsed_ms(self) -> Milliseconds:
-        return self._base_ms + int((self._clock.monotonic_s() - self._since_s) * 1000)
 
 
 class TickSource:

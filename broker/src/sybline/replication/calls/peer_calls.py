@@ -95,8 +95,9 @@ class PeerCalls:
             is_open = self._route.is_open
             self._proposals.route_changed(is_open=is_open)
             self._reads.route_changed(is_open=is_open)
-        self._proposals.poll(now_s)
-        self._reads.poll(now_s)
+        if now_s >= self._proposals.next_event_s or now_s >= self._reads.next_event_s:
+            self._proposals.poll(now_s)
+            self._reads.poll(now_s)
         self._reads.flush()
         if self._route.leader != self._node.member:
             self._route.send_commands(now_s, callers=len(self._proposals))

@@ -35,10 +35,21 @@ class ReplyFuture(Protocol):
 
 
 class _Waiter:
-    __slots__ = ("deadline_s", "future", "give_up_s", "payload", "rejections", "retry_s", "sends", "started_s")
+    __slots__ = (
+        "deadline_s",
+        "future",
+        "give_up_s",
+        "payload",
+        "rejections",
+        "retry_s",
+        "sends",
+        "size_bytes",
+        "started_s",
+    )
 
     def __init__(self, payload: bytes, future: ReplyFuture, started_s: float, deadline_s: float) -> None:
         self.payload = payload
+        self.size_bytes = len(payload) + WAITER_BYTES
         self.future = future
         self.started_s = started_s
         self.deadline_s = deadline_s
@@ -56,10 +67,6 @@ class _Waiter:
         """Give up after LEADER_WAIT_S, but early enough to tell the caller that nothing was done."""
         timeout_s = (self.deadline_s - self.started_s) * limits.SHARE_OF_DEADLINE
         self.give_up_s = min(self.started_s + timeout_s, now_s + limits.LEADER_WAIT_S)
-
-    @property
-    def size_bytes(self) -> int:
-        return len(self.payload) + WAITER_BYTES
 
     def next_event_s(self) -> float:
         ends_s = self.deadline_s if self.may_be_appended else self.give_up_s
@@ -97,7 +104,7 @@ class Proposals:
         self._pending_bytes = 0
         self._pending_bytes_max = pending_bytes_max
         self._route_open = False
-        self._next_event_s = float("inf")
+        self.next_event_s = float("inf")  # when `poll` has something to do (monotonic seconds)
         self._stopped = False
         self._excluded_because = ""
 
@@ -109,9 +116,9 @@ class Proposals:
         return self._pending_bytes
 
     @property
-    def next_event_s(self) -> float:
-        """Return when `poll` has something to do (monotonic seconds)."""
-        return self._next_event_s
+    def last_sequence(self) -> int:
+        """Return the sequence of the command that was added last."""
+        return self._next_sequence - 1
 
     def add(self, command: AnyCommand, *, deadline_s: float, future: ReplyFuture) -> int:
         """Assign a sequence to a command, submit it, and return the sequence. `deadline_s` is seconds from now.
@@ -187,12 +194,12 @@ class Proposals:
 
     def poll(self, now_s: float) -> float:
         """Fail overdue commands and retry rejected ones. Return when to call again (monotonic seconds)."""
-        if now_s < self._next_event_s:
-            return self._next_event_s
-        self._next_event_s = float("inf")
+        if now_s < self.next_event_s:
+            return self.next_event_s
+        self.next_event_s = float("inf")
         for sequence, waiter in list(self._waiters.items()):
             self._poll_one(sequence, waiter, now_s)
-        return self._next_event_s
+        return self.next_event_s
 
     def stop(self) -> None:
         """Fail all waiting commands and accept no more."""
@@ -240,8 +247,8 @@ class Proposals:
 
     def _expect(self, waiter: _Waiter) -> None:
         event_s = waiter.next_event_s()
-        if event_s < self._next_event_s:
-            self._next_event_s = event_s
+        if event_s < self.next_event_s:
+            self.next_event_s = event_s
 
     def _poll_one(self, sequence: int, waiter: _Waiter, now_s: float) -> None:
         if waiter.may_be_appended and now_s >= waiter.deadline_s:

@@ -61,16 +61,11 @@ class Reads:
         self._next_request = first_request
         self._waiting = 0
         self._route_open = False
-        self._next_event_s = float("inf")
+        self.next_event_s = float("inf")  # when `poll` has something to do (monotonic seconds)
         self._stopped = False
 
     def __len__(self) -> int:
         return self._waiting
-
-    @property
-    def next_event_s(self) -> float:
-        """Return when `poll` has something to do (monotonic seconds)."""
-        return self._next_event_s
 
     def add(self, *, note: bytes, deadline_s: float, future: ReadFuture) -> int:
         """Add a barrier and return the number of its request. The next `flush` sends it.
@@ -93,7 +88,7 @@ class Reads:
         barrier = _Barrier(future, now_s, deadline_s)
         self._requests[number].barriers.append(barrier)
         self._waiting += 1
-        self._next_event_s = min(self._next_event_s, barrier.ends_s)
+        self.next_event_s = min(self.next_event_s, barrier.ends_s)
         return number
 
     def drop(self, number: int, future: ReadFuture) -> None:
@@ -109,7 +104,7 @@ class Reads:
 
     def flush(self) -> None:
         """Send the collected requests, if the leader can be reached."""
-        if not self._route_open:
+        if not (self._unsent and self._route_open):
             return
         self._collecting = None
         unsent, self._unsent = self._unsent, []
@@ -124,7 +119,7 @@ class Reads:
         if index is None:
             request.sent = False
             request.retry_s = self._clock.monotonic_s() + limits.REJECTED_RETRY_S
-            self._next_event_s = min(self._next_event_s, request.retry_s)
+            self.next_event_s = min(self.next_event_s, request.retry_s)
             return
         request.index = index
         request.note_response = note_response
@@ -153,12 +148,12 @@ class Reads:
 
         Return when to call again (monotonic seconds).
         """
-        if now_s < self._next_event_s:
-            return self._next_event_s
-        self._next_event_s = float("inf")
+        if now_s < self.next_event_s:
+            return self.next_event_s
+        self.next_event_s = float("inf")
         for number, request in list(self._requests.items()):
             self._expire(number, request, now_s)
-        return self._next_event_s
+        return self.next_event_s
 
     def stop(self) -> None:
         """Fail all barriers and accept no more."""
@@ -210,14 +205,14 @@ class Reads:
                 self._waiting -= 1
             else:
                 kept.append(barrier)
-                self._next_event_s = min(self._next_event_s, barrier.ends_s)
+                self.next_event_s = min(self.next_event_s, barrier.ends_s)
         request.barriers = kept
         if not kept:
             self._forget(number)
         elif request.retry_s is not None and now_s >= request.retry_s and self._route_open:
             self._send(number)
         elif request.retry_s is not None and self._route_open:
-            self._next_event_s = min(self._next_event_s, request.retry_s)
+            self.next_event_s = min(self.next_event_s, request.retry_s)
 
     def _forget(self, number: int) -> None:
         del self._requests[number]

@@ -35,7 +35,7 @@ class StateVersion:
     def to_raise(self, now_s: float) -> int | None:
         """Return the newest version that all members support, or None if it is already effective.
 
-        The leader calls this in every turn, and proposes the result. Most calls return without checking the members.
+        The leader calls this regularly, and proposes the result.
         """
         effective = self._state.machine.version
         if now_s < self._next_check_s or effective >= versions.KNOWN:

@@ -179,10 +179,7 @@ class PeerConnection(asyncio.BufferedProtocol):
 
     # --- reading ---
     def _take_frames(self) -> None:
-        while not self.is_closing:
-            unread = self._end - self._start
-            if unread < _LENGTH.size:
-                break
+        while (unread := self._end - self._start) >= _LENGTH.size and not self.is_closing:
             (length,) = _LENGTH.unpack_from(self._buffer, self._start)
             if not 1 <= length <= self._frame_bytes_max:
                 raise BadFrame(f"invalid frame length: {length} bytes")
@@ -191,15 +188,15 @@ class PeerConnection(asyncio.BufferedProtocol):
                 return
             at = self._start + _LENGTH.size
             self._start = at + length
-            self._take(self._buffer[at], self._view[at + 1 : self._start])
+            kind, body = self._buffer[at], self._view[at + 1 : self._start]
+            if self.peer is None:
+                self._continue_handshake(kind, body)
+            elif kind != KEEPALIVE_KIND:
+                self._owner.frame(self, kind, body)
         if self._start == self._end:
             self._reset_buffer()
 
-    def _take(self, kind: int, body: memoryview) -> None:
-        if self.peer is not None:
-            if kind != KEEPALIVE_KIND:
-                self._owner.frame(self, kind, body)
-            return
+    def _continue_handshake(self, kind: int, body: memoryview) -> None:
         self._send_opening(self.handshake.received(kind, bytes(body)))
         if self.handshake.is_done:
             self.peer = self.handshake.peer

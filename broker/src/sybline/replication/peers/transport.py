@@ -221,12 +221,12 @@ class PeerTransport:
         connection = self._live.get(peer)
         if connection is None or connection.is_closing:
             return False
-        if connection.unsent_bytes + sum(map(len, parts)) > limits.PEER_WRITE_BUFFER_BYTES_MAX:
+        connection.queue(kind, *parts)
+        if connection.unsent_bytes > limits.PEER_WRITE_BUFFER_BYTES_MAX:
             self._counters.peer_stalled += 1
             log.warning("peer_stalled", peer=peer, unsent_bytes=connection.unsent_bytes)
             connection.abort()
             return False
-        connection.queue(kind, *parts)
         self._unflushed.add(connection)
         if self._flush_handle is None:
             self._flush_handle = asyncio.get_running_loop().call_soon(self.flush)
@@ -234,9 +234,10 @@ class PeerTransport:
 
     def flush(self) -> None:
         """Write the queued frames. This also happens at the end of each turn of the loop."""
-        if self._flush_handle is not None:
-            self._flush_handle.cancel()
-            self._flush_handle = None
+        if self._flush_handle is None:
+            return
+        self._flush_handle.cancel()
+        self._flush_handle = None
         unflushed, self._unflushed = self._unflushed, set()
         for connection in unflushed:
             connection.flush()

@@ -84,23 +84,23 @@ class Checkpointing:
     def begin_if_due(self) -> None:
         """Begin a checkpoint if the last one is far behind, or if unneeded files wait for one."""
         journal, index, distance = self._core.journal, self._core.applied_index, self.distance
-        now_s = self._core.now_s()
+        now_s, newest = self._core.now_s(), journal.checkpoints.newest.index
         if now_s >= self._retention_due_s:
             self._retention_due_s = now_s + RETENTION_POLL_S
             if self._job is None and journal.exceeds_margin and self._first_retained(index) is None:
                 self.request(index)
-            if 0 < journal.checkpoint_index < journal.first:  # Release 0.5.0 cannot read such a log, or its snapshot.
+            if 0 < newest < journal.first:  # Release 0.5.0 cannot read such a log, or its snapshot.
                 self.request(journal.first)
         is_forced = self._forced > self._begun and journal.damage.count > 0
         if not is_forced and (
-            index - journal.checkpoint_index < distance.entries
+            index - newest < distance.entries
             and self._log_bytes < distance.log_bytes
             and self._work_s < distance.work_s
-            and self._requested_index <= journal.checkpoint_index
+            and self._requested_index <= newest
             and not (self._upkeep.wants_checkpoint or self._state.wants_checkpoint)
         ):
             return
-        earliest = max(1, journal.checkpoint_index) if is_forced else journal.checkpoint_index + 1
+        earliest = max(1, newest) if is_forced else newest + 1
         is_free = self._job is None and earliest <= index <= journal.durable
         if is_free and now_s >= self._not_before_s:
             self.begin(index)

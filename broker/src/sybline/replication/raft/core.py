@@ -21,6 +21,7 @@ from sybline.membership.configuration import (
     decode_configuration,
     encode_configuration,
 )
+from sybline.replication.raft import rules
 from sybline.replication.raft.messages import RaftMessage
 from sybline.replication.raft.quirks import LEADER, LibraryNode
 from sybline.replication.raft.timing import Timing
@@ -66,7 +67,7 @@ class RaftCore(LibraryNode):
         *,
         member: int,
         journal: Journal,
-        send: Callable[[int, RaftMessage], None],
+        send: Callable[[int, RaftMessage], object],
         clock: Clock,
         rng: Random,
         timing: Timing,
@@ -85,6 +86,7 @@ class RaftCore(LibraryNode):
         """
         self.member = member
         self.journal = journal
+        self.post = send  # A message that must wait for the disk goes through `send_when_synced`.
         self.clock = clock
         self.now_s = clock.monotonic_s
         self.rng = rng
@@ -107,9 +109,7 @@ class RaftCore(LibraryNode):
         self._awaiting_sync: list[tuple[int, RaftMessage]] = []  # messages that wait for the sync in progress
         self._vote_write_s = 0.0  # duration of the last write of a term, a vote or the cluster UID
         self.disk_allowance_s = 0.0  # extra time that an election may take on a disk this slow
-        super().__init__(
-            member=member, others=list(self.others), journal=journal, send=send, proposals_max=PROPOSALS_MAX
-        )
+        super().__init__(member=member, others=list(self.others), journal=journal, proposals_max=PROPOSALS_MAX)
 
     def election_timeout_s(self) -> float:
         """Return the next randomised election timeout."""
@@ -146,6 +146,15 @@ class RaftCore(LibraryNode):
         """Return whether those of `members` that vote in the effective configuration are a majority of its voters."""
         return len(self.voters.intersection(members)) >= quorums.needed(len(self.voters))
 
+    def reached_by_majority(self, reached: list[rules.Number], own: rules.Number) -> rules.Number:
+        """Return the highest value that a majority of the voters has reached.
+
+        `reached` has the value of each voting peer, `own` is that of this member.
+        """
+        if self.is_voter:  # a leader that removes itself does not count
+            reached.append(own)
+        return rules.reached_by_majority(reached, len(self.voters))
+
     def configuration_at(self, index: int) -> bytes:
         """Return the configuration as of an entry, encoded for the checkpoint of that entry."""
         return encode_configuration(self.configurations.at(index))
@@ -168,11 +177,10 @@ class RaftCore(LibraryNode):
     def append(self, entries: Sequence[Entry]) -> None:
         """Append entries to the log. A configuration among them takes effect immediately."""
         self.journal.append(entries)
-        found = [entry for entry in entries if entry.kind == CONFIGURATION]
-        for entry in found:
-            self.configurations.append(entry.index, _decode(entry))
-        if found:
-            self._follow_configuration()
+        for entry in entries:
+            if entry.kind == CONFIGURATION:
+                self.configurations.append(entry.index, _decode(entry))
+                self._follow_configuration()
 
     def cut(self, index: int) -> None:
         """Truncate the log from `index` on. The latest configuration before it becomes effective again."""
@@ -210,7 +218,7 @@ class RaftCore(LibraryNode):
     @property
     def can_sync(self) -> bool:
         """Return whether `flush` would do something now."""
-        return self._syncing is None and (self.journal.has_pending or bool(self._outbox))
+        return self._syncing is None and (self.journal.pending_bytes > 0 or bool(self._outbox))
 
     def send_when_synced(self, peer: int, message: RaftMessage) -> None:
         """Send a message once everything that was appended so far is on disk."""
@@ -241,6 +249,8 @@ class RaftCore(LibraryNode):
         """Begin one sync for everything that was appended since the last one began; with `probe`, even for nothing."""
         if self._syncing is not None:
             return  # the next batch accumulates meanwhile
+        if not (self.journal.pending_bytes or self._outbox or probe):
+            return
         messages, self._outbox = self._outbox, []
         batch = self.journal.begin_sync() or (self.journal.begin_probe() if probe else None)
         if batch is None:

@@ -41,7 +41,8 @@ class Elections:
         first = core.journal.first_configuration
         if core.journal.is_blank and core.member in first.voters:
             self._must_meet = quorums.others_to_meet(len(first.voters))
-        self.deadline_s = core.now_s() + (core.election_timeout_s() if core.others else 0.0)
+        self._timeout_s = core.election_timeout_s()
+        self.deadline_s = core.now_s() + (self._timeout_s if core.others else 0.0)
 
     # --- whether this member may ask for votes ---
     @property
@@ -115,7 +116,8 @@ class Elections:
 
     # --- timers ---
     def _postpone(self, now_s: float) -> None:
-        self.deadline_s = now_s + self._core.election_timeout_s()
+        self._timeout_s = self._core.election_timeout_s()
+        self.deadline_s = now_s + self._timeout_s
 
     def _plan_retry(self, now_s: float) -> None:
         """Set the time for the next campaign, in case this one fails."""
@@ -181,7 +183,7 @@ class Elections:
         self._is_reported_removed = self._may_have_forgotten = False
         self._leader_heard_s = now_s
         self._fast_retry_until_s = -math.inf
-        self._postpone(now_s)
+        self.deadline_s = now_s + self._timeout_s
 
     # --- campaign ---
     def time_out(self, now_s: float, *, is_withdrawn: bool = False) -> None:

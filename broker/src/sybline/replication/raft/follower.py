@@ -110,7 +110,7 @@ class Follower:
         if journal.term(prev) != message.prev_term:
             hint = rules.conflict_hint(prev, commit=journal.committed, start_of_term=journal.start_of_term)
             return self._rejected(message, hint)
-        new = self._truncate_at_conflict(message.entries)
+        new = message.entries if prev == journal.last else self._truncate_at_conflict(message.entries)
         if new:
             core.append(new)
         match = prev + len(message.entries)  # what this message verified, not the end of the log

@@ -71,7 +71,7 @@ class GroupCommit:
             self._arrived_in_flight += 1
         if is_urgent:
             self.end_linger()
-        elif not self._expects_more(in_flight):
+        elif self.is_lingering and not self._expects_more(in_flight):
             self.is_lingering = False  # all expected callers have proposed
 
     def end_linger(self) -> None:
@@ -88,7 +88,9 @@ class GroupCommit:
         if self.is_lingering and now_s >= self._check_s:
             worked_s = self._work_s()
             is_busy = 2 * (worked_s - self._worked_s) >= now_s - self._checked_s
-            self.is_lingering = is_busy and self._cpu_s() < self._cpu_ends_s
+            cpu_s = self._cpu_s()
+            self._cpu_ends_s = min(self._cpu_ends_s, cpu_s + limits.GROUP_COMMIT_CPU_S)
+            self.is_lingering = is_busy and cpu_s < self._cpu_ends_s
             self._checked_s, self._worked_s, self._check_s = now_s, worked_s, now_s + limits.TIMER_S_MIN
         return self.is_lingering
 
@@ -102,5 +104,7 @@ class GroupCommit:
         callers = max(commands + in_flight, self._last + self._arrived_in_flight)
         self._expected = max(callers, int(self._expected * EXPECTED_KEPT))
         self._last, self._arrived_in_flight = commands, 0
-        self._checked_s, self._worked_s, self._check_s = now_s, self._work_s(), now_s
-        self._ends_s, self._cpu_ends_s = now_s + self.wait_s, self._cpu_s() + limits.GROUP_COMMIT_CPU_S
+        self._check_s, self._ends_s, self._cpu_ends_s = now_s, now_s + self.wait_s, math.inf
+        if self._expected > 1:  # A lone caller never lingers, so it need not pay for these system calls.
+            self._checked_s, self._worked_s = now_s, self._work_s()
+            self._cpu_ends_s = self._cpu_s() + limits.GROUP_COMMIT_CPU_S

@@ -13,7 +13,6 @@ from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.messages import AppendReply, TimeoutNow
 from sybline.replication.raft.quirks import LEADER
 from sybline.replication.raft.replicator import Replicator
-from sybline.replication.raft.rules import Number
 from sybline.storage.journal import CONFIGURATION, NO_OP, Entry
 
 ReadDone = Callable[[int | None], None]  # gets the read index, or None if leadership cannot be confirmed
@@ -81,30 +80,16 @@ class Leadership:
     @property
     def quorum_confirmed(self) -> bool:
         """Return whether a majority confirmed this member's leadership within one election timeout (C-5)."""
-        return self.is_ready and self.hears_quorum(self._core.now_s(), self._core.timing.election_s)
-
-    def hears_quorum(self, now_s: float, within_s: float) -> bool:
-        """Return whether a majority acknowledged a heartbeat round that began within the last `within_s` seconds."""
-        progress = self._replicator.progress
-        heard_s = [progress[peer].heard_s for peer in self._core.voting_peers]
-        return self._reached_by_majority(heard_s, now_s) > now_s - within_s
+        return self.is_ready and self._replicator.quorum_heard_s > self._core.now_s() - self._core.timing.election_s
 
     @property
     def confirmed_age_s(self) -> float:
         """Return the age of the newest heartbeat round that a majority has acknowledged, or inf if there is none."""
         now_s = self._core.now_s()
         progress = self._replicator.progress
-        return -self._reached_by_majority([-progress[peer].heard_age_s(now_s) for peer in self._core.voting_peers], 0.0)
-
-    def _reached_by_majority(self, reached: list[Number], own: Number) -> Number:
-        """Return the highest value that a majority of the voters has reached.
-
-        `reached` has the value of each voting peer, `own` is that of this member.
-        """
-        core = self._core
-        if core.is_voter:  # a leader that removes itself does not count
-            reached.append(own)
-        return rules.reached_by_majority(reached, len(core.voters))
+        return -self._core.reached_by_majority(
+            [-progress[peer].heard_age_s(now_s) for peer in self._core.voting_peers], 0.0
+        )
 
     # --- changes of the members ---
     @property
@@ -137,7 +122,7 @@ class Leadership:
     # --- committing ---
     def on_append_reply(self, peer: int, message: AppendReply, now_s: float) -> None:
         """Record a follower's response to an append. The next `advance` counts it."""
-        if self._replicator.on_append_reply(peer, message, now_s):
+        if self._replicator.on_append_reply(peer, message, now_s) and self._transfer is not None:
             self._push_transfer(peer)
 
     def _durable_index(self) -> int:
@@ -145,7 +130,7 @@ class Leadership:
         core, progress = self._core, self._replicator.progress
         if core.commit_index == core.journal.last:
             return core.commit_index
-        return self._reached_by_majority([progress[peer].match for peer in core.voting_peers], core.journal.durable)
+        return core.reached_by_majority([progress[peer].match for peer in core.voting_peers], core.journal.durable)
 
     def advance(self) -> bool:
         """Commit what a majority has on disk, this member included. Return whether the commit index rose."""
@@ -178,7 +163,7 @@ class Leadership:
         while self._reads:
             read = self._reads[0]
             rounds: list[float] = [progress[peer].round for peer in self._core.voting_peers]
-            acknowledged = self._reached_by_majority(rounds, math.inf)
+            acknowledged = self._core.reached_by_majority(rounds, math.inf)
             if acknowledged < read.round or self._core.applied_index < read.index:
                 return
             self._reads.pop(0)

@@ -364,6 +364,8 @@ def encode(message: Message) -> tuple[int, bytes]:
 
 def encode_parts(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     """Return the kind and the body of a frame in parts: large entries are not copied."""
+    if (fixed := _BY_TYPE.get(type(message))) is not None:
+        return fixed[0], fixed[1].pack(*structs.astuple(message))
     if isinstance(message, Append):
         return _APPEND_KIND, *_encode_append(message)
     if isinstance(message, SnapshotChunk):
@@ -396,11 +398,8 @@ def _encode_one(message: Message) -> tuple[int, bytes]:
         case ReadIndexReply():
             head = _READ_REPLY.pack(message.request, message.index)
             return _READ_REPLY_KIND, head + message.response
-        case _ if type(message) in _KIND_OF_PACKED:
-            return _KIND_OF_PACKED[type(message)], msgpack.encode(message)
         case _:
-            kind, layout = _BY_TYPE[type(message)]
-            return kind, layout.pack(*structs.astuple(message))
+            return _KIND_OF_PACKED[type(message)], msgpack.encode(message)
 
 
 def decode(kind: int, body: bytes | memoryview) -> Message:

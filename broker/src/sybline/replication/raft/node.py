@@ -87,7 +87,7 @@ class RaftNode(RaftCore):
         member: int,
         journal: Journal,
         state: ReplicatedState,
-        send: Callable[[int, RaftMessage], None],
+        send: Callable[[int, RaftMessage], object],
         clock: Clock,
         rng: Random,
         timing: Timing,
@@ -170,6 +170,7 @@ class RaftNode(RaftCore):
         self._on_watched_index: Callable[[], None] = lambda: None
         self._notified_leader: tuple[int | None, int] = (None, 0)
         self._notified_membership: tuple[object, ...] = ()
+        self._steady: tuple[int, int | None, int] | None = None  # see `_is_steady`
         saved = journal.load_checkpoint()
         if saved is not None:
             state.restore(saved)
@@ -200,22 +201,22 @@ class RaftNode(RaftCore):
             return False  # only the responses for its leadership transfer need no disk
         commit, is_tick_planned = self.commit_index, self.replicator.notice_due_s < math.inf
         try:
-            self.deliver(peer, message)
+            self.on_message(peer, message)
         except STORAGE_ERRORS as error:
             raise storage_failure(error) from error
         is_commit = self.commit_index != commit
         if type(message) is AppendReply and self.role_number == LEADER:
             # Once a commit is applied, the rest can wait for a tick that is planned anyway.
-            is_routine = not is_commit or (is_tick_planned and self._listener_is_current(self.member))
+            is_routine = not is_commit or (is_tick_planned and self._is_steady())
         elif type(message) is Append and message.entries:
-            is_routine = not is_commit and self._listener_is_current(peer)
+            is_routine = not is_commit and self._is_steady()
         else:
             return True
         return not is_routine or self.has_work()
 
-    def _listener_is_current(self, leader: int) -> bool:
-        """Return whether the listener knows this leader, and the membership as it is now."""
-        return self._notified_leader == (leader, self.term) and self._notified_membership == self._membership()
+    def _is_steady(self) -> bool:
+        """Return whether the listener knows the leader and the members, and no change of them is in progress."""
+        return self._steady == (self.term, self.leader, self.configurations.index)
 
     def has_work(self) -> bool:
         """Return whether a tick would do anything now. After many syncs and responses it would not."""
@@ -259,8 +260,10 @@ class RaftNode(RaftCore):
         self.flush()
         if self.role_number == LEADER and self.journal.durable != durable and self.leadership.advance():
             self.replicator.replicate(now_s)
-        self._follow_changes()
-        self._apply()
+        if not (is_steady := self._is_steady()):
+            self._follow_changes()
+        if self.applied_index < self.commit_index:
+            self._apply()
         self.leadership.serve_reads()
         if now_s >= self._demands.due_s:
             self._demands.step(now_s)
@@ -269,12 +272,12 @@ class RaftNode(RaftCore):
             if now_s >= self.repairs.due_s:
                 self.repairs.step(now_s)
             self.upkeep.step()
-        self._notify_leader_change()
-        self._notify_membership_change()
+        if not is_steady:
+            self._notify_listener()
 
     def _check_leadership(self, now_s: float) -> None:
         """Step down if no majority responds, and abort a leadership transfer that has timed out."""
-        if self.leadership.hears_quorum(now_s, self.timing.election_max_s + self.disk_allowance_s):
+        if self.replicator.quorum_heard_s > now_s - self.timing.election_max_s - self.disk_allowance_s:
             self.leadership.end_late_transfer(now_s)
         else:
             self.elections.follow(self.term, None)
@@ -353,6 +356,7 @@ class RaftNode(RaftCore):
     def _end_snapshot(self, snapshot: ReceivedSnapshot) -> None:
         """Install a verified snapshot, and continue from it."""
         if self.follower.end_snapshot(snapshot):
+            self._steady = None
             self.checkpointing.reset()
             self.upkeep.reset()
             self._listener.installed()
@@ -379,32 +383,28 @@ class RaftNode(RaftCore):
 
     def expect_proposal(self, *, is_urgent: bool = False) -> None:
         """Count a caller for group commit. Its command is queued now, or `before_append` will propose it."""
-        self.group_commit.on_proposal(in_flight=self._uncommitted, is_urgent=is_urgent)
+        self.group_commit.on_proposal(in_flight=self.journal.last - self.commit_index, is_urgent=is_urgent)
 
     @property
     def is_lingering(self) -> bool:
         """Return whether a tick is scheduled to append the queued proposals. If not, one must follow a proposal."""
         return self.group_commit.is_lingering
 
-    @property
-    def _uncommitted(self) -> int:
-        """Return how many entries are appended and not committed, as far as this member knows."""
-        return max(0, self.journal.last - self.commit_index)
-
     def _append_proposals(self, now_s: float) -> None:
         """Append all queued proposals as one batch, unless they linger. Reject them if this member may not append."""
         may_append = self.role_number == LEADER and not self.leadership.is_transferring
-        in_flight = self._uncommitted
-        if may_append and self.group_commit.should_linger(now_s, in_flight=in_flight):
+        in_flight = self.journal.last - self.commit_index
+        if may_append and self.group_commit.waiting and self.group_commit.should_linger(now_s, in_flight=in_flight):
             return
         expected = self.group_commit.waiting  # counts callers, not the batches that `before_append` makes of them
         if may_append:
             self._before_append()
+        if not self.group_commit.waiting:
+            return
         self.group_commit.end()
         entries: list[Entry] = []
         first, term = self.journal.last + 1, self.term
-        while (queued := self.next_command()) is not None:
-            payload, rejected = queued
+        for payload, rejected in self.take_commands():
             if may_append:
                 entries.append(ChecksummedEntry(first + len(entries), term, COMMAND, payload, crc32(payload)))
             else:
@@ -441,32 +441,20 @@ class RaftNode(RaftCore):
             call()
 
     # --- listener notifications ---
-    def _notify_leader_change(self) -> None:
-        """Notify the listener if the leader that accepts proposals has changed."""
-        leader = self.leader
-        if leader == self.member and not self.is_ready_leader:
-            leader = None
-        known = (leader, self.term)
-        if known != self._notified_leader:
-            self._notified_leader = known
+    def _notify_listener(self) -> None:
+        """Notify the listener if the leader that accepts proposals, or the membership, has changed."""
+        leader = None if self.leader == self.member and not self.is_ready_leader else self.leader
+        if (leader, self.term) != self._notified_leader:
+            self._notified_leader = leader, self.term
             self._listener.leader_changed(leader, self.term)
-
-    def _notify_membership_change(self) -> None:
-        """Notify the listener if the membership has changed."""
-        known = self._membership()
-        if known != self._notified_membership:
-            self._notified_membership = known
+        pending = not self.is_configuration_committed, self.leaving, self.is_removed, self.recovery.is_recovering
+        if (membership := (self.configuration_index, *pending)) != self._notified_membership:
+            self._notified_membership = membership
             self.recovery.save_peers()
             self._listener.membership_changed()
-
-    def _membership(self) -> tuple[object, ...]:
-        return (
-            self.configuration_index,
-            self.is_configuration_committed,
-            self.leaving,
-            self.is_removed,
-            self.recovery.is_recovering,
-        )
+        is_formed = self.journal.cluster_uid and self.configuration.cluster_uid
+        is_steady = is_formed and leader is not None and not any(pending)
+        self._steady = (self.term, leader, self.configuration_index) if is_steady else None
 
     # --- for the members' callers: reads, changes, leadership ---
     def read_index(self, done: ReadDone) -> None:
@@ -503,6 +491,7 @@ class RaftNode(RaftCore):
     def on_reported_removed(self) -> None:
         """Record a peer's report that this member was removed."""
         self.elections.on_reported_removed()
+        self._steady = None
 
     # --- view ---
     @property

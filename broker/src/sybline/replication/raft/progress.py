@@ -77,10 +77,6 @@ class Progress:
         """Return the age of the newest acknowledged heartbeat round, or inf if it has not responded yet."""
         return now_s - self.heard_s if self.round else math.inf
 
-    def awaits_commit_notice(self, commit: int) -> bool:
-        """Return whether the follower must be notified immediately that the log is committed up to `commit`."""
-        return self.commit_sent < commit and not self.notice_can_wait
-
     @property
     def is_idle(self) -> bool:
         return self.next - 1 == self.match

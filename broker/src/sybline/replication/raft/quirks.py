@@ -1,7 +1,7 @@
 """Every private name of pysyncobj that we use or replace, and a check that the installed release is the one we read.
 
 `LibraryNode` is `pysyncobj.SyncObj` with its private names translated to ours. The library keeps term, vote, role,
-leader, commit index and the queue of proposals; its Node, Transport and Journal seams are used. The unsafe parts of
+leader, commit index and the queue of proposals; its Node and Journal seams are used. The unsafe parts of
 0.3.17 are overridden here or in `node.py` (ADR-0001). Another release of the library could call around an override
 without any error. Therefore `check_library` compares its digest.
 
@@ -9,10 +9,11 @@ without any error. Therefore `check_library` compares its digest.
 | --- | --- | --- |
 | `_SyncObj__raftLog` | our journal, the constructor's is ignored | no fsync, no checksums, pickles |
 | `_onTick` | replaced by `RaftNode` | commits and responds before anything is on disk |
-| `_SyncObj__onMessageReceived` | replaced by `RaftNode` | trusts responses of old terms, counts votes twice |
+| `_SyncObj__onMessageReceived` | never called | trusts responses of old terms, counts votes twice |
 | `_checkCommandsToApply` | replaced by `RaftNode` | forwards through pickles, indefinite errors |
 | `_SyncObj__generateRaftTimeout` | our random source | the library's is global |
 | `dir(self)` | names only what SyncObj has | its constructor reads each name, in search of methods to replicate |
+| `_FastQueue__queue` | emptied in one step | `get_nowait` ends each batch with an exception |
 | `__setCurrentTerm`, `__setState`, the queue, `_applyCommand` | the library's | |
 """
 
@@ -28,7 +29,6 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 from pysyncobj.version import VERSION
 
-from sybline.replication.raft.messages import RaftMessage
 from sybline.storage.journal import Journal
 
 CHECKED_VERSION = "0.3.17"
@@ -63,22 +63,7 @@ class MemberNode(Node):
 
 
 class _Port(Transport):
-    """The library's transport seam: messages go out through a callback and come in through `deliver`."""
-
-    def __init__(self, send: Callable[[int, RaftMessage], None]) -> None:
-        super().__init__(None, None, None)
-        self.send_to = send
-        self._nodes: dict[int, MemberNode] = {}
-
-    def send(self, node: Node, message: RaftMessage) -> bool:
-        self.send_to(int(node.id), message)
-        return True
-
-    def deliver(self, member: int, message: RaftMessage) -> None:
-        node = self._nodes.get(member)
-        if node is None:
-            node = self._nodes[member] = MemberNode(member)
-        self._onMessageReceived(node, message)
+    """The library's transport seam. Messages bypass it, because the library handles none of them."""
 
     def addNode(self, node: Node) -> None:
         """Members change through the log, never through here."""
@@ -133,11 +118,11 @@ class LibraryNode(SyncObj):
         member: int,
         others: list[int],
         journal: Journal,
-        send: Callable[[int, RaftMessage], None],
         proposals_max: int,
     ) -> None:
         self._log_view = _LogView(journal)
-        self._port = _Port(send)
+        self._port = _Port(None, None, None)
+        self.leader: int | None = None  # as far as this member knows; `set_leader` changes it
         conf = SyncObjConf(
             autoTick=False,  # its thread would start inside the constructor
             useFork=False,
@@ -160,17 +145,11 @@ class LibraryNode(SyncObj):
     def _SyncObj__raftLog(self, value: Any) -> None:
         """Ignore the journal the constructor makes."""
 
-    def _SyncObj__onMessageReceived(self, node: Node, message: RaftMessage) -> None:
-        self.on_message(int(node.id), message)
-
     def _SyncObj__generateRaftTimeout(self) -> float:
         return self.election_timeout_s()
 
     def _onTick(self, timeToWait: float = 0.0) -> None:
         self.run_tick()
-
-    def on_message(self, peer: int, message: RaftMessage) -> None:
-        """Handle one message of a peer. `RaftNode` overrides this."""
 
     def run_tick(self) -> None:
         """Do what is due. `RaftNode` overrides this."""
@@ -178,14 +157,6 @@ class LibraryNode(SyncObj):
     def election_timeout_s(self) -> float:
         """Return the next randomised election timeout. `RaftCore` overrides this."""
         return 1.0
-
-    def deliver(self, peer: int, message: RaftMessage) -> None:
-        """Pass a message of a peer through the library's transport to `on_message`."""
-        self._port.deliver(peer, message)
-
-    def post(self, peer: int, message: RaftMessage) -> None:
-        """Send a message now. A message that must wait for the disk goes through `RaftCore.send_when_synced`."""
-        self._port.send_to(peer, message)
 
     # --- the library's state under plain names ---
     # A tick reads these dozens of times, and such a property runs no Python code.
@@ -199,12 +170,6 @@ class LibraryNode(SyncObj):
         vote = self._SyncObj__votedForNodeId
         return None if vote is None else int(vote)
 
-    @property
-    def leader(self) -> int | None:
-        """Return the member that leads, as far as this one knows."""
-        node = self._SyncObj__raftLeader
-        return None if node is None else int(node.id)
-
     def set_term(self, term: int, vote: int | None) -> None:
         """Persist term and vote, then adopt them."""
         self._SyncObj__setCurrentTerm(term, vote)
@@ -213,6 +178,7 @@ class LibraryNode(SyncObj):
         self._SyncObj__setState(role)
 
     def set_leader(self, member: int | None) -> None:
+        self.leader = member
         self._SyncObj__raftLeader = None if member is None else MemberNode(member)
 
     def set_commit(self, index: int) -> None:
@@ -225,9 +191,9 @@ class LibraryNode(SyncObj):
         """Put a proposal into the library's bounded queue; the callback gets QUEUE_FULL if it is full."""
         self._applyCommand(payload, callback)
 
-    def next_command(self) -> tuple[bytes, Callable[[Any, int], None]] | None:
-        try:
-            command: tuple[bytes, Callable[[Any, int], None]] = self._SyncObj__commandsQueue.get_nowait()
-        except library.Queue.Empty:
-            return None
-        return command
+    def take_commands(self) -> list[tuple[bytes, Callable[[Any, int], None]]]:
+        """Empty the queue of proposals, and return them in order."""
+        queue = self._SyncObj__commandsQueue._FastQueue__queue
+        commands = list(queue)
+        queue.clear()
+        return commands

@@ -59,6 +59,7 @@ class Replicator:
         self._removals: dict[int, _Removal] = {}
         self.round = 0  # the newest heartbeat round
         self._round_began_s: deque[tuple[int, float]] = deque(maxlen=ROUNDS_REMEMBERED)
+        self.quorum_heard_s = -math.inf  # when the newest round began that a majority has acknowledged
         self.heartbeat_due_s = 0.0
         self.wants_round = False  # a read waits for a new heartbeat round
         self.notice_due_s = math.inf  # when the deferred commit notifications are due
@@ -69,6 +70,11 @@ class Replicator:
         next_index = self._core.journal.last + 1
         self.progress = {peer: Progress(next_index, now_s) for peer in self._core.others}
         self.heartbeat_due_s = now_s
+        self._update_quorum_heard()
+
+    def _update_quorum_heard(self) -> None:
+        heard_s = [self.progress[peer].heard_s for peer in self._core.voting_peers]
+        self.quorum_heard_s = self._core.reached_by_majority(heard_s, math.inf)
 
     def end(self) -> None:
         """Stop replicating."""
@@ -95,6 +101,7 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is not None:
             progress.heard_s = -math.inf
+            self._update_quorum_heard()
             progress.resume_until_s = self._core.now_s() + limits.INSTALL_RESUME_S
             if progress.match and progress.transfer is None:
                 progress.probe(self._core.now_s())
@@ -122,6 +129,7 @@ class Replicator:
             del self._removals[peer]  # it was added again
         for peer in self.progress.keys() - others - self._removals.keys():
             self._removals[peer] = _Removal(core.configuration_index, now_s + limits.NOTIFY_REMOVED_S)
+        self._update_quorum_heard()
 
     def _end_removals(self, now_s: float) -> None:
         """Stop replicating to removed members that know of their removal, or whose grace period has expired."""
@@ -149,7 +157,15 @@ class Replicator:
         if self._removals:
             self._end_removals(now_s)
         self._has_deferred_notice = False
+        last, commit = self._core.journal.last, self._core.commit_index
         for peer, progress in self.progress.items():
+            if (
+                progress.mode is Mode.REPLICATE
+                and progress.next > last
+                and progress.commit_sent >= commit
+                and not is_round
+            ):
+                continue
             if peer in self._connected:
                 self._send_due(peer, progress, now_s, is_round=is_round)
             elif progress.transfer is not None and (now_s >= progress.resume_until_s or self._core.journal.is_full):
@@ -166,9 +182,9 @@ class Replicator:
 
     def _send_due(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
         """Send a follower the messages that are due. A heartbeat alone neither reads entries nor sends them again."""
-        journal, retry_s, commit = self._core.journal, self._core.timing.retry_s, self._core.commit_index
-        if progress.mode is Mode.REPLICATE and not progress.is_idle:
-            timeout_s = retry_s + progress.in_flight_bytes / limits.LARGE_ENTRY_BYTES_PER_S
+        journal, timing, commit = self._core.journal, self._core.timing, self._core.commit_index
+        if is_round and progress.mode is Mode.REPLICATE and not progress.is_idle:
+            timeout_s = timing.retry_s + progress.in_flight_bytes / limits.LARGE_ENTRY_BYTES_PER_S
             if now_s - max(progress.acked_s, progress.sent_s) > timeout_s:
                 progress.probe(now_s)  # a message was lost
         if progress.mode is not Mode.INSTALL and progress.next < journal.first:
@@ -178,7 +194,7 @@ class Replicator:
         elif progress.mode is Mode.INSTALL:
             self._send_snapshot(peer, progress, now_s, is_round=is_round)
         elif now_s >= progress.due_s:
-            progress.due_s = now_s + retry_s
+            progress.due_s = now_s + timing.retry_s
             if now_s >= progress.large_until_s:
                 self._send_entries(peer, progress, now_s, commit=commit)
             else:
@@ -222,7 +238,7 @@ class Replicator:
         self._send_append(peer, progress, entries, commit=commit)
         if not entries:
             return
-        size_bytes = sum(len(entry.payload) for entry in entries)
+        size_bytes = sum([len(entry.payload) for entry in entries])
         if size_bytes > limits.APPEND_BYTES_MAX:
             progress.sent_large(size_bytes, now_s)
         if progress.mode is Mode.REPLICATE:
@@ -273,7 +289,9 @@ class Replicator:
         last, commit = self._core.journal.last, self._core.commit_index
         for peer, progress in self.progress.items():
             if peer in self._connected and (
-                progress.next <= last or progress.mode is not Mode.REPLICATE or progress.awaits_commit_notice(commit)
+                progress.next <= last
+                or progress.mode is not Mode.REPLICATE
+                or (progress.commit_sent < commit and not progress.notice_can_wait)
             ):
                 return True
         return False
@@ -367,4 +385,5 @@ class Replicator:
             progress.round = round_
             began = (began_s for began, began_s in reversed(self._round_began_s) if began <= round_)
             progress.heard_s = max(progress.heard_s, next(began, -math.inf))
+            self._update_quorum_heard()
         return progress

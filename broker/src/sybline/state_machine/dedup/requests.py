@@ -132,13 +132,12 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
 
     def remember(self, meta: Meta, reply: AnyReply, now_ms: int) -> None:
         """Cache the reply to a command."""
-        if meta.origin in self.rows:
-            self.rows.move_to_end(meta.origin)
+        if (known := self.rows.get(meta.origin)) is not None:
+            self.rows.renew(meta.origin, known)
         else:
-            self.rows.put(meta.origin, _ProcessReplies(meta.answered_below))
+            self.rows.put(meta.origin, known := _ProcessReplies(meta.answered_below))
             if len(self.rows) > limits.REQUEST_ORIGINS_MAX:
                 self.rows.remove(next(iter(self.rows)))
-        known = self.rows.changes(meta.origin)
         if meta.answered_below > known.floor:
             known.raise_floor(meta.answered_below)
         known.last_ms = now_ms

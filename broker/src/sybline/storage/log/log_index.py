@@ -58,6 +58,8 @@ class TermRuns:
         Raises:
             LogRangeError: the entry is outside the log.
         """
+        if self._starts[-1] <= index <= self.last:
+            return self._terms[-1]
         if not self._starts[0] <= index <= self.last:
             raise LogRangeError(f"no term for index {index}, the known range is {self._starts[0]} to {self.last}")
         return self._terms[bisect_right(self._starts, index) - 1]
@@ -135,11 +137,8 @@ class RecentEntries:
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._entries: dict[int, Entry] = {}
+        self.get = self._entries.get  # Returns an entry by its index, or None if it is not here.
         self.bytes = 0
-
-    def get(self, index: int) -> Entry | None:
-        """Return an entry, or None if it is not here."""
-        return self._entries.get(index)
 
     def add(self, entries: Iterable[Entry]) -> None:
         """Add the next entries."""
@@ -158,6 +157,8 @@ class RecentEntries:
 
     def evict(self, durable: int) -> None:
         """Remove the oldest entries until the limit is kept, but none after index `durable`."""
+        if self.bytes <= self._bytes_max:
+            return
         # Calculated, because next(iter(…)) would step over the places of all entries that were removed before.
         oldest = next(reversed(self._entries), 0) - len(self._entries) + 1
         while self.bytes > self._bytes_max and oldest <= durable:

@@ -135,7 +135,7 @@ class SegmentedLog(ABC):
     @property
     def first(self) -> int:
         """Return the index of the first entry; in an empty log, of the next one."""
-        return self._index.first
+        return self._index.segments[0].base
 
     def note_committed(self, index: int) -> None:
         """Note that the entries up to `index` are committed. The next write stores this, at no extra cost."""
@@ -161,9 +161,10 @@ class SegmentedLog(ABC):
         When the disk is full, it may do so only while the current segment has room. Half a segment is reserved for
         entries that are being written and for Raft's own entries.
         """
+        if not self._writer.is_full:
+            return True
         tail, kept = self._index.tail, self._options.segment_bytes // 2
-        used = tail.length + self.pending_bytes + kept
-        return not self.is_full or used <= tail.header.allocated
+        return tail.length + self.pending_bytes + kept <= tail.header.allocated
 
     def can_store(self, entries: Sequence[Entry]) -> bool:
         """Return whether entries fit into the tail and the free space, for a disk that has no room for a reserve."""
@@ -235,13 +236,14 @@ class SegmentedLog(ABC):
         Raises:
             LogRangeError, CorruptData: as `entry`.
         """
-        self._check_range(first)
-        self._check_range(last)
+        if not self.first <= first <= last <= self.last:
+            raise LogRangeError(f"entries {first} to {last} are outside the log, {self.first} to {self.last}")
         entries: list[Entry] = []
         total = 0
         index = first
         while index <= last:
-            for entry in self._run_from(index, last):
+            recent = self._recent.get(index)
+            for entry in self._read_run(index, last) if recent is None else (recent,):
                 total += RECORD_BYTES + len(entry.payload)
                 if entries and total > bytes_max:
                     return entries
@@ -249,18 +251,10 @@ class SegmentedLog(ABC):
             index = entries[-1].index + 1
         return entries
 
-    def _run_from(self, index: int, last: int) -> Iterator[Entry]:
-        """Yield entries from `index` on, as far as they are in memory or in one segment."""
-        entry = self._recent.get(index)
-        if entry is None:
-            segment = self._index.locate(index)
-            end = min(last, segment.next_index - 1, self.durable)
-            yield from self._reader.entries(segment, index, end)
-            return
-        while entry is not None:
-            yield entry
-            index += 1
-            entry = self._recent.get(index) if index <= last else None
+    def _read_run(self, index: int, last: int) -> Iterator[Entry]:
+        """Read entries from `index` on, as far as they are in one segment."""
+        segment = self._index.locate(index)
+        return self._reader.entries(segment, index, min(last, segment.next_index - 1, self.durable))
 
     def _check_range(self, index: int) -> None:
         if not self.first <= index <= self.last:
@@ -274,10 +268,10 @@ class SegmentedLog(ABC):
         Raises:
             LogRangeError: an index is missing, a term is smaller than the one before, or larger than the current one.
         """
-        term, last = self._terms.term(self.last), self.last
+        term, last, current_term = self._terms.term(self.last), self.last, self.current_term
         for entry in entries:
             last += 1
-            if entry.index != last or not term <= entry.term <= self.current_term:
+            if entry.index != last or not term <= entry.term <= current_term:
                 raise LogRangeError(
                     f"cannot append entry {entry.index} of term {entry.term} after entry {last - 1} of term "
                     f"{term}, in term {self.current_term}"
@@ -340,7 +334,8 @@ class SegmentedLog(ABC):
         for record in records:
             if isinstance(record, Entry):
                 tail.offsets.append(offset)
-            offset += record_bytes(record)
+                offset += len(record.payload)
+            offset += RECORD_BYTES
         tail.length = offset
         self._begun_last, self._begun_term = self.last, self._terms.term(self.last)
         self._batch = batch

@@ -26,6 +26,7 @@ from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _COPIES_BYTE: Final = COPIES_MARK[0]
+_ROUTES_MAX: Final = 256  # A route may have thousands of queues.
 _NO_LIMIT: Final = 1 << 64
 _RouteKey: TypeAlias = tuple[object, ...]
 
@@ -85,8 +86,7 @@ class Appender:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        # Publishes change neither permissions nor bindings, so an entry checks each user and destination once.
-        self._routes: dict[_RouteKey, _Route | None] = {}
+        self._routes: dict[object, _Route | None] = state.publish_routes
         # The collected publishes: the count and size of each, and what they share.
         self._runs: list[tuple[int, int]] = []
         self._route: _Route | None = None
@@ -132,6 +132,8 @@ class Appender:
     def _add_route(self, key: _RouteKey, command: Enqueue) -> _Route | None:
         if key in self._routes or authenticate(self._state, command.caller) is not None:
             return None
+        if len(self._routes) >= _ROUTES_MAX:
+            self._routes.clear()
         route = self._routes[key] = _find_route(self._state, command)
         return route
 
