@@ -587,13 +587,18 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a leader that is no member does not count itself",
-        off(Leadership, "_reached_by_majority", "if core.is_voter:", "if True:"),
+        off(RaftCore, "reached_by_majority", "if self.is_voter:", "if True:"),
         MEMBERS,
     ),
     Mutation(
         "a leader that is no member steps down",
         off(RaftNode, "_follow_changes", "if not self.is_voter and self.leadership.is_settled:", "if False:"),
         ("removed but needed",),
+    ),
+    Mutation(
+        "a checkpoint verifies the files that it reuses",
+        off(CheckpointStore, "_finish", "self._verify_reused(kept)"),
+        ("damage",),
     ),
     Mutation("an idle member probes its disk", off(DiskTimer, "advance", "core.flush(probe=True)"), ("hung follower",)),
     Mutation(

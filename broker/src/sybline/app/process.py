@@ -19,6 +19,7 @@ from sybline.errors import DISK_ADVICE, FailStop
 from sybline.storage.files import DISK_ERRORS
 from sybline.storage.journal import CorruptData, DirectoryInUse
 from sybline.tls.files import TlsFileError
+from sybline.util.huge_pages import use_huge_pages
 from sybline.util.process import raise_open_files_limit, tune_memory
 
 log = structlog.get_logger(__name__)
@@ -41,6 +42,7 @@ async def run(loaded: Loaded) -> int:
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.reload)
         await member.start()
     tune_memory(memory_budget(loaded.settings.limits).large_buffer_bytes)
+    log.debug("huge_pages", granted=use_huge_pages())
     becoming_ready = asyncio.create_task(member.become_ready())
     stopping = asyncio.create_task(stop.wait())
     await asyncio.wait({becoming_ready, stopping}, return_when=asyncio.FIRST_COMPLETED)

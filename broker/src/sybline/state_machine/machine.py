@@ -55,7 +55,7 @@ _ROUTING_COMMANDS = frozenset(
     )
 )
 # These change no permission, binding or queue definition, unless a lease opens a session, which may evict another.
-# Every other command empties the cache of publish routes.
+# Every other command empties `State.permitted`.
 _TRAFFIC = frozenset(
     (
         commands.Enqueue,
@@ -82,7 +82,7 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply
     else:
         reply = decided()
         if type(command) not in _TRAFFIC or (type(command) is commands.LeaseMessages and command.login):
-            state.publish_routes.clear()
+            state.permitted.clear()
             if state.waits.lists and type(command) in _ROUTING_COMMANDS:
                 state.waits.wake(wait_lists.ROUTES)
     caller: commands.Caller | None = getattr(command, "caller", None)

@@ -34,6 +34,7 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, split_pr
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _STALE_DUES: Final = 1024
+_PERMITTED_MAX: Final = 1024
 
 
 class Dues:
@@ -108,8 +109,8 @@ class State:
         "outside",
         "overflowed",
         "ownership",
+        "permitted",
         "producers",
-        "publish_routes",
         "queues",
         "requests",
         "retired_queues",
@@ -171,7 +172,8 @@ class State:
         self.named_vhosts: dict[str, Vhost] = {}  # Those that are not deleted.
         self.busy_vhosts: set[int] = set()  # Those that are deleted or have stale queues, so that ticks have work.
         self.route_caches = RouteCaches()
-        self.publish_routes: dict[object, Any] = {}  # The cache of `Appender`. `machine.py` says what empties it.
+        # Recent permission checks of publishes, leases and acks, with their queues. `machine.py` says what empties it.
+        self.permitted: dict[object, Any] = {}
         self.add_vhost(DEFAULT_VHOST, "")
         # Only while an entry is applied:
         self.first_free_key = 0  # The first key for messages that it moves.
@@ -198,6 +200,12 @@ class State:
     def find_queue(self, caller: Caller, name: str) -> Queue | None:
         """Return the queue that an authenticated caller means by a name."""
         return self.vhosts[split_principal(caller.principal)[1]].queues.get(name)
+
+    def remember_permitted(self, key: object, value: object) -> None:
+        """Add to the cache `permitted`. No reply may depend on whether it has an entry."""
+        if len(self.permitted) >= _PERMITTED_MAX:
+            self.permitted.clear()
+        self.permitted[key] = value
 
     def add_vhost(self, number: int, name: str, *, is_deleted: bool = False) -> Vhost:
         """Create a virtual host whose number and name are free."""

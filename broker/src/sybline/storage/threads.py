@@ -60,7 +60,6 @@ class Worker:
         self._then = then
         self._jobs_running = 0
         self._idle = asyncio.Event()
-        self._idle.set()
         self.seconds_taken = 0.0  # duration of the latest job
         self._started: SimpleQueue[_Work | None] = SimpleQueue()
         threading.Thread(target=self._serve, name=name, daemon=True).start()
@@ -76,7 +75,6 @@ class Worker:
         than another turn of the loop. `done` is then called before this returns.
         """
         self._jobs_running += 1
-        self._idle.clear()
         work = _Work(run, done, is_awaited=is_awaited and self.seconds_taken < QUICK_S)
         self._started.put(work)
         if work.is_awaited:
@@ -87,7 +85,9 @@ class Worker:
 
     async def wait_until_idle(self) -> None:
         """Return when no work is left. The caller limits the time."""
-        await self._idle.wait()
+        if self._jobs_running:
+            self._idle.clear()
+            await self._idle.wait()
 
     def close(self) -> None:
         """Accept no more work. The thread finishes what was started."""

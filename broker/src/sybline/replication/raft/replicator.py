@@ -209,7 +209,9 @@ class Replicator:
         many entries at a time, which is cheaper.
         """
         commit, last = self._core.commit_index, self._core.journal.last
-        is_due = is_round or not progress.notice_can_wait or now_s >= self.notice_due_s
+        # A notification that is nearly due travels with entries, and saves a frame of its own.
+        early_s = limits.COMMIT_NOTICE_DELAY_S / 4 if progress.next <= last else 0.0
+        is_due = is_round or not progress.notice_can_wait or now_s + early_s >= self.notice_due_s
         announced = commit if is_due else progress.commit_sent
         sent = False
         while progress.next <= last and progress.has_room(self._window_bytes):

@@ -26,7 +26,6 @@ from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
 
 _COPIES_BYTE: Final = COPIES_MARK[0]
-_ROUTES_MAX: Final = 256  # A route may have thousands of queues.
 _NO_LIMIT: Final = 1 << 64
 _RouteKey: TypeAlias = tuple[object, ...]
 
@@ -86,7 +85,7 @@ class Appender:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._routes: dict[object, _Route | None] = state.publish_routes
+        self._routes: dict[object, _Route | None] = state.permitted
         # The collected publishes: the count and size of each, and what they share.
         self._runs: list[tuple[int, int]] = []
         self._route: _Route | None = None
@@ -132,9 +131,7 @@ class Appender:
     def _add_route(self, key: _RouteKey, command: Enqueue) -> _Route | None:
         if key in self._routes or authenticate(self._state, command.caller) is not None:
             return None
-        if len(self._routes) >= _ROUTES_MAX:
-            self._routes.clear()
-        route = self._routes[key] = _find_route(self._state, command)
+        self._state.remember_permitted(key, route := _find_route(self._state, command))
         return route
 
     def flush(self) -> None:

@@ -16,13 +16,12 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import Ack, Discard, Nack, PositionRange
 from sybline.state_machine.dedup.retries import Outcome, scope_of
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
 from sybline.state_machine.queues.leases import leasing, requeuing
+from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply, Done, Reason, Rejected
@@ -234,13 +233,9 @@ def decide_discard(state: State, meta: Meta, command: Discard) -> Decision:
 
 def _find_queue(state: State, command: Ack | Nack | Discard, action: Action) -> Queue | Rejected:
     """Return the queue of a command that is permitted and well-formed."""
-    rejected = decide(state, command.caller, Perform(action, (command.queue,)))
-    if rejected is not None:
-        return rejected
-    queue = state.find_queue(command.caller, command.queue)
-    if queue is None:
-        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
-    _check_ranges(command.ranges)
+    queue = find_consumed_queue(state, command.caller, command.queue, action)
+    if not isinstance(queue, Rejected):
+        _check_ranges(command.ranges)
     return queue
 
 

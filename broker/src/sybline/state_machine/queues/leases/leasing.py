@@ -18,11 +18,11 @@ from sybline.state_machine.accounts.sessions import Session
 from sybline.state_machine.commands import AnnounceConsumers, Caller, LeaseMessages, Renew, RenewAll
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.metadata.sizes import OWN_SIZES
-from sybline.state_machine.permissions.access import authenticate, decide
-from sybline.state_machine.permissions.messages import Consume
+from sybline.state_machine.permissions.access import authenticate
 from sybline.state_machine.queues import ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import requeuing, subscriptions
+from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import Holding
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
@@ -109,12 +109,9 @@ class _Plan:
 def decide_lease(state: State, command: LeaseMessages, authenticated: Caller) -> Decision:
     """Decide GetMessages (L-1, L-2). `authenticated` is the caller, or the login that its session is opened for."""
     caller = command.caller
-    rejected = decide(state, authenticated, Consume(command.queue))
-    if rejected is not None:
-        return rejected
-    queue = state.find_queue(command.caller, command.queue)
-    if queue is None:
-        return Rejected(Reason.QUEUE_NOT_FOUND, command.queue)
+    queue = find_consumed_queue(state, authenticated, command.queue)
+    if isinstance(queue, Rejected):
+        return queue
     if queue.subscribers is None and (queue.marked is None or not ttl.has_expired(state, queue)):
         return _decide_leases(state, queue, command)
     is_subscribed = queue.subscribers is not None and caller.consumer in queue.subscribers.by_consumer
