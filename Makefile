@@ -215,6 +215,10 @@ bench: sync  ## throughput, latency, failover and memory beside raw limits of th
 bench-catch-up: sync  ## what a member needs to join and to catch up, beside a plain copy; GB=size of the backlog (default 1)
 	$(BIN)/python -m tests.bench.catch_up $(if $(GB),--gigabytes $(GB))
 
+.PHONY: bench-commits
+bench-commits: sync  ## function calls, frames and system calls per commit, beside release 0.5.0 (needs perf); RELEASE=commit
+	$(BIN)/python -m tests.bench.peers.commits $(or $(RELEASE),da3cbe44)
+
 bench-backups: sync  ## the time of a backup after the same change, with 1 GB and with 10 GB stored
 	$(BIN)/python -m tests.bench.frequent_backups
 

@@ -595,11 +595,6 @@ MUTATIONS: tuple[Mutation, ...] = (
         off(RaftNode, "_follow_changes", "if not self.is_voter and self.leadership.is_settled:", "if False:"),
         ("removed but needed",),
     ),
-    Mutation(
-        "a checkpoint verifies the files that it reuses",
-        off(CheckpointStore, "_finish", "self._verify_reused(kept)"),
-        ("damage",),
-    ),
     Mutation("an idle member probes its disk", off(DiskTimer, "advance", "core.flush(probe=True)"), ("hung follower",)),
     Mutation(
         "a probe leaves the log as it is",

@@ -126,6 +126,7 @@ class Stage:
         """Append commands at a leader, without waiting for its first commit."""
         node = self.nodes[member]
         for _ in range(count):
+            node.expect_proposal()
             node.queue_command(TAG.pack(0), lambda _result, _error: None)
         node.tick()
 

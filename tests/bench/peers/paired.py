@@ -1,7 +1,7 @@
 """Compares the CPU time per message of this tree, in the default virtual host and in another, with that of a commit.
 
     python -m tests.bench.peers.paired COMMIT [--seconds N] [--series N] [--expressions]
-        [--queues N] [--prefetch N] [--bulk]
+        [--queues N] [--prefetch N…] [--sequential] [--bulk]
 
 The three clusters run at the same time on one core, so that a change in that core's speed hits all of them. Each gets a
 fleet that saturates it, on the other cores. A fixed rate tells nothing here: each cluster gets the same CPU time.
@@ -107,7 +107,10 @@ async def _clusters(
 async def measure(arguments: argparse.Namespace, setup: Setup) -> dict[str, list[Figures]]:
     """Return the fleet's runs of each protocol."""
     assert setup.seconds is not None
-    results, flags = defaultdict(list), (f"-queues={arguments.queues}", f"-prefetch={arguments.prefetch}")
+    results = defaultdict(list)
+    loads = {f"prefetch {each}": (f"-queues={arguments.queues}", f"-prefetch={each}") for each in arguments.prefetch}
+    if arguments.sequential:
+        loads["sequential publishes"] = fleet.SEQUENTIAL
     async with aclosing(_clusters(arguments, setup, SIDES)) as clusters:
         async for protocol, brokers in clusters:
             await _create_vhost(brokers[OTHER])
@@ -115,8 +118,9 @@ async def measure(arguments: argparse.Namespace, setup: Setup) -> dict[str, list
                 await _use_expressions(brokers[DEFAULT], "/")
                 await _use_expressions(brokers[OTHER], VHOST)
             # The first fleet of the newest cluster starts late, and would have the machine to itself at the end.
-            await _run_all(brokers, setup, 1.0, flags)
-            results[protocol].append(await _run_all(brokers, setup, setup.seconds, flags))
+            await _run_all(brokers, setup, 1.0, next(iter(loads.values())))
+            for title, flags in loads.items():
+                results[f"{protocol}, {title}"].append(await _run_all(brokers, setup, setup.seconds, flags))
             await _check_vhost_was_used(brokers[OTHER])
     return results
 
@@ -140,7 +144,7 @@ async def compare_bulk(arguments: argparse.Namespace, setup: Setup, report: Repo
 
 
 def _with_range(ratios: Sequence[float]) -> str:
-    return f"{median(ratios):.2f} ({min(ratios):.2f}\N{EN DASH}{max(ratios):.2f})"
+    return f"{median(ratios):.3f} ({min(ratios):.2f}\N{EN DASH}{max(ratios):.2f})"
 
 
 def write(report: Report, results: Mapping[str, Sequence[Figures]]) -> None:
@@ -163,7 +167,10 @@ def main() -> int:
     parser.add_argument("--series", type=whole_number(1, SERIES_MAX), default=6, help="new clusters (default: 6)")
     parser.add_argument("--expressions", action="store_true", help="this tree's user has RabbitMQ's permissions")
     parser.add_argument("--queues", type=whole_number(1, CONSUMERS), default=1, help="of the fleet (default: 1)")
-    parser.add_argument("--prefetch", type=whole_number(1, PREFETCH), default=10, help="of the fleet (default: 10)")
+    parser.add_argument(
+        "--prefetch", type=whole_number(1, PREFETCH), nargs="+", default=[10], help="of the fleet (default: 10)"
+    )
+    parser.add_argument("--sequential", action="store_true", help="also measure one publish at a time")
     parser.add_argument("--bulk", action="store_true", help="measure the bulk rows instead of the fleet")
     arguments = parser.parse_args()
     prepare_process()

@@ -9,6 +9,7 @@ from sybline.errors import FailStop
 from sybline.membership.integrity import Integrity
 from sybline.replication.raft.full_disk import DISCARD_AFTER_CHECKS, DeadDataWatch
 from sybline.replication.raft.messages import HealthReport
+from tests.simulation.mutation import Edit
 
 GB = 10**9
 SOUND, FULL = HealthReport(integrity=Integrity()), HealthReport(("disk_full",), integrity=Integrity())
@@ -55,3 +56,18 @@ def test_data_is_kept_unless_every_deletion_condition_holds(doubt: str) -> None:
     for _ in range(2 * DISCARD_AFTER_CHECKS):
         watch.check()
     node.journal.discard.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    ("function", "condition", "doubt"),
+    [
+        ("check", "self._is_stuck() and", "it has room"),
+        ("check", "and self._would_fit()", "the data is live"),
+        ("_is_redundant", "are_sound and", "a voter is damaged"),
+        ("_is_redundant", "node.is_quorum(node.voting_peers) and", "the quorum needs it"),
+        ("_is_redundant", "and node.follower.leader_commit > node.journal.last", "a commit may have counted it"),
+    ],
+)
+def test_mutation_without_a_deletion_condition_is_detected(function: str, condition: str, doubt: str) -> None:
+    with Edit(DeadDataWatch, function, condition, "").applied(), pytest.raises(FailStop):
+        test_data_is_kept_unless_every_deletion_condition_holds(doubt)

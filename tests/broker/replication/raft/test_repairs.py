@@ -3,6 +3,7 @@
 import errno
 import random
 from hashlib import sha256
+from unittest import mock
 
 import pytest
 
@@ -12,10 +13,14 @@ from sybline.backup.verify import Verifier
 from sybline.membership.configuration import ChangeRejected, Remove
 from sybline.membership.integrity import Integrity
 from sybline.replication.calls import codec
+from sybline.replication.raft.checkpointing import CheckpointDistance
 from sybline.replication.raft.messages import HealthReport
+from sybline.replication.raft.repair.peer_copies import PeerCopies
 from sybline.state_machine import commands as c
+from sybline.storage.checkpoints import checkpoint_store
 from sybline.storage.journal import Entry, OnDamage
 from tests.simulation.disk import SimulatedFile
+from tests.simulation.mutation import Edit
 from tests.support.journal_model import ROOT
 from tests.support.lone_broker import CALLER, PER_ENTRY
 from tests.support.queue_definitions import stream_declaration
@@ -239,11 +244,15 @@ def test_a_repair_needs_no_quorum_and_the_alert_survives_a_restart():
     assert damaged.findings() == []
 
 
+def thinned(entry):
+    return Entry(entry.index, entry.term, entry.kind, codec.thin(entry.payload, [(0, 1)]))
+
+
 @pytest.mark.parametrize(
     "forge",
     [
         lambda entry: Entry(entry.index, entry.term + 1, entry.kind, entry.payload.replace(b"xx", b"yy")),
-        lambda entry: Entry(entry.index, entry.term, entry.kind, codec.thin(entry.payload, [(0, 1)])),
+        thinned,
     ],
     ids=["of another term", "without a needed body"],
 )
@@ -459,3 +468,29 @@ def test_members_without_a_usable_checkpoint_recover_once_a_file_is_restored():
     member.disk.poke(remains.path / path.name, data)
     member.start(OnDamage.RECOVER)
     scene.require_everything()
+
+
+def test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses():
+    scene = Scene()
+    for member in scene.members:
+        member.node.checkpointing.distance = CheckpointDistance()
+    scene.extend(1)
+    member, before = scene.leader, scene.leader.journal.checkpoint_index
+    path, at = scene.place(member, "index")
+    harm(member, path, at)
+    with mock.patch.object(checkpoint_store, "files_to_rewrite", return_value=[]):  # A copy would find it too.
+        member.node.checkpointing.begin(member.node.applied_index)
+    assert (list(member.journal.damage.files), member.journal.checkpoint_index) == ([path], before)
+    scene.require_everything()
+
+
+def test_mutation_without_verification_of_reused_files_is_detected():
+    edit = Edit(checkpoint_store.CheckpointStore, "_finish", "self._verify_reused(kept)", "pass")
+    with edit.applied(), pytest.raises(AssertionError):
+        test_a_checkpoint_finds_damage_in_a_page_file_that_it_reuses()
+
+
+def test_mutation_that_accepts_a_copy_without_a_needed_body_is_detected(monkeypatch):
+    edit = Edit(PeerCopies, "fetch_entries", "self._state.lacking(entry.payload, needed[index])", "False")
+    with edit.applied(), pytest.raises(AssertionError):
+        test_unsuitable_copy_is_skipped(thinned, monkeypatch)

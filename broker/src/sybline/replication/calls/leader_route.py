@@ -50,7 +50,7 @@ def send_message(wire: Wire, peer: int, message: Message) -> bool:
     """Queue a message for a peer and return whether there is a connection to take it."""
     if type(message) in CHECKED_MESSAGES and wire.known_state_version(peer) >= INTEGRITY_CHECKS:
         return wire.send(peer, *encode_checked(message))
-    return wire.send(peer, *encode_parts(message))
+    return wire.is_connected(peer) and wire.send(peer, *encode_parts(message))
 
 
 def overload_of(leader: int, obstacle: int) -> Overloaded | None:
