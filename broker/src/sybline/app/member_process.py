@@ -280,7 +280,7 @@ class MemberProcess:
             earlier_passwords=earlier_passwords,
             hasher=self._hasher,
             cluster=self._member,
-            machine=lambda: self._member.machine,
+            machine=self._member.current_machine,
         )
 
     def _build_http_listeners(self) -> HttpListeners:
@@ -314,7 +314,7 @@ class MemberProcess:
         definitions = load_definitions(self._settings.definitions_file)
         applier = ConfigurationApplier(
             self._member,
-            machine=lambda: self._member.machine,
+            machine=self._member.current_machine,
             settings=self._common,
             definitions=definitions,
             dispatch=self._api.dispatch,
@@ -337,7 +337,7 @@ class MemberProcess:
         return StoredSessions(
             self._redis.store,
             log=self._member,
-            machine=lambda: self._member.machine,
+            machine=self._member.current_machine,
             clock=self._clock,
             cluster_id=settings.member.cluster_id,
             outage_s=settings.sessions.outage_s,
@@ -363,7 +363,7 @@ class MemberProcess:
         return ApiContext(
             default_vhost=self._settings.amqp.virtual_host,
             log=self._member,
-            machine=lambda: self._member.machine,
+            machine=self._member.current_machine,
             cluster_id=settings.member.cluster_id,
             hasher=self._hasher,
             throttle=LoginThrottle(self._clock),

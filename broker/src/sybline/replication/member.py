@@ -346,10 +346,13 @@ class Member(ReplicatedLog):
         return None if engine is None else engine.pressure.resource_alarm(engine.route.leader)
 
     # --- for metrics and the composition root ---
+    def current_machine(self) -> StateMachine:
+        """Return the current state. Installing a snapshot replaces the object, so do not keep it."""
+        return StateMachine() if self._engine is None else self._engine.state.machine
+
     @property
     def machine(self) -> StateMachine:
-        """The current state. Installing a snapshot replaces the object, so do not keep it."""
-        return StateMachine() if self._engine is None else self._engine.state.machine
+        return self.current_machine()
 
     @property
     def peer_port(self) -> int:

@@ -8,39 +8,32 @@ docs/internals/storage.md.
 """
 
 import contextlib
-import threading
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
 from dataclasses import replace
 from pathlib import Path
 
 from sybline.membership.configuration import NO_MEMBERS, Configuration
-from sybline.storage.checkpoints.checkpoint import SavedState, StateCapture
-from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, CheckpointStore, LoadState
+from sybline.storage.checkpointed_log import CheckpointedLog
+from sybline.storage.checkpoints.checkpoint_store import CheckpointJob, LoadState
 from sybline.storage.cold.cold_file import ColdFile
-from sybline.storage.cold.cold_store import ColdStore, HasLive, Leftovers, TierPlan
 from sybline.storage.damage import Damage
 from sybline.storage.data_directory import (
-    Contents,
     Current,
     DataDirectory,
     load_state_root,
     prepare_for_writing,
 )
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse, LogRangeError
-from sybline.storage.files import File, Files, RealFiles
-from sybline.storage.generation import Recovered
-from sybline.storage.identity import ExpectedOwner, Identity, save_identity
+from sybline.storage.files import Files, RealFiles
+from sybline.storage.identity import ExpectedOwner, save_identity
 from sybline.storage.installation import Announced, Installation
 from sybline.storage.log.log_index import NO_ENTRY, EntryId
 from sybline.storage.log.records import COMMAND, CONFIGURATION, NO_OP, Entry
-from sybline.storage.log.segment_reader import Span, read_through, span_of
-from sybline.storage.log.segmented_log import JournalOptions, SegmentedLog, SyncBatch
+from sybline.storage.log.segmented_log import JournalOptions, SyncBatch
 from sybline.storage.salvage.startup import OnDamage, Startup
 from sybline.storage.salvage.store import Salvage
 from sybline.storage.snapshot import Snapshot, Verified, describe_snapshot
-from sybline.storage.state_evidence import StateEvidence
-from sybline.storage.vote import TermAndVote, VoteFile
+from sybline.storage.vote import VoteFile
 
 __all__ = [
     "COMMAND",
@@ -61,56 +54,8 @@ __all__ = [
 ]
 
 
-PAGE_FILES_PER_SEGMENT = 2  # page files are smaller than segments by this factor
-TERM_ENDS_MAX = 1_024  # in a checkpoint; a member that has missed more leaders gets a full snapshot
-
-
-class Journal(SegmentedLog):
+class Journal(CheckpointedLog):
     """The log of one member; open it with `Journal.open`. Indexes begin at 1."""
-
-    def __init__(
-        self,
-        directory: DataDirectory,
-        vote: VoteFile,
-        contents: Contents,
-        tail: File,
-        options: JournalOptions,
-        *,
-        salvage: Salvage,
-    ) -> None:
-        """Take over the verified contents of a directory. Callers use `Journal.open`."""
-        recovered = contents.recovered
-        self._directory = directory
-        self._vote = vote
-        self.salvage = salvage
-        self._generation = contents.current.generation
-        self._newest_generation = self._generation  # the newest one that was begun; its name is never used again
-        self._leftovers = Leftovers(directory.files)
-        self.first_configuration = contents.first  # effective until the log or a checkpoint has a configuration
-        # Indexes of the configurations in the log, as it was opened or installed.
-        self.configuration_indexes = recovered.configurations
-        self._options = options
-        self.damage = Damage(recovered.damage)
-        self.checkpoints = self._checkpoints_of(recovered)
-        self._checkpoint_job: CheckpointJob | None = None
-        self._plan: TierPlan | None = None  # of the checkpoint that is being written
-        self._checkpoint_lock = threading.Lock()  # `run_checkpoint` locks it; a switch of generation waits
-        self._snapshots: set[Snapshot] = set()
-        self.cold = self._cold_of(recovered)
-        self._installation: Installation | None = None
-        # Wraps each sync that runs on the event loop. A running member sets it to enforce a timeout.
-        self.limit_sync: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext
-        super().__init__(
-            directory.files,
-            directory.identity.file_owner,
-            options,
-            path=directory.generation(self._generation),
-            index=recovered.index,
-            terms=recovered.terms,
-            # Until the cluster has formed, an emptied member may rejoin, so even committed entries can be replaced.
-            committed=recovered.committed if vote.vote.cluster_uid else 0,
-            tail=tail,
-        )
 
     # ------------------------------------------------------------------ opening and closing
 
@@ -185,174 +130,6 @@ class Journal(SegmentedLog):
         self._vote.close()
         self._directory.close()
 
-    # ------------------------------------------------------------------ term and vote
-
-    @property
-    def current_term(self) -> int:
-        """Return the current term of this member."""
-        return self._vote.vote.term
-
-    @property
-    def voted_for(self) -> int | None:
-        """Return the member that got this member's vote in the current term."""
-        return self._vote.vote.voted_for
-
-    def set_vote(self, term: int, voted_for: int | None) -> None:
-        """Make term and vote durable before returning.
-
-        Raises:
-            LogRangeError: the new term is smaller, or this term already has another vote.
-            OSError: the vote may not be durable; the member must stop.
-        """
-        self._check_usable()
-        now = self._vote.vote
-        if term < now.term or (term == now.term and now.voted_for not in (None, voted_for)):
-            raise LogRangeError(f"cannot store term {term} and vote {voted_for} after {now}")
-        self._save_vote(TermAndVote(term, voted_for, now.cluster_uid))
-
-    @property
-    def cluster_uid(self) -> int:
-        """Return the UID of this member's cluster, or 0 if it knows of none that has formed."""
-        return self._vote.vote.cluster_uid
-
-    def set_cluster_uid(self, uid: int) -> None:
-        """Store durably which cluster this member belongs to. This happens once.
-
-        Raises:
-            LogRangeError: the member already belongs to another cluster.
-            OSError: as `set_vote`.
-        """
-        self._check_usable()
-        now = self._vote.vote
-        if now.cluster_uid not in (0, uid):
-            raise LogRangeError(f"cannot change the cluster UID from {now.cluster_uid:x} to {uid:x}")
-        self._save_vote(TermAndVote(now.term, now.voted_for, uid))
-
-    def begin_another_cluster(self, uid: int) -> None:
-        """Leave this member's cluster for a new one with this UID, in a new term. Only forced recovery does this.
-
-        Raises:
-            OSError: as `set_vote`.
-        """
-        self._check_usable()
-        self._save_vote(TermAndVote(self.current_term + 1, None, uid))
-
-    def _save_vote(self, vote: TermAndVote) -> None:
-        saved = False
-        try:
-            with self.limit_sync():
-                self._vote.save(vote)
-            saved = True
-        finally:
-            self._failed = self._failed or not saved
-
-    def lift_vote_floor(self) -> None:
-        """Store durably that the log is recovered."""
-        with self.limit_sync():
-            self.salvage.lift_floor(self._path)
-
-    def release_salvage(self) -> None:
-        """Schedule the removal of the damaged generations."""
-        with self.limit_sync():
-            for path in self.salvage.release():
-                self._leftovers.add(path)
-
-    # ------------------------------------------------------------------ properties
-
-    @property
-    def identity(self) -> Identity:
-        """Return the member and the cluster that this log belongs to."""
-        return self._directory.identity
-
-    @property
-    def is_blank(self) -> bool:
-        """Return whether this member has never voted and has no entries."""
-        return self.current_term == 0 and self.last == 0
-
-    @property
-    def checkpoint_configuration(self) -> bytes:
-        """Return the encoded configuration in the newest checkpoint, or b"" if there is no checkpoint."""
-        return self.checkpoints.newest.configuration
-
-    @property
-    def checkpoint_index(self) -> int:
-        """Return the index of the newest checkpoint, or 0 if there is none."""
-        return self.checkpoints.newest.index
-
-    @property
-    def checkpoint_term(self) -> int:
-        """Return the term of the newest checkpoint."""
-        return self.checkpoints.newest.term
-
-    @property
-    def checkpoint_bytes(self) -> int:
-        """Return the size of the newest checkpoint: its root file and all its page files."""
-        return self.checkpoints.newest.total_bytes
-
-    @property
-    def bytes_total(self) -> int:
-        """Return the size of the log, the cold files and the newest checkpoint."""
-        return self.stored_bytes + self.checkpoints.newest.total_bytes
-
-    @property
-    def stored_bytes(self) -> int:
-        """Return the size of the log and the cold files."""
-        return self.log_bytes + self.cold.tier.total_bytes
-
-    def stored(self, index: int) -> Entry | None:
-        """Return an entry from the log or the cold files, for its message bodies, or None if there is no good copy.
-
-        The record is verified, and damage is reported. In an older entry, bodies that no queue needs may be missing.
-        """
-        try:
-            if self.first <= index <= self.last:
-                return self.entry(index)
-            if (cold := self.cold.tier.find(index)) is not None:
-                return self._reader.entry(cold, index)
-        except CorruptData as error:
-            self.damage.report(error)
-            return self._recent.get(index)
-        return None
-
-    def span(self, index: int) -> Span | None:
-        """Return which part of a file `stored` would read for an entry, or None if it would read nothing from disk."""
-        if self.first <= index <= self.last:
-            return None if self._recent.get(index) else span_of(self._index.locate(index), index)
-        try:
-            cold = self.cold.tier.find(index)
-            return None if cold is None else span_of(cold, index)
-        except (CorruptData, OSError):
-            return None  # the sidecar is unreadable; `stored` reports that
-
-    def read_through(self, spans: Sequence[Span]) -> None:
-        """Read these parts of files into the page cache, so that the loop does not wait for them later.
-
-        Any thread may call this.
-        """
-        read_through(self._files, spans)
-
-    def hot_files(self) -> dict[Path, int]:
-        """Return the files of the log and of the newest checkpoint, each with the length that no write will change."""
-        found = {self._path / name: size for name, size in self.checkpoints.newest.names()}
-        found |= {segment.path: segment.length for segment in self._index.segments}
-        if (batch := self._batch) is not None:
-            found[batch.segment.path] = batch.offset
-            if batch.starts_segment:
-                del found[batch.segment.path]
-        return found
-
-    def state_evidence(self) -> StateEvidence:
-        """Return the files about differences between this member's state and the others'."""
-        return StateEvidence(self._files, self._directory.group)
-
-    def free_bytes(self) -> int:
-        """Return the free space of the disk in bytes."""
-        return self._files.free_bytes(self._directory.root)
-
-    def copying_file_system(self) -> str:
-        """Return the name of the file system if it copies on write, so that a full disk stops this member; else ""."""
-        return self._files.copying_file_system(self._directory.vote_path)
-
     # ------------------------------------------------------------------ damage
 
     @property
@@ -364,11 +141,6 @@ class Journal(SegmentedLog):
     def first_segment(self) -> int:
         """Return the sequence number of the log's first segment."""
         return self._index.segments[0].header.sequence
-
-    @property
-    def intact_from(self) -> int:
-        """Return the first entry after the damaged segments of the log, or 0 if there are none."""
-        return max((each.next_index for each in self._index.segments if each.path in self.damage.files), default=0)
 
     def report_hole(self, index: int) -> None:
         """Report that a needed body of an entry is missing. Within the log, it was already reported as damage."""
@@ -402,136 +174,6 @@ class Journal(SegmentedLog):
     def uses(self, path: Path) -> bool:
         """Return whether a file of the generation is still needed."""
         return path in self.hot_files() or any(path in (file.path, file.sidecar_path) for file in self.cold.tier)
-
-    # ------------------------------------------------------------------ checkpoints
-
-    def begin_checkpoint(
-        self,
-        index: int,
-        capture: StateCapture,
-        *,
-        live: HasLive,
-        configuration: bytes = b"",
-        keep_from: int | None = None,
-    ) -> CheckpointJob:
-        """Begin a checkpoint of the state as of an entry.
-
-        Then call `collect` and `run_checkpoint` in turns until it is done.
-
-        The entry must be durable on this disk. A leader may have committed it with the disks of other members, but a
-        checkpoint must never be ahead of the log, which has the message bodies.
-
-        `live(first, end)` says whether the state, as of the entry, needs a body from the entries `first` to `end - 1`.
-        The log is kept from the entry `keep_from` on. By default, only the margin before the checkpoint is. Damaged
-        segments are never kept. A repair may write the newest checkpoint again.
-
-        Raises:
-            LogRangeError: the entry is not durable or not newer than the last checkpoint, or another checkpoint is
-                being written.
-        """
-        self._check_usable()
-        earliest = self.checkpoint_index if self.damage.count else self.checkpoint_index + 1
-        if not earliest <= index <= self.durable or self._checkpoint_job is not None:
-            raise LogRangeError(
-                f"cannot start a checkpoint at {index}: the last one is at {self.checkpoint_index}, the durable "
-                f"index is {self.durable}, another one in progress: {self._checkpoint_job is not None}"
-            )
-        if index == self.checkpoint_index:
-            self._close_snapshots()  # They read the root file that is replaced.
-        floor = self.margin_floor(index) if keep_from is None else keep_from
-        leading = self._leading(max(floor, min(index, self.intact_from)))
-        first_of_log = self._index.segments[len(leading)].header.sequence
-        self._plan = self.cold.plan(leading, first_of_log, live)
-        self._checkpoint_job = self.checkpoints.begin(
-            index,
-            self._terms.term(index),
-            capture,
-            configuration=configuration,
-            needed=self._plan.needed,
-            term_ends=self._term_ends(index),
-        )
-        return self._checkpoint_job
-
-    def _term_ends(self, index: int) -> tuple[EntryId, ...]:
-        """Return the last entry of each recent term up to a committed index, including terms that have left the log."""
-        ends = dict((*self.checkpoints.newest.term_ends, *self._terms.ends(index)))
-        return tuple(EntryId(*end) for end in sorted(ends.items())[-TERM_ENDS_MAX:])
-
-    @property
-    def exceeds_margin(self) -> bool:
-        """Return whether the newest checkpoint has kept more log than the margin allows."""
-        return self.bytes_before(self.checkpoint_index) > self._options.margin_bytes
-
-    def run_checkpoint(self, job: CheckpointJob) -> None:
-        """Write the pages that the job has collected, and finish the checkpoint after the last ones. Any thread.
-
-        On a full disk nothing is changed, and `end_checkpoint` returns False.
-
-        Raises:
-            OSError, CorruptData: the member must stop.
-        """
-        with self._checkpoint_lock:
-            if job is self._checkpoint_job:
-                self.checkpoints.run(job)
-
-    def end_checkpoint(self, job: CheckpointJob) -> bool:
-        """Make the checkpoint the newest, and remove what it no longer needs; return whether it was written."""
-        plan = self._plan
-        if job is not self._checkpoint_job or plan is None:
-            return False
-        self._checkpoint_job = self._plan = None
-        if not self.checkpoints.end(job):
-            return False
-        self._drop_leading(plan.leaving)
-        self.cold.apply_plan(plan)
-        return True
-
-    def load_checkpoint(self) -> SavedState | None:
-        """Return the state in the newest checkpoint, or None if there is none.
-
-        Raises:
-            CorruptData: the checkpoint was damaged after it was written.
-        """
-        return self.checkpoints.load()
-
-    def _checkpoints_of(self, recovered: Recovered) -> CheckpointStore:
-        return CheckpointStore(
-            self._directory.files,
-            self._directory.generation(self._generation),
-            self._directory.identity.file_owner,
-            recovered.checkpoint,
-            file_bytes=self._options.segment_bytes // PAGE_FILES_PER_SEGMENT,
-            damage=self.damage,
-        )
-
-    def _cold_of(self, recovered: Recovered) -> ColdStore:
-        return ColdStore(
-            self._directory.files,
-            self._directory.generation(self._generation),
-            self._directory.identity.file_owner,
-            recovered.cold,
-            segment_bytes=self._options.segment_bytes,
-            compress=self._options.compress_cold,
-            is_pinned=lambda name: any(name in snapshot.names for snapshot in self._snapshots),
-            forget=lambda path: self._reader.forget(path),
-            leftovers=self._leftovers,
-            damage=self.damage,
-        )
-
-    def run_upkeep(self, store: ColdStore, run: Callable[[], None]) -> None:
-        """Run a job on the cold files, unless the generation has changed. Any thread may call this, one at a time.
-
-        Raises:
-            OSError, CorruptData: the member must stop.
-        """
-        with self._checkpoint_lock:
-            if store is self.cold and not self._closed:
-                run()
-
-    def _drop_checkpoint_job(self) -> None:
-        if self._checkpoint_job is not None:
-            self.checkpoints.cancel(self._checkpoint_job)
-            self._checkpoint_job = self._plan = None
 
     # ------------------------------------------------------------------ snapshots
 
@@ -578,10 +220,6 @@ class Journal(SegmentedLog):
         """
         is_shared = base.log_index <= dict(self._term_ends(self.checkpoint_index)).get(base.term, 0)
         return is_shared and any(file.base <= base.log_index < self.first for file in self.cold.tier)
-
-    def _close_snapshots(self) -> None:
-        for snapshot in list(self._snapshots):
-            snapshot.close()
 
     def begin_install(self, index: int, term: int, total_bytes: int, snapshot_id: int) -> Installation:
         """Begin to receive a snapshot. If another one is being received, it is abandoned.
@@ -699,15 +337,3 @@ class Journal(SegmentedLog):
             self._leftovers.remove_some()
             self._leftovers.removed()
             self._writer.prepare_reserve(self._path)
-
-    # ------------------------------------------------------------------ hooks of the log
-
-    def _announce_segment(self, sequence: int) -> None:
-        self._directory.prepare_current(Current(self._generation, sequence))
-
-    def _segment_named(self) -> None:
-        self._directory.commit_current()
-
-    def _truncation_floor(self) -> int:
-        job = self._checkpoint_job.index if self._checkpoint_job is not None else 0
-        return max(self.checkpoint_index, job, self.first - 1, self.committed)

@@ -30,7 +30,7 @@ class StateVersion:
         self._clock = clock
         self._state = state
         self._membership = membership
-        self._next_check_s = 0.0
+        self.next_check_s = 0.0
 
     def to_raise(self, now_s: float) -> int | None:
         """Return the newest version that all members support, or None if it is already effective.
@@ -38,9 +38,11 @@ class StateVersion:
         The leader calls this regularly, and proposes the result.
         """
         effective = self._state.machine.version
-        if now_s < self._next_check_s or effective >= versions.KNOWN:
+        if now_s < self.next_check_s:
             return None
-        self._next_check_s = now_s + CHECK_INTERVAL_S
+        self.next_check_s = now_s + CHECK_INTERVAL_S
+        if effective >= versions.KNOWN:
+            return None
         view = self._membership()
         common = min((member.known_state_version for member in view.members), default=0)
         common = min(common, view.max_state_version or common)

@@ -73,7 +73,7 @@ class Follower:
             return
         self._hear_leader(peer, message.term, now_s)
         divergence.check_append(core.journal, peer, message)
-        if core.journal.is_full and message.entries and not core.journal.can_store(message.entries):
+        if message.entries and core.journal.is_full and not core.journal.can_store(message.entries):
             message = self._decline_entries(message, now_s)
         reply = self._append_entries(message)
         if message.is_silent and reply.ok:

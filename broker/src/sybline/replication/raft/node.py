@@ -307,7 +307,8 @@ class RaftNode(RaftCore):
                 self.elections.follow(message.term, None)
             case AppendReply():
                 self.leadership.on_append_reply(peer, message, now_s)
-                if self.role_number == LEADER and self.leadership.advance() and not self.group_commit.waiting:
+                is_news = self.role_number == LEADER and message.match > self.commit_index
+                if is_news and self.leadership.advance() and not self.group_commit.waiting:
                     self._reply_to_callers(now_s)
             case PreVote():
                 self.elections.on_pre_vote(peer, message, now_s)

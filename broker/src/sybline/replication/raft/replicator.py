@@ -57,6 +57,9 @@ class Replicator:
         self.progress: dict[int, Progress] = {}  # by follower; empty unless this member is the leader
         self._connected: set[int] = set()
         self._removals: dict[int, _Removal] = {}
+        self._read: tuple[
+            Entry, ...
+        ] = ()  # within `replicate`: the entries for the last follower, which the next may need
         self.round = 0  # the newest heartbeat round
         self._round_began_s: deque[tuple[int, float]] = deque(maxlen=ROUNDS_REMEMBERED)
         self.quorum_heard_s = -math.inf  # when the newest round began that a majority has acknowledged
@@ -170,6 +173,7 @@ class Replicator:
                 self._send_due(peer, progress, now_s, is_round=is_round)
             elif progress.transfer is not None and (now_s >= progress.resume_until_s or self._core.journal.is_full):
                 progress.probe(now_s)  # an open snapshot keeps old files on the disk
+        self._read = ()
         if not self._has_deferred_notice:
             self.notice_due_s = math.inf
         elif self.notice_due_s == math.inf:
@@ -227,9 +231,11 @@ class Replicator:
         journal, first = self._core.journal, progress.next
         last = min(journal.last, first + limits.APPEND_ENTRIES_MAX - 1)
         entries: tuple[Entry, ...] = ()
-        if first <= last:
+        if self._read and self._read[0].index == first:
+            entries = self._read
+        elif first <= last:
             try:
-                entries = tuple(journal.slice(first, last, limits.APPEND_BYTES_MAX))
+                entries = self._read = tuple(journal.slice(first, last, limits.APPEND_BYTES_MAX))
             except CorruptData as error:  # The repair takes the segment out of the log, and then a snapshot follows.
                 journal.damage.report(error)
                 entries = (entry,) if (entry := journal.stored(first)) else ()

@@ -1,6 +1,6 @@
 """The entries of one generation: reading them, adding and removing them, and making them durable.
 
-`Journal` extends this class with votes, checkpoints and snapshots, and documents which thread may call what. The loop
+Its subclasses add votes, checkpoints and snapshots, and `Journal` documents which thread may call what. The loop
 decides where each record of a write goes. The writing thread then calculates the checksums and writes.
 """
 

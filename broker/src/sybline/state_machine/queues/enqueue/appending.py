@@ -110,12 +110,13 @@ class Appender:
                     return False
                 header_bytes = len(sets[0]) if len(sets[0]) > route.uncounted_header_bytes else 0
         if route is not self._route or options != self._options or header_bytes != self._header_bytes:
-            self.flush()
+            if self._runs:
+                self.flush()
             self._route, self._options, self._header_bytes = route, options, header_bytes
             self._position, self._room = position, _find_room(route)
         count, size, (messages, body_bytes, quota_bytes) = run.count, run.size_bytes, self._room
         room = messages - count, body_bytes - count * size, quota_bytes - count * (size + header_bytes)
-        if min(room) < 0:
+        if room[0] < 0 or room[1] < 0 or room[2] < 0:
             return False
         if (
             frame is not None
