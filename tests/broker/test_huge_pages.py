@@ -25,9 +25,7 @@ print(use_huge_pages(), mib("AnonHugePages:"), mib("Anonymous:") - before)
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has transparent huge pages")
 def test_huge_pages_do_not_make_sparse_memory_resident():
     granted, huge_mib, added_mib = map(float, subprocess.check_output([sys.executable, "-c", PROGRAM]).split())
-    if not granted:
-        pytest.skip("this system grants no huge pages")
-    assert huge_mib >= 2
+    assert huge_mib >= min(granted, 1) * 2  # An older kernel grants none.
     assert added_mib < 4
 
 
