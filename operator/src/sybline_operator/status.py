@@ -107,7 +107,7 @@ def describe(
     if unwritten:
         found.insert(0, Trouble(Refusal.OBJECT_NOT_WRITTEN, unwritten))
     facts = _conditions(seen, plan, goal, ready, news, has_failed=bool(last_error))
-    return status, [*facts, _memory(seen, goal), _degraded(found)]
+    return status, [*facts, _memory_condition(seen, goal), _degraded_condition(found)]
 
 
 # These refusals follow from another problem; Ready names that one.
@@ -247,23 +247,23 @@ def _phase(seen: Observed, plan: Plan, goal: Goal, last_error: str, done: str) -
 
 def _conditions(seen: Observed, plan: Plan, goal: Goal, ready: int, news: str, *, has_failed: bool) -> list[Condition]:
     return [
-        _spec(seen, goal),
+        _spec_condition(seen, goal),
         Condition("Paused", goal.paused, "Paused" if goal.paused else "Running"),
-        _quorum(seen, goal),
-        _recovery(seen, goal),
-        _available(seen, goal, ready),
+        _quorum_condition(seen, goal),
+        _recovery_condition(seen, goal),
+        _available_condition(seen, goal, ready),
         Condition("Progressing", not plan.is_done, _progress(plan, has_failed=has_failed), news),
     ]
 
 
-def _spec(seen: Observed, goal: Goal) -> Condition:
+def _spec_condition(seen: Observed, goal: Goal) -> Condition:
     if goal.spec_refused:
         return Condition("SpecValid", False, Refusal.SPEC_REFUSED, goal.spec_refused)
     leader = seen.statuses.get(seen.leader)  # The leader's settings and definitions are the effective ones.
     return Condition("SpecValid", True, "Accepted", "" if leader is None else "; ".join(leader.settings_outweighed))
 
 
-def _available(seen: Observed, goal: Goal, ready: int) -> Condition:
+def _available_condition(seen: Observed, goal: Goal, ready: int) -> Condition:
     if not may_accept_clients(goal.replicas, seen):
         return Condition("Available", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
     serves = ready > 0 and seen.is_open  # a member is ready only under a leader
@@ -280,7 +280,7 @@ def _waits_for_voters(seen: Observed, goal: Goal) -> str:
     )
 
 
-def _quorum(seen: Observed, goal: Goal) -> Condition:
+def _quorum_condition(seen: Observed, goal: Goal) -> Condition:
     if seen.membership is not None and not may_accept_clients(goal.replicas, seen):
         return Condition("QuorumHealthy", False, TOO_FEW_VOTERS, _waits_for_voters(seen, goal))
     if seen.membership is not None:
@@ -294,7 +294,7 @@ def _quorum(seen: Observed, goal: Goal) -> Condition:
     return Condition("QuorumHealthy", False, reason, loss.text)
 
 
-def _recovery(seen: Observed, goal: Goal) -> Condition:
+def _recovery_condition(seen: Observed, goal: Goal) -> Condition:
     """Return whether a recovery is in progress, or why a request for one is rejected."""
     if seen.recovery.record is not None:
         return Condition("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
@@ -306,14 +306,14 @@ def _recovery(seen: Observed, goal: Goal) -> Condition:
     return Condition("Recovery", False, "Offered" if is_offered else "NotNeeded")
 
 
-def _memory(seen: Observed, goal: Goal) -> Condition:
+def _memory_condition(seen: Observed, goal: Goal) -> Condition:
     trouble = memory_trouble(seen, goal.memory_limit)
     if trouble is None:
         return Condition("MemorySufficient", True, "NoWarning")
     return Condition("MemorySufficient", False, trouble.reason, trouble.text)
 
 
-def _degraded(found: list[Trouble]) -> Condition:
+def _degraded_condition(found: list[Trouble]) -> Condition:
     reason = found[0].reason if found else DegradedReason.ALL_FIT
     return Condition("Degraded", bool(found), reason, "; ".join(trouble.text for trouble in found))
 
@@ -336,9 +336,9 @@ def member_rows(seen: Observed) -> list[Json]:
     if seen.membership is not None:
         rows = [_member(seen, member) for member in seen.members]
     else:
-        rows = [_unknown(seen, each.name, member, each) for member, each in seen.recorded.items()]
+        rows = [_unconfirmed_row(seen, each.name, member, each) for member, each in seen.recorded.items()]
     named = {row["name"] for row in rows}
-    return rows + [_unknown(seen, pod.name) for pod in seen.pods if pod.name not in named]
+    return rows + [_unconfirmed_row(seen, pod.name) for pod in seen.pods if pod.name not in named]
 
 
 def _integrity(seen: IntegritySeen) -> Json:
@@ -369,7 +369,7 @@ def _member(seen: Observed, member: MemberSeen) -> Json:
     }
 
 
-def _unknown(seen: Observed, name: str, member: int = 0, known: Recorded | None = None) -> Json:
+def _unconfirmed_row(seen: Observed, name: str, member: int = 0, known: Recorded | None = None) -> Json:
     """Return the row of a member that no leader confirms, or of a pod without a member."""
     own = {"memberId": str(member)} if known is not None else {}
     return {"name": name, "role": "unknown", **own, **_pod_fields(seen, member, name)}

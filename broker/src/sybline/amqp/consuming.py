@@ -61,7 +61,7 @@ class ChannelConsumers:
         """Take over a consumer that was just opened. It gets no message before `refill`."""
         consumer, owner.settling = owner.consumer, self._settling
         self._shortest_timeout_s = min(self._shortest_timeout_s, owner.ack_timeout_s)
-        self._open[owner] = watcher = partial(self._review, owner)
+        self._open[owner] = watcher = partial(self._check_consumer, owner)
         self._context.queue_watchers.setdefault((consumer.key, owner.queue_number), set()).add(watcher)
         if self._client.machine().queue_number(consumer.key) != owner.queue_number:  # It was deleted meanwhile.
             consumer.drain()
@@ -87,7 +87,7 @@ class ChannelConsumers:
             return
         consumer = owner.consumer
         if owner.is_cancelled or consumer.is_draining or consumer.failure or consumer.too_late:
-            asyncio.get_running_loop().call_soon(self._review, owner)
+            asyncio.get_running_loop().call_soon(self._check_consumer, owner)
         elif consumer.has_lease:
             self._sender.offer(owner, self._send_slice)
         self._notify()
@@ -223,7 +223,7 @@ class ChannelConsumers:
                 return
 
     # --- the end ---
-    def _review(self, owner: AmqpConsumer) -> None:
+    def _check_consumer(self, owner: AmqpConsumer) -> None:
         """Handle a consumer that has failed, has lost its queue, or was cancelled."""
         if owner.is_closed:
             return
@@ -261,7 +261,7 @@ class ChannelConsumers:
         del self.active[owner.tag]
         self._context.directory.stream_closed(consumer.key, consumer.holder.consumer)
         if notifies:
-            self._context.gate.consumers.unsubscribe(consumer, _leave_to_renewal)
+            self._context.gate.consumers.unsubscribe(consumer, _ignore_unsubscribe_result)
             if self._client.supports("consumer_cancel_notify") and not self.is_stopped:
                 self._client.send(self._channel, methods.BasicCancel(owner.tag, no_wait=True))
 
@@ -277,7 +277,7 @@ class ChannelConsumers:
         ended: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._context.gate.consumers.unsubscribe(owner.consumer, partial(resolve, ended))
         await wait_for_cluster(ended)
-        self._review(owner)
+        self._check_consumer(owner)
 
     def close_idle_pollers(self) -> None:
         """Close the pollers that hold nothing, so that a channel keeps no session for each queue that it has tried."""
@@ -327,5 +327,5 @@ class ChannelConsumers:
         return [self._close(owner, is_broken=is_broken or self.has_timed_out) for owner in list(self._open)]
 
 
-def _leave_to_renewal(_outcome: Outcome) -> None:
+def _ignore_unsubscribe_result(_outcome: Outcome) -> None:
     """Ignore the outcome of an Unsubscribe, which `Consumers` retries if it has failed."""

@@ -192,9 +192,9 @@ class UnauthenticatedServices(grpc.GenericRpcHandler):
         """Return the handler of a call, or None if it is for another service."""
         found = (service.service(handler_call_details) for service in self._services)
         handler = next(filter(None, found), None)
-        return None if handler is None else self._bound(handler)
+        return None if handler is None else self._wrap_with_limits(handler)
 
-    def _bound(self, handler: Any) -> Any:
+    def _wrap_with_limits(self, handler: Any) -> Any:
         """Wrap a handler in the limits. The wrapper is a bidirectional stream, which fits every kind of call."""
 
         async def handle(_: AsyncIterator[Any], context: Any) -> None:

@@ -14,20 +14,20 @@ from sybline.auth.passwords import COST_N, COST_P, COST_R, DIGEST_BYTES, PEPPER_
 from sybline.state_machine.commands import PasswordHash
 
 
-def _binary(size: int) -> str:
+def _base64_pattern(size: int) -> str:
     """Return the pattern of `size` bytes in base64 without padding."""
     return f"[A-Za-z0-9+/]{{{-(-size * 4 // 3)}}}"
 
 
 _FORM: Final = re.compile(
     rf"\${SCHEME}\$ln=(?P<ln>\d{{1,2}}),r=(?P<r>\d{{1,2}}),p=(?P<p>\d{{1,2}})"
-    rf"(,keyid=(?P<pepper>{_binary(PEPPER_CHECK_BYTES)}))?"
-    rf"\$(?P<salt>{_binary(SALT_BYTES)})\$(?P<digest>{_binary(DIGEST_BYTES)})",
+    rf"(,keyid=(?P<pepper>{_base64_pattern(PEPPER_CHECK_BYTES)}))?"
+    rf"\$(?P<salt>{_base64_pattern(SALT_BYTES)})\$(?P<digest>{_base64_pattern(DIGEST_BYTES)})",
     re.ASCII,
 )
 _RABBITMQ_FORMS: Final = {
     function: re.compile(
-        rf"\${rabbitmq_hashes.SCHEME_PREFIX}{function}\$({_binary(rabbitmq_hashes.SALT_BYTES)})\$({_binary(size)})"
+        rf"\${rabbitmq_hashes.SCHEME_PREFIX}{function}\$({_base64_pattern(rabbitmq_hashes.SALT_BYTES)})\$({_base64_pattern(size)})"
     )
     for function, size in rabbitmq_hashes.DIGEST_BYTES.items()
 }

@@ -64,7 +64,7 @@ class PasswordHasher:
         self._cache_secret = secrets.token_bytes(DIGEST_BYTES)
         self._verified: dict[bytes, None] = {}  # The verified passwords, keyed by `_cache_key`.
         self._in_flight = 0  # Hashes that are running or queued.
-        self._dummy = self._stored(secrets.token_bytes(SALT_BYTES), digest=b"")
+        self._dummy = self._build_hash(secrets.token_bytes(SALT_BYTES), digest=b"")
 
     @property
     def pepper_check(self) -> bytes:
@@ -88,7 +88,7 @@ class PasswordHasher:
             NotProposed: the deadline passed while the password waited.
         """
         salt = secrets.token_bytes(SALT_BYTES)
-        wanted = self._stored(salt, digest=b"")
+        wanted = self._build_hash(salt, digest=b"")
         if beside is not None and not beside.is_imported and self.knows_pepper_of(beside):
             wanted = replace(wanted, pepper_check=beside.pepper_check)
         digest = await self._run(partial(_scrypt, self._peppered(password, wanted), wanted), deadline_s)
@@ -126,7 +126,7 @@ class PasswordHasher:
         """Shut down the pool. Callers whose work is still queued get NotProposed."""
         self._pool.shutdown(wait=False, cancel_futures=True)
 
-    def _stored(self, salt: bytes, digest: bytes) -> PasswordHash:
+    def _build_hash(self, salt: bytes, digest: bytes) -> PasswordHash:
         return PasswordHash(
             scheme=SCHEME,
             salt=salt,
@@ -182,12 +182,12 @@ class PasswordHasher:
         try:
             work = self._pool.submit(self._share.run, function)
         except RuntimeError as error:  # The pool is shut down.
-            self._ended()
+            self._on_work_done()
             raise NotProposed("the member is shutting down") from error
-        work.add_done_callback(self._ended)
+        work.add_done_callback(self._on_work_done)
         return work
 
-    def _ended(self, _work: "Future[T] | None" = None) -> None:
+    def _on_work_done(self, _work: "Future[T] | None" = None) -> None:
         """Count finished work. This runs in a hashing thread, or in the thread that cancelled the work."""
         with self._lock:
             self._in_flight -= 1

@@ -103,10 +103,10 @@ class S3Store(ObjectStore):
             if _status(error) == HTTPStatus.INTERNAL_SERVER_ERROR:  # A full SeaweedFS responds so.
                 kind = AmbiguousWriteError
             # A bucket that forbids overwriting rejects the retry of a write whose response was lost.
-            if not (issubclass(kind, WriteFailed) and self._has(key, data)):
-                raise kind(self._failed("write", key, error)) from None
+            if not (issubclass(kind, WriteFailed) and self._has_content(key, data)):
+                raise kind(self._describe_failure("write", key, error)) from None
 
-    def _has(self, key: str, data: bytes) -> bool:
+    def _has_content(self, key: str, data: bytes) -> bool:
         try:
             return self.get(key, len(data) + 1) == data
         except StoreUnavailable:
@@ -124,7 +124,7 @@ class S3Store(ObjectStore):
             if _code(error) == "NoSuchKey":
                 raise MissingObject(f"{self.location}/{key} is missing") from None
             kind = UnreadableObject if _code(error) == "InvalidObjectState" else _classify(error)
-            raise kind(self._failed("read", key, error)) from None
+            raise kind(self._describe_failure("read", key, error)) from None
         raise StoreUnavailable(f"cannot read {self.location}/{key}: the connection was cut {_BODY_ATTEMPTS} times")
 
     def _resume_read(self, key: str, parts: list[bytes], bytes_max: int) -> bool:
@@ -150,7 +150,7 @@ class S3Store(ObjectStore):
             self._client.delete_object(**self._place(key))
         except _ERRORS as error:
             if _code(error) != "NoSuchKey":  # Google's answer if it is gone already
-                raise _classify(error)(self._failed("delete", key, error)) from None
+                raise _classify(error)(self._describe_failure("delete", key, error)) from None
 
     def list_objects(self, folder: str) -> dict[str, ObjectInfo]:
         try:
@@ -165,12 +165,12 @@ class S3Store(ObjectStore):
                 for each in page.get("Contents", ())
             }
         except _ERRORS as error:
-            raise _classify(error)(self._failed("list", folder, error)) from None
+            raise _classify(error)(self._describe_failure("list", folder, error)) from None
 
     def _place(self, key: str) -> dict[str, str]:
         return {"Bucket": self._bucket, "Key": self._prefix + key}
 
-    def _failed(self, verb: str, key: str, error: Exception) -> str:
+    def _describe_failure(self, verb: str, key: str, error: Exception) -> str:
         return f"cannot {verb} {self.location}/{key}: {self._explain(error)}"
 
     def _explain(self, error: Exception) -> str:

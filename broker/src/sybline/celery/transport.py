@@ -68,14 +68,14 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         """
         options = self.client.transport_options
         timeout_name = "timeout" if "timeout" in options else "patience_s"
-        self.timeout_s = _positive(options, timeout_name, TIMEOUT_S, (int, float))
+        self.timeout_s = _read_positive(options, timeout_name, TIMEOUT_S, (int, float))
         self.declarations = Declarations(
-            _positive(options, "queue_size", 0, (int,)) if "queue_size" in options else None
+            _read_positive(options, "queue_size", 0, (int,)) if "queue_size" in options else None
         )
         grace_s = (
             0
             if to_seconds(options.get("expiry_grace")) == 0
-            else _positive(options, "expiry_grace", EXPIRY_GRACE_S, (int, float))
+            else _read_positive(options, "expiry_grace", EXPIRY_GRACE_S, (int, float))
         )
         self.publisher = Publisher(self.declarations, expiry_grace_s=grace_s)
         tls, vhost = _load_tls(self.client.ssl), urls.vhost_of(self.client)
@@ -106,7 +106,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]  # kombu is not checke
         return sybline.__version__
 
 
-def _positive(options: dict[str, Any], name: str, default: float, types: tuple[type, ...]) -> Any:
+def _read_positive(options: dict[str, Any], name: str, default: float, types: tuple[type, ...]) -> Any:
     value: Any = options.get(name, default)
     if float in types:
         value = to_seconds(value)

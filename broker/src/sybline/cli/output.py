@@ -187,15 +187,15 @@ def as_dict(message: "Message") -> dict[str, Any]:
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
         if field.message_type is not None and field.message_type.GetOptions().map_entry:
-            plain[field.name] = {str(key): _plain(field, value[key]) for key in sorted(value)}
+            plain[field.name] = {str(key): _to_plain(field, value[key]) for key in sorted(value)}
         elif field.is_repeated:
-            plain[field.name] = [_plain(field, each) for each in value]
+            plain[field.name] = [_to_plain(field, each) for each in value]
         elif not field.has_presence or message.HasField(field.name):
-            plain[field.name] = _plain(field, value)
+            plain[field.name] = _to_plain(field, value)
     return plain
 
 
-def _plain(field: Any, value: Any) -> Any:
+def _to_plain(field: Any, value: Any) -> Any:
     if hasattr(value, "DESCRIPTOR"):  # a message
         return as_dict(value)
     if field.enum_type is not None:

@@ -75,7 +75,7 @@ class PublishStream:
             self._alarm.set(frame.deadline_s)
         if self._task is None:
             self._task = asyncio.create_task(self._run())
-            self._task.add_done_callback(self._ended)
+            self._task.add_done_callback(self._on_task_done)
 
     def _frames(self) -> list[Frame]:
         """Return all frames that have messages, in order."""
@@ -221,7 +221,7 @@ class PublishStream:
         for frame in self._sent:
             self._number(frame)
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         """Fail all pending messages when the sending task ends: by `close`, with the event loop, or by a bug."""
         self._task = None
         error = BrokerError("the publisher failed", "INTERNAL", outcome_unknown=True)

@@ -37,7 +37,7 @@ class _ReplyQueue:
         self._timeout = timeout
         self._settled = asyncio.Event()  # Set while the queue exists, and at the end.
         self._task = asyncio.create_task(self._run())
-        self._task.add_done_callback(self._ended)
+        self._task.add_done_callback(self._on_task_done)
 
     async def wait_until_declared(self) -> None:
         """Return once the queue exists, or the waiting requests have failed."""
@@ -62,7 +62,7 @@ class _ReplyQueue:
                     raise
             else:
                 break
-        self.is_over = True  # here, so that no request joins before `_ended` runs
+        self.is_over = True  # here, so that no request joins before `_on_task_done` runs
 
     async def _consume(self) -> None:
         subscription = Subscription(
@@ -79,7 +79,7 @@ class _ReplyQueue:
             finally:
                 self._settled.clear()
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         self.is_over = True
         cause = None if task.cancelled() else task.exception()
         for waiting in self.waiting.values():

@@ -87,7 +87,7 @@ class Subscription:
         if self._task is None and not (self.is_stopped or self._closing.is_set()):
             self._loop = loop
             self._task = asyncio.create_task(self._run())
-            self._task.add_done_callback(self._ended)
+            self._task.add_done_callback(self._on_task_done)
 
     async def wait(self) -> None:
         """Return when there may be a message.
@@ -260,7 +260,7 @@ class Subscription:
         if not serving.cancelled():
             serving.exception()  # `_run` does not wait for a stream that is ending; the next one meets the same error
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         """Store the error that ended the streams, for the caller that waits for a message."""
         if task.cancelled():
             self._closing.set()  # by `close`, or by the end of the event loop

@@ -91,7 +91,7 @@ class Source:
         try:
             reading = Reading() if self.file is None else _read_files(self.file, content)
         except ConfigError as error:
-            reading = _unread(error)
+            reading = _failed_reading(error)
         return _load(self, content, reading)
 
 
@@ -130,7 +130,7 @@ def load_settings(
     try:
         content = source.read()
     except ConfigError as error:
-        return _load(source, ConfigContents(), _unread(error))
+        return _load(source, ConfigContents(), _failed_reading(error))
     return source.load(content)
 
 
@@ -160,7 +160,7 @@ def _read_files(file: Path, content: ConfigContents) -> Reading:
     return reading
 
 
-def _unread(error: ConfigError) -> Reading:
+def _failed_reading(error: ConfigError) -> Reading:
     return Reading(problems=list(error.problems), is_unread=True)
 
 

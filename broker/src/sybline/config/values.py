@@ -190,7 +190,7 @@ def _check_secret(secret: SecretStr) -> SecretStr:
     return secret
 
 
-def _spelled(*choices: str) -> BeforeValidator:
+def _choice_validator(*choices: str) -> BeforeValidator:
     return BeforeValidator(lambda value: to_choice(value, choices))
 
 
@@ -290,9 +290,11 @@ TokenDuration: TypeAlias = Annotated[
     Allowed(f"seconds from 1 to {limits.TOKEN_DURATION_S_MAX:.0f}"),
 ]
 GrpcEngine: TypeAlias = Annotated[
-    Literal["auto", "nghttp2", "grpcio"], _spelled("auto", "nghttp2", "grpcio"), Allowed("auto, nghttp2 or grpcio")
+    Literal["auto", "nghttp2", "grpcio"],
+    _choice_validator("auto", "nghttp2", "grpcio"),
+    Allowed("auto, nghttp2 or grpcio"),
 ]
-SessionStore: TypeAlias = Annotated[Literal["log", "redis"], _spelled("log", "redis"), Allowed("log or redis")]
+SessionStore: TypeAlias = Annotated[Literal["log", "redis"], _choice_validator("log", "redis"), Allowed("log or redis")]
 Realm: TypeAlias = Annotated[
     str,
     StringConstraints(max_length=limits.CLUSTER_ID_BYTES_MAX, pattern=r"^[A-Za-z0-9._:-]*$"),
@@ -310,7 +312,7 @@ Outage: TypeAlias = Annotated[
 ]
 RedisMode: TypeAlias = Annotated[
     Literal["single", "sentinel", "cluster"],
-    _spelled("single", "sentinel", "cluster"),
+    _choice_validator("single", "sentinel", "cluster"),
     Allowed("single, sentinel or cluster"),
 ]
 RedisAddresses: TypeAlias = Annotated[
@@ -379,12 +381,12 @@ MemoryRatio: TypeAlias = Annotated[
 ]
 ClientAuth: TypeAlias = Annotated[
     Literal["required", "optional", "none"],
-    _spelled("required", "optional", "none"),
+    _choice_validator("required", "optional", "none"),
     Allowed("required, optional or none"),
 ]
 ClientLogin: TypeAlias = Annotated[
     Literal["none", "common_name", "distinguished_name", "dns", "email", "uri"],
-    _spelled("none", "common_name", "distinguished_name", "dns", "email", "uri"),
+    _choice_validator("none", "common_name", "distinguished_name", "dns", "email", "uri"),
     Allowed("none, common_name, distinguished_name, dns, email or uri"),
 ]
 ClaimText: TypeAlias = Annotated[
@@ -413,6 +415,6 @@ TlsCheck: TypeAlias = Annotated[
 ]
 LogLevel: TypeAlias = Annotated[
     Literal["debug", "info", "warning", "error"],
-    _spelled("debug", "info", "warning", "error"),
+    _choice_validator("debug", "info", "warning", "error"),
     Allowed("debug, info, warning or error"),
 ]

@@ -53,7 +53,7 @@ def find_cookie(headers: Headers, *, requires_https: bool) -> SessionCookie:
     Raises:
         CallError: The base URL is malformed.
     """
-    scheme = _first(headers, "x-forwarded-proto") or "http"
+    scheme = _first_forwarded(headers, "x-forwarded-proto") or "http"
     base = headers.get(BASE_HEADER) or f"{scheme}://{headers.get('host', '')}/"
     try:
         url = urlsplit(base)
@@ -114,7 +114,7 @@ def _explain_cross_site(headers: Headers) -> str:
         return ""
     # Browsers send no Sec-Fetch-Site by plain HTTP. But a page of another origin can set neither our header nor
     # X-Forwarded-Host without a CORS preflight, which the console never grants.
-    host, forwarded = headers.get("host", ""), _first(headers, "x-forwarded-host")
+    host, forwarded = headers.get("host", ""), _first_forwarded(headers, "x-forwarded-host")
     if headers.get(BASE_HEADER, "").startswith(f"{origin}/") or origin.partition("://")[2] in {host, forwarded} - {""}:
         return ""
     return (
@@ -135,7 +135,7 @@ class AnyPrefix:
         await self._app({**scope, "path": found[0]} if found else scope, receive, send)
 
 
-def _first(headers: Headers, name: str) -> str:
+def _first_forwarded(headers: Headers, name: str) -> str:
     """Return the value that the proxy nearest to the browser has set; further proxies append theirs."""
     return headers.get(name, "").partition(",")[0].strip()
 

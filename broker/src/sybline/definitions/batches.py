@@ -1,4 +1,4 @@
-"""Joins planned changes, so that no message meets a mix of the old and the new configuration (ADR-0038). Pure.
+"""Batches planned changes, so that no message is handled under a half-applied configuration (ADR-0038). Pure.
 
 New queues and exchanges come first, then one batch with all that decides where messages go and how long they stay, and
 then the removals, which only take away what the new configuration does not use.
@@ -42,14 +42,14 @@ def is_batchable(method: str, request: Message) -> bool:
 
 
 def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
-    """Yield the calls that make the changes of a plan."""
+    """Yield the API calls that apply a plan."""
     for (vhost, is_content), grouped in groupby(changes, lambda each: (each.vhost, _is_content(each))):
         group, queues = [*grouped], _list_queues(current, vhost)
         if not (is_content and queues and current.state_version >= BATCHES_SINCE):
             yield from group  # Without a queue, there is no message to lose.
             continue
-        yield from (each for each in group if not _is_switch(each, queues) and each.method not in _REMOVALS)
-        switches = [each for each in group if _is_switch(each, queues)]
+        yield from (each for each in group if not _belongs_in_batch(each, queues) and each.method not in _REMOVALS)
+        switches = [each for each in group if _belongs_in_batch(each, queues)]
         yield from join_changes(switches) if len(switches) > 1 else switches
         yield from (each for each in group if each.method in _REMOVALS)
 
@@ -61,7 +61,7 @@ def plan_previews(current: Definitions, changes: Iterable[Change]) -> Iterator[C
             (each for each in changes if each.method in _OPTION_FIELDS), lambda each: each.vhost
         ):
             if queues := _list_queues(current, vhost):
-                yield from join_changes([each for each in group if _is_switch(each, queues)], is_dry_run=True)
+                yield from join_changes([each for each in group if _belongs_in_batch(each, queues)], is_dry_run=True)
 
 
 def _is_content(change: Change) -> bool:
@@ -74,14 +74,14 @@ def _list_queues(current: Definitions, vhost: str) -> set[str]:
     return {*level.queues, *(name for section, name in level.managers if section == "queues")}
 
 
-def _is_switch(change: Change, queues: Collection[str]) -> bool:
-    """A new queue gets its access list and its options at once, and not with the batch."""
+def _belongs_in_batch(change: Change, queues: Collection[str]) -> bool:
+    """Return whether a change belongs in the atomic batch. A new queue gets its access list and options before it."""
     request: Any = change.request
     return is_batchable(change.method, request) and (not change.method.startswith("Queues.") or request.name in queues)
 
 
 def join_changes(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
-    """Yield the batches for changes of one virtual host. Of too many, bindings are the first to be made apart."""
+    """Yield the batches for changes of one virtual host. If they exceed one batch, bindings are split off first."""
     ordered = sorted(_merge_options(changes), key=lambda each: [*_FIELDS].index(each.method))
     most = limits.CHANGES_PER_BATCH_MAX
     additions = sum(each.method in ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind") for each in ordered)

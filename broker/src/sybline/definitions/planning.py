@@ -33,7 +33,7 @@ from sybline.v1 import accounts_pb2, admin_pb2, exchanges_pb2, queues_pb2, vhost
 async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False) -> Definitions:
     """Return the definitions of the cluster, optionally with the password hashes of its users.
 
-    Of a virtual host that the caller may not read, they have only the users.
+    For a virtual host that the caller may not read, only the users are included.
     """
     accounts = accounts_pb2
     queues = await _list_queues(call)
@@ -189,7 +189,8 @@ async def describe_effects(
 ) -> list[str]:
     """Return how many messages a plan makes queues lose, and optionally which queues its policies apply to.
 
-    `failure` is what `call` raises. A user that may only read can still compare a file, so it becomes a line too.
+    `failure` is what `call` raises. It is reported as a line of output, so that a read-only user can still compare a
+    file.
     """
     lines: list[str] = []
     for each in plan.previews:

@@ -139,13 +139,13 @@ def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
             "get": {
                 "operationId": f"GET {_PATH}",
                 "tags": ["by path"],
-                "parameters": [_switch("password_hashes")],
+                "parameters": [_boolean_parameter("password_hashes")],
                 "responses": _responses(definitions),
             },
             "post": {
                 "operationId": f"POST {_PATH}",
                 "tags": ["by path"],
-                "parameters": [_switch("dry_run"), _switch("delete")],
+                "parameters": [_boolean_parameter("dry_run"), _boolean_parameter("delete")],
                 "requestBody": {"required": True, "content": {"application/json": {"schema": definitions}}},
                 "responses": _responses(changes),
             },
@@ -153,7 +153,7 @@ def describe_definitions(prefix: str, _: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _switch(name: str) -> dict[str, Any]:
+def _boolean_parameter(name: str) -> dict[str, Any]:
     return {"name": name, "in": "query", "schema": {"type": "boolean"}}
 
 

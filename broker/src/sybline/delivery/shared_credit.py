@@ -39,13 +39,13 @@ class SharedCredit:
         """Return how many messages a consumer may request. If any, it moves to the back of the round-robin order."""
         if not self.limit:
             return wanted
-        if self._is_exhausted or (room := self._room()) <= 0:
+        if self._is_exhausted or (room := self._free_credit()) <= 0:
             self._is_exhausted = True
             return 0
         self._sharers.move_to_end(sharer)
         return min(wanted, room)
 
-    def _room(self) -> int:
+    def _free_credit(self) -> int:
         return self.limit - sum([each.used_credit for each in self._sharers])
 
     def on_freed(self) -> None:
@@ -53,7 +53,7 @@ class SharedCredit:
 
         Call this whenever credit may have been freed.
         """
-        if self._is_exhausted and (not self.limit or self._room() > 0):
+        if self._is_exhausted and (not self.limit or self._free_credit() > 0):
             self._is_exhausted = False
             for each in self._sharers:
                 each.offer()

@@ -249,7 +249,7 @@ class HttpServer:
         slots = _Slots(self._capacity)
         self._acceptor = Acceptor(
             listener,
-            accepted=partial(self._accepted, slots),
+            accepted=partial(self._on_accepted, slots),
             failed=self._accept_failed,
             has_room=slots.has_room,
             lane=self._lane,
@@ -290,7 +290,7 @@ class HttpServer:
         await asyncio.gather(*slow, return_exceptions=True)
 
     # --- connections ---
-    def _accepted(self, slots: _Slots, accepted: socket.socket) -> None:
+    def _on_accepted(self, slots: _Slots, accepted: socket.socket) -> None:
         connection = _Connection(self._config, self._server.server_state, slots)
         connection.opening = opening = asyncio.create_task(self._open(connection, accepted))
         slots.add(connection)

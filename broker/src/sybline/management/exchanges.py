@@ -40,7 +40,7 @@ def read_name(request: ManagementRequest, parameter: str = "exchange") -> str:
     return "" if name == BY_QUEUE_NAME else name
 
 
-def _sees(request: ManagementRequest, name: str) -> bool:
+def _may_see(request: ManagementRequest, name: str) -> bool:
     return name in BUILT_IN or request.may(See("exchange", name))
 
 
@@ -52,7 +52,7 @@ def list_all(request: ManagementRequest) -> list[str]:
 
 async def list_exchange_names(request: ManagementRequest) -> list[str]:
     """Return the names of the exchanges that the user may see, sorted."""
-    return await request.select(list_all(request), partial(_sees, request))
+    return await request.select(list_all(request), partial(_may_see, request))
 
 
 async def list_exchanges(request: ManagementRequest) -> Response:
@@ -64,7 +64,7 @@ async def list_exchanges(request: ManagementRequest) -> Response:
 async def get_exchange(request: ManagementRequest) -> Response:
     """Return one exchange. A user who may not see it does not learn whether it exists (A-2)."""
     name = read_name(request)
-    if not _sees(request, name):
+    if not _may_see(request, name):
         raise forbidden(Action.CREATE_QUEUE, name)
     if (shown := _show(request, name)) is None:
         raise not_found("exchange", name)

@@ -64,17 +64,19 @@ class ResourceUse:
 def measure(directory: Path, with_mapped_files: bool = True) -> Measured:
     """Measure each resource separately, because a process that can open no more files can still ask for its disk."""
     errors: dict[str, str] = {}
-    disk = _ask(Resource.DISK.value, lambda: shutil.disk_usage(directory), errors)
+    disk = _try_measure(Resource.DISK.value, lambda: shutil.disk_usage(directory), errors)
     return Measured(
         disk_free_bytes=None if disk is None else disk.free,
         disk_total_bytes=0 if disk is None else disk.total,
-        resident_bytes=_ask(Resource.MEMORY.value, resident_bytes if with_mapped_files else anonymous_bytes, errors),
-        open_files=_ask(OPEN_FILES, open_files, errors),
+        resident_bytes=_try_measure(
+            Resource.MEMORY.value, resident_bytes if with_mapped_files else anonymous_bytes, errors
+        ),
+        open_files=_try_measure(OPEN_FILES, open_files, errors),
         errors=errors,
     )
 
 
-def _ask(resource: str, question: Callable[[], T], errors: dict[str, str]) -> T | None:
+def _try_measure(resource: str, question: Callable[[], T], errors: dict[str, str]) -> T | None:
     try:
         return question()
     except OSError as error:

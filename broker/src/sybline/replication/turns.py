@@ -39,7 +39,7 @@ class Turns:
             if handle is not None:
                 handle.cancel()
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._timer_s = float("inf")
         self._turn()
@@ -63,4 +63,4 @@ class Turns:
         self._timer_s = at_s
         # A shorter delay would be rounded to 0, and the timer would spin until the time has come.
         wait_s = max(limits.TIMER_S_MIN, at_s - now_s) if at_s > now_s else 0.0
-        self._timer = self._loop.call_later(wait_s, self._ring)
+        self._timer = self._loop.call_later(wait_s, self._on_timer)

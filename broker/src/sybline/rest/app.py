@@ -84,7 +84,7 @@ class RestApi:
             *original_routes(checked),
             *build_routes({"/": _INDEX, "/openapi.json": {"GET": Operation(partial(_show, _describe(describe_more)))}}),
             *page_routes(),
-            *_generic(checked),
+            *_method_routes(checked),
             *path_routes(checked, PREFIX),
             *more(checked),
         ]
@@ -118,7 +118,7 @@ def _describe(describe_more: Describe) -> dict[str, Any]:
     return description
 
 
-def _generic(dispatch: Dispatch) -> Iterator[Route]:
+def _method_routes(dispatch: Dispatch) -> Iterator[Route]:
     for service, described in SERVICES.items():
         for name in described.methods_by_name:
             serve = partial(_serve, dispatch, find_method(service, name), needs_session=name not in _OPEN)

@@ -128,12 +128,12 @@ class HttpCall(HttpContext):
                 finally:
                     watching.cancel()
         except TimeoutError:
-            response = _disconnected()
+            response = _disconnect_error()
         # The client may have just disconnected. Nothing is awaited between this check and writing the response.
         if self.on_undelivered and await self.request.is_disconnected():
             for requeue in self.on_undelivered:
                 requeue()
-            return _disconnected()
+            return _disconnect_error()
         return response
 
     async def _cancel_on_disconnect(self, scope: asyncio.Timeout) -> None:
@@ -170,7 +170,7 @@ class HttpCall(HttpContext):
         return asked
 
 
-def _disconnected() -> CallError:
+def _disconnect_error() -> CallError:
     """Return the error for a disconnected client. It appears only in the metrics."""
     return call_error("CANCELLED", "the caller closed the connection", reason="CANCELLED")
 
@@ -200,7 +200,7 @@ async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BY
             if unescaped_size > json_bytes_max or size > _ESCAPE_BYTES * request_bytes_max:
                 raise too_large("request", "request exceeds the limit of {} bytes", json_bytes_max)
     except ClientDisconnect as error:
-        raise _disconnected() from error
+        raise _disconnect_error() from error
     return b"".join(chunks)
 
 

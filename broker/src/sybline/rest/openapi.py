@@ -237,7 +237,7 @@ def describe_message(message: Any, schemas: dict[str, Any]) -> dict[str, str]:
     if message.full_name not in schemas:
         schemas[message.full_name] = {}  # Reserve the name first, because messages may be recursive.
         required = _REQUIRED.get(message.full_name, "").split()
-        properties = {field.name: _field(field, schemas) for field in message.fields}
+        properties = {field.name: _field_schema(field, schemas) for field in message.fields}
         for name in required:
             properties[name] = {**properties[name], **_describe_required(message, message.fields_by_name[name])}
         schemas[message.full_name] = {"type": "object", "properties": properties, "additionalProperties": False}
@@ -264,15 +264,15 @@ def _describe_required(message: Descriptor, field: Any) -> Mapping[str, Any]:
     return described
 
 
-def _field(field: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
+def _field_schema(field: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         value = field.message_type.fields_by_name["value"]
-        return {"type": "object", "additionalProperties": _one(value, schemas)}
-    one = _one(field, schemas)
+        return {"type": "object", "additionalProperties": _value_schema(value, schemas)}
+    one = _value_schema(field, schemas)
     return {"type": "array", "items": one} if field.is_repeated else one
 
 
-def _one(field: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
+def _value_schema(field: Any, schemas: dict[str, Any]) -> Mapping[str, Any]:
     if field.message_type is not None:
         return describe_message(field.message_type, schemas)
     if field.enum_type is not None:

@@ -147,16 +147,16 @@ class ConsumerDirectory:
             info.protocol = connection.info.protocol
         return info
 
-    def _local(self) -> dict[_Key, ConsumerInfo]:
+    def _local_consumers(self) -> dict[_Key, ConsumerInfo]:
         """Return the consumers of this member, including stalled pollers that no longer fetch."""
         machine, idle_s = self._machine(), self._clock.monotonic_s() - POLLER_IDLE_S
         for key in [key for key, each in self._pollers.items() if each.polled_s < idle_s]:
             if not machine.has_unacked(*key):
                 del self._pollers[key]
                 self._unreported.discard(key)
-        return {key: self._current(key) for key in (*self._pollers, *self._streams)}
+        return {key: self._current_info(key) for key in (*self._pollers, *self._streams)}
 
-    def _current(self, key: _Key) -> ConsumerInfo:
+    def _current_info(self, key: _Key) -> ConsumerInfo:
         if (stream := self._streams.get(key)) is None:
             return self._pollers[key].info
         stream.info.prefetch = stream.prefetch()
@@ -174,7 +174,7 @@ class ConsumerDirectory:
             is_due = status.term != term or now_s >= due_s
             if self._is_stopping or status.leader is None or not (is_due or self._unreported or self._closed):
                 continue
-            consumers = list(self._local().values() if is_due else map(self._current, self._unreported))
+            consumers = list(self._local_consumers().values() if is_due else map(self._current_info, self._unreported))
             consumers += self._closed
             self._unreported.clear()
             self._closed.clear()
@@ -188,7 +188,7 @@ class ConsumerDirectory:
     async def withdraw(self) -> None:
         """Report all consumers as closed, before their clients move to other members. If that fails, reports expire."""
         self._is_stopping = True
-        closed = [structs.replace(each, is_closed=True) for each in (*self._local().values(), *self._closed)]
+        closed = [structs.replace(each, is_closed=True) for each in (*self._local_consumers().values(), *self._closed)]
         with suppress(SyblineError, TimeoutError):
             async with asyncio.timeout(_WITHDRAWAL_S):
                 for note in report_notes(closed):
@@ -250,7 +250,7 @@ class ConsumerDirectory:
         """Return the consumers of this member that do not poll, by queue."""
         grouped: dict[QueueKey, list[ConsumerInfo]] = {}
         for key in self._streams:
-            grouped.setdefault(key[0], []).append(self._current(key))
+            grouped.setdefault(key[0], []).append(self._current_info(key))
         return grouped
 
     async def list_other_streams(self, call: Call, queue: QueueKey) -> list[ConsumerInfo]:
@@ -277,7 +277,9 @@ class ConsumerDirectory:
             NoLeader: No leader responded in time.
         """
         known = await self._list_reported(call, queue)
-        known.update((each.consumer, each) for each in (*self._local().values(), *self._closed) if each.queue == queue)
+        known.update(
+            (each.consumer, each) for each in (*self._local_consumers().values(), *self._closed) if each.queue == queue
+        )
 
         machine, now_ms = self._machine(), self._log.now_ms()
         members = member_names(self._log)

@@ -92,7 +92,7 @@ class Credentials:
                 results than sequential ones.
         """
         self.check_throttle(call, username)
-        if self._throttle.knows(username, call.source(), _guess(password, stored)):
+        if self._throttle.knows(username, call.source(), _throttle_key(password, stored)):
             return False
         is_right = await self._hasher.verify(
             password, None if stored is None else stored.password, deadline_s=call.remaining_s()
@@ -139,7 +139,9 @@ class Credentials:
         for meant in spellings:
             if self._hasher.matches_imported(meant, stored.password):
                 return meant
-        new = [each for each in spellings if not self._throttle.knows(username, call.source(), _guess(each, stored))]
+        new = [
+            each for each in spellings if not self._throttle.knows(username, call.source(), _throttle_key(each, stored))
+        ]
         self.record_guess(call, username, stored, password)  # The delay tells the result, so a guesser would not wait.
         for meant in new:
             await self._hasher.verify(meant, None, deadline_s=call.remaining_s())
@@ -152,7 +154,7 @@ class Credentials:
     def record_guess(self, call: Call, username: str, stored: Credential, password: str) -> None:
         """Count a wrong password in the throttle. A later `record_failed_login` does not count it twice."""
         self._throttle.failed(
-            username, call.source(), *(_guess(each, stored) for each in self.list_spellings(password))
+            username, call.source(), *(_throttle_key(each, stored) for each in self.list_spellings(password))
         )
 
     def list_spellings(self, password: str) -> tuple[str, ...]:
@@ -220,7 +222,7 @@ class Credentials:
 
     def record_failure(self, call: Call, username: str, stored: Credential | None, *passwords: str) -> CallError:
         """Record the wrong passwords that a call tried, and return the error for it."""
-        guesses = (_guess(password, stored) for password in passwords)
+        guesses = (_throttle_key(password, stored) for password in passwords)
         self._throttle.failed(username, call.source(), *guesses)
         self._metrics.login_failed()
         return invalid_login()
@@ -230,6 +232,6 @@ class Credentials:
         self._throttle.succeeded(username, call.source())
 
 
-def _guess(password: str, stored: Credential | None) -> str:
+def _throttle_key(password: str, stored: Credential | None) -> str:
     """Return the throttle's key for a guess. After a password change, the same text counts as a new guess."""
     return f"{0 if stored is None else max(stored.epoch, stored.revision)}:{password}"

@@ -170,7 +170,11 @@ def _queue_exists(rejected: Rejected) -> CallError:
         values = Word(f"{name} {has}" if has else f"no {name}"), Word(wanted or "no limit")
     else:
         text = "failed to create new queue: {} has {} {}; you asked for {}"
-        values = Word("the routing key" if what == "routingKey" else what), _value(what, present), _value(what, asked)
+        values = (
+            Word("the routing key" if what == "routingKey" else what),
+            _format_value(what, present),
+            _format_value(what, asked),
+        )
     return call_error(
         "ALREADY_EXISTS", text, rejected.subject, *values, reason=rejected.reason.name, metadata={"field": what}
     )
@@ -184,7 +188,7 @@ def _show_limit(what: str | int, stored: str | int) -> str:
     return "" if is_unlimited else str(stored)
 
 
-def _value(what: str | int, value: str | int) -> str | int:
+def _format_value(what: str | int, value: str | int) -> str | int:
     """Prepare a value for an error text. Only names are client-supplied and need quoting."""
     is_name = what in ("routingKey", "dead_letter_exchange", "dead_letter_routing_key")
     return value if is_name or isinstance(value, int) else Word(value)
@@ -249,7 +253,7 @@ def _not_for_streams(rejected: Rejected) -> CallError:
     return call_error("FAILED_PRECONDITION", text, rejected.subject, what, reason=rejected.reason.name)
 
 
-def _limit(rejected: Rejected) -> CallError:
+def _limit_error(rejected: Rejected) -> CallError:
     (most,) = rejected.values
     return call_error(
         "RESOURCE_EXHAUSTED",
@@ -283,7 +287,7 @@ def _option_mapper(template: str) -> _Mapper:
     return build
 
 
-def _internal(rejected: Rejected) -> CallError:
+def _internal_error(rejected: Rejected) -> CallError:
     text = "internal error while applying the command: {}"
     return call_error("INTERNAL", text, Word(rejected.subject), reason="INTERNAL")
 
@@ -388,9 +392,9 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
         "FAILED_PRECONDITION", "reader {1} of stream {0} was replaced by another instance, reset or deleted"
     ),
     Reason.READER_NOT_FOUND: _text("NOT_FOUND", "stream {0} has no reader {1}"),
-    Reason.LIMIT: _limit,
+    Reason.LIMIT: _limit_error,
     Reason.REPLY_FORGOTTEN: lambda _: outcome_unknown(),
-    Reason.INTERNAL: _internal,
+    Reason.INTERNAL: _internal_error,
 }
 
 

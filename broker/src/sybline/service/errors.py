@@ -114,7 +114,7 @@ def escape(name: str) -> str:
     shown = name if len(name) <= longest else name[: longest - 1] + _CUT
     if shown.isascii() and shown.isprintable():
         return shown
-    return _cut_characters("".join(map(_shown, shown)), longest)
+    return _cut_characters("".join(map(_escape_character, shown)), longest)
 
 
 def has_reserved(text: str) -> bool:
@@ -123,7 +123,7 @@ def has_reserved(text: str) -> bool:
     return any(reserved.casefold() in folded for reserved in RESERVED_TEXTS)
 
 
-def _shown(character: str) -> str:
+def _escape_character(character: str) -> str:
     if unicodedata.category(character) in _NOT_ONE_LINE:
         code = ord(character)
         return f"\\x{code:02x}" if code < 0x100 else f"\\u{code:04x}"

@@ -78,7 +78,7 @@ class Gate:
         return caller if vhost is None else await self.enter_vhost(call, caller, unquote(vhost))
 
     async def _authenticate(self, call: Call, token: Token | None) -> Caller | None:
-        """Authenticate a call whose token, if it has one, is that of no session in the local state."""
+        """Authenticate a call that has no token, or whose token matches no session in the local state."""
         if self.identities.is_token(secret := call.secret()):
             return await self.identities.find_caller(call, secret)
         if token is not None:
@@ -91,7 +91,7 @@ class Gate:
         return None
 
     async def enter_vhost(self, call: Call, caller: Caller, name: str) -> Caller:
-        """Return a caller in the virtual host with a name.
+        """Return the caller, scoped to the named virtual host.
 
         Raises:
             CallError: NOT_FOUND if it does not exist, and likewise if the user has no role in it (V-3).

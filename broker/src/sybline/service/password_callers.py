@@ -100,7 +100,7 @@ class PasswordCallers:
     def _find_digests(self, credential: Credential) -> frozenset[bytes]:
         """Return the digests of the passwords that were verified against a credential."""
         passwords, digests = self._verified.get(credential.username, (None, frozenset[bytes]()))
-        return digests if passwords == _identify(credential) else frozenset()
+        return digests if passwords == _credential_version(credential) else frozenset()
 
     async def _verify(self, call: Call, username: str, password: str) -> Credential:
         await self._log.barrier(deadline_s=call.remaining_s())  # The password may have just changed.
@@ -115,7 +115,10 @@ class PasswordCallers:
             raise _wrong_password()
         self._credentials.succeeded(call, username)
         self._credentials.rehash_in_background(credential, right)
-        self._verified[username] = _identify(credential), self._find_digests(credential) | {self._digest(right)}
+        self._verified[username] = (
+            _credential_version(credential),
+            self._find_digests(credential) | {self._digest(right)},
+        )
         self._verified.move_to_end(username)
         if len(self._verified) > limits.USERS_MAX:
             self._verified.popitem(last=False)
@@ -125,7 +128,7 @@ class PasswordCallers:
         return hmac.digest(self._key, password.encode(), "sha256")
 
 
-def _identify(credential: Credential) -> _Passwords:
+def _credential_version(credential: Credential) -> _Passwords:
     """Return a value that changes whenever the user's accepted passwords do."""
     return credential.epoch, credential.revision, credential.previous is not None
 

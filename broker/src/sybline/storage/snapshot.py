@@ -161,7 +161,7 @@ class Snapshot:
                 break
             if begin < end:
                 with reading(part.path):
-                    parts.append(self._opened(part.path).read_at(at := part.start + begin - start, end - begin))
+                    parts.append(self._open_file(part.path).read_at(at := part.start + begin - start, end - begin))
                 if len(parts[-1]) != end - begin:
                     raise CorruptData(part.path, at + len(parts[-1]), "the file is truncated")
         return b"".join(parts)
@@ -183,7 +183,7 @@ class Snapshot:
             raise OSError(errno.EIO, "the file is truncated", name)
         return data
 
-    def _opened(self, path: Path) -> File:
+    def _open_file(self, path: Path) -> File:
         if self._file is None or self._path != path:
             if self._file is not None:
                 self._file.close()

@@ -111,12 +111,12 @@ class HttpRequests:
 
     def started(self, method: str) -> None:
         """Count a request that begins."""
-        known = _known(method)
+        known = _method_label(method)
         self._in_progress[known] = self._in_progress.get(known, 0) + 1
 
     def ended(self, method: str, path: str, status: int, seconds: float) -> None:
         """Count the end of a request. `path` is the pattern of its route, never the path that the client sent."""
-        known = _known(method)
+        known = _method_label(method)
         self._in_progress[known] -= 1
         key = (status, known, path)
         if key not in self._ended:
@@ -141,5 +141,5 @@ class HttpRequests:
         )
 
 
-def _known(method: str) -> str:
+def _method_label(method: str) -> str:
     return method if method in _HTTP_METHODS else _OTHER

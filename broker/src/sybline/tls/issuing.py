@@ -75,14 +75,14 @@ class Issuer:
         """
         self._check_ca_key(plan.directory)
         ca_key = self._key(plan.directory / CA_KEY_NAME)
-        authority = Authority(self._ca(plan.directory / CA_NAME, ca_key), ca_key)
+        authority = Authority(self._issue_ca(plan.directory / CA_NAME, ca_key), ca_key)
         ends = self._now + timedelta(days=plan.days)
         names = subject_names(plan.hosts, plan.identity)
         for member in range(1, plan.members + 1):
             wanted = LeafPlan(f"Sybline member {member}", names, ends, is_server=True)
-            self._pair(plan.member_directory(member), wanted, authority)
+            self._issue_pair(plan.member_directory(member), wanted, authority)
         client = LeafPlan("Sybline client", None, ends, is_server=False)
-        self._pair(plan.directory / CLIENT_DIRECTORY, client, authority)
+        self._issue_pair(plan.directory / CLIENT_DIRECTORY, client, authority)
 
     def _check_ca_key(self, directory: Path) -> None:
         """Fail instead of replacing a CA whose key is missing, because the key may be kept elsewhere."""
@@ -93,11 +93,11 @@ class Issuer:
                 "or replace everything with `sybline tls init --force`"
             )
 
-    def _pair(self, directory: Path, wanted: LeafPlan, authority: Authority) -> None:
+    def _issue_pair(self, directory: Path, wanted: LeafPlan, authority: Authority) -> None:
         key = self._key(directory / KEY_NAME)
         path = directory / CERTIFICATE_NAME
         found, ca = self._find(path), authority.certificate
-        if found is not None and self._fits(found, key, ca, wanted.names):
+        if found is not None and self._is_reusable(found, key, ca, wanted.names):
             self.kept.append(path)
         else:
             signed = sign_leaf(key, wanted, authority, now=self._now)
@@ -115,9 +115,9 @@ class Issuer:
         self._write(path, encode_key(key), _KEY_MODE)
         return key
 
-    def _ca(self, path: Path, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
+    def _issue_ca(self, path: Path, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
         found = self._find(path)
-        if found is not None and self._fits(found, key, found, None):
+        if found is not None and self._is_reusable(found, key, found, None):
             self.kept.append(path)
             return found
         name = found.subject if found else new_ca_name()
@@ -130,7 +130,7 @@ class Issuer:
             return None
         return parse_certificates(path.read_bytes(), path)[0]
 
-    def _fits(
+    def _is_reusable(
         self,
         found: x509.Certificate,
         key: ec.EllipticCurvePrivateKey,

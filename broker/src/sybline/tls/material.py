@@ -84,8 +84,8 @@ def build_material(files: TlsFiles, pem: Pem, usage: Usage, *, now_s: float) -> 
     refusals.check()
     parsed = Pem(encode_certificates(chain), key, *map(encode_certificates, (own, accepted, login)))
     try:
-        listening = _listen(parsed, accepted, usage)
-        dialling = _dial(parsed, trusted, usage)
+        listening = _server_context(parsed, accepted, usage)
+        dialling = _client_context(parsed, trusted, usage)
     except (ssl.SSLError, OSError) as error:
         raise TlsFileError(f"{files.certificate}: cannot be loaded: {_reason(error)}") from error
     try:
@@ -106,10 +106,10 @@ def _check_identity(info: CertificateInfo, files: TlsFiles, usage: Usage) -> Non
 # --- contexts ---
 def build_listening_context(pem: Pem, usage: Usage) -> ssl.SSLContext:
     """Return a further context for the `pem` of validated material, for a listener with options of its own."""
-    return _listen(pem, x509.load_pem_x509_certificates(pem.trusted), usage)
+    return _server_context(pem, x509.load_pem_x509_certificates(pem.trusted), usage)
 
 
-def _listen(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
+def _server_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
     context = _context(ssl.PROTOCOL_TLS_SERVER, pem, trusted, usage)
     context.verify_mode = usage.verify
     # The certificate of a resumed session is not verified again. TLS 1.2 resumes sessions by id within one context.
@@ -118,7 +118,7 @@ def _listen(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.
     return context
 
 
-def _dial(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
+def _client_context(pem: Pem, trusted: Sequence[x509.Certificate], usage: Usage) -> ssl.SSLContext:
     context = _context(ssl.PROTOCOL_TLS_CLIENT, pem, trusted, usage)
     context.check_hostname = True
     return context
@@ -170,9 +170,9 @@ def _test_handshake(pem: Pem, own: Sequence[x509.Certificate], usage: Usage) -> 
     """
     is_mutual = usage.name == "peers"
     strict = replace(usage, verify=ssl.CERT_REQUIRED if is_mutual else ssl.CERT_NONE)
-    dialling = _dial(pem, own, usage)
+    dialling = _client_context(pem, own, usage)
     dialling.check_hostname = False  # each client checks the name that it dialled
-    _run_handshake(_listen(pem, own, strict), dialling)
+    _run_handshake(_server_context(pem, own, strict), dialling)
 
 
 def _run_handshake(listening: ssl.SSLContext, dialling: ssl.SSLContext) -> None:

@@ -121,7 +121,7 @@ class Backups:
         running = [job for job in jobs if job.phase == "Running" or job.is_held_open]
         failing = {job.component: job.problem for job in running if job.problem and job.phase == "Running"}
         failing |= {component: str(error) for component, error in self._rejected.items()}
-        verified = _verified(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
+        verified = _verified_condition(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
         invalid = (str(each) for each in self._rejected.values() if each.status == HTTPStatus.UNPROCESSABLE_ENTITY)
         conditions = self._condition(status, failing.get(BACKUP, "")), verified
         return BackupReport(status, conditions, bool(running), "; ".join(invalid))
@@ -237,7 +237,7 @@ def _rough_age(seconds: float) -> str:
     return f"{seconds // _HOUR_S:.0f}h" if seconds >= _HOUR_S else "<1h"
 
 
-def _verified(status: Json, *, is_asked: bool, failing: str) -> Condition:
+def _verified_condition(status: Json, *, is_asked: bool, failing: str) -> Condition:
     last = status["lastVerification"]
     if not is_asked:
         return _NOT_VERIFIED

@@ -56,7 +56,7 @@ def parse_claim(body: Json) -> ClaimSeen:
         capacity_bytes=bytes_of(status.get("capacity", {}).get("storage", "0")),
         bound=status.get("phase") == "Bound",
         node=metadata.get("annotations", {}).get(SELECTED_NODE, ""),
-        resizing=_resizing(status),
+        resizing=_resize_message(status),
         storage_class=spec.get("storageClassName") or "",
         is_being_restored=RESTORE_ANNOTATION in metadata.get("annotations", {}),
         owners=tuple(metadata.get("ownerReferences", ())),
@@ -94,7 +94,7 @@ def _dry_run_expansion(api: KubernetesApi, names: Names, claim: ClaimSeen, size:
     return ""
 
 
-def _resizing(status: Json) -> str:
+def _resize_message(status: Json) -> str:
     """Return the provisioner's message about a resize that is in progress or has failed."""
     return "; ".join(
         f"{each['type']}: {each.get('message', '')}".rstrip(": ")

@@ -70,7 +70,7 @@ def console_condition(api: KubernetesApi, names: Names, now: str) -> Condition:
     is_observed = status.get("observedGeneration") == found["metadata"].get("generation")
     if is_ready and is_observed and status.get("updatedReplicas") == status.get("replicas"):
         return Condition(CONDITION, True, "ConsoleReady")
-    trouble = _trouble(status, api.list("v1", "Pod", names.namespace, names.console_selector), now)
+    trouble = _explain_unready(status, api.list("v1", "Pod", names.namespace, names.console_selector), now)
     if is_ready:
         return Condition(CONDITION, True, _UPDATING, f"the previous pod serves; the new one: {trouble or 'starting'}")
     if trouble:
@@ -78,7 +78,7 @@ def console_condition(api: KubernetesApi, names: Names, now: str) -> Condition:
     return Condition(CONDITION, False, _STARTING, "its pod is not ready yet")
 
 
-def _trouble(status: Json, pods: Iterable[Json], now: str) -> str:
+def _explain_unready(status: Json, pods: Iterable[Json], now: str) -> str:
     """Return why the Deployment has no ready pod of its current template, or "" if it may just be starting."""
     for condition in status.get("conditions", ()):
         if condition["type"] == "ReplicaFailure" and condition["status"] == "True":

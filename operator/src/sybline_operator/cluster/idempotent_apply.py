@@ -124,7 +124,7 @@ def _differs_only_by_webhooks(api: KubernetesApi, body: Json, found: Json) -> bo
 def _covers(found: Any, wanted: Any) -> bool:
     """Return whether `found` has all fields of `wanted`. The API server adds defaults."""
     if isinstance(wanted, dict):
-        return isinstance(found, dict) and all(_has(found, key, value) for key, value in wanted.items())
+        return isinstance(found, dict) and all(_has_field(found, key, value) for key, value in wanted.items())
     if isinstance(wanted, list):
         return (
             isinstance(found, list)
@@ -134,7 +134,7 @@ def _covers(found: Any, wanted: Any) -> bool:
     return bool(found == wanted)
 
 
-def _has(found: Json, key: str, value: Any) -> bool:
+def _has_field(found: Json, key: str, value: Any) -> bool:
     if key not in found:  # the API server drops empty values; an empty selector selects everything
         return value == [] or (key == "matchLabels" and value == {})
     return _covers(found[key], value) and (key not in _EXACT or _covers(value, found[key]))

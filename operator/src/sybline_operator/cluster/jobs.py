@@ -71,7 +71,7 @@ def observe_job(api: KubernetesApi, job: Json, pods: Sequence[Json], now: str) -
         results = (_report(pod, container) for pod in own if pod["status"].get("phase") == "Succeeded")
         return JobSeen(job, "Completed", done["lastTransitionTime"], next(results, {}))
     # Only the command's own container counts. A sidecar may run on, or fail after it.
-    failed, ended = conditions.get("Failed"), _ended(own[0], container) if own else {}
+    failed, ended = conditions.get("Failed"), _terminated_state(own[0], container) if own else {}
     is_held_open = bool(ended) and not failed and _has_running_container(own[0])
     if ended.get("exitCode") == 0 and (is_held_open or failed):
         return JobSeen(job, "Completed", ended["finishedAt"], _report(own[0], container), is_held_open=is_held_open)
@@ -103,7 +103,7 @@ def _age_s(found: Json, now: str) -> float:
     return seconds_between(found["metadata"].get("creationTimestamp", now), now)
 
 
-def _ended(pod: Json, container: str) -> Json:
+def _terminated_state(pod: Json, container: str) -> Json:
     return container_status(pod, container).get("state", {}).get("terminated") or {}
 
 
@@ -114,7 +114,7 @@ def _has_running_container(pod: Json) -> bool:
 
 def _report(pod: Json, container: str) -> Json:
     """Return the command's result file. Without one, the termination message is the end of the log."""
-    text = _ended(pod, container).get("message", "").strip()
+    text = _terminated_state(pod, container).get("message", "").strip()
     try:
         found = json.loads(text)
     except ValueError:

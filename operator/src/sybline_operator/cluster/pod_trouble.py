@@ -50,17 +50,17 @@ def _container_trouble(container: Json) -> str:
     if reason in _NO_IMAGE:
         return f"ImagePullBackOff: {container.get('image', '')}"
     if reason == "CrashLoopBackOff":
-        return f"CrashLoopBackOff: {_exit(last)}"
+        return f"CrashLoopBackOff: {_describe_exit(last)}"
     if reason not in _SLOW_REASONS:
         return f"{reason}: {waiting.get('message', '')}".rstrip(": ")
     if state.get("terminated", {}).get("exitCode"):
-        return _exit(state["terminated"])
+        return _describe_exit(state["terminated"])
     if "running" in state and not container.get("ready") and _failed_quickly(last):
-        return f"{_exit(last, when=' soon after its start')}, and was started again"
+        return f"{_describe_exit(last, when=' soon after its start')}, and was started again"
     return ""
 
 
-def _exit(ended: Json, *, when: str = "") -> str:
+def _describe_exit(ended: Json, *, when: str = "") -> str:
     if ended.get("reason") == _OOM_KILLED:
         return f"{_OOM_KILLED} (out of memory){when}"
     return f"exited{when} with status {ended.get('exitCode')}"

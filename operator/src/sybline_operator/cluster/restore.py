@@ -50,7 +50,7 @@ class Restore:
         source, claim = self._wanted.spec.bootstrap.source, seen.claims.get(self._names.claim(0))
         try:
             if claim is not None and claim.is_being_restored and not claim.deleting:
-                return self._fill(claim, source)
+                return self._run_restore_job(claim, source)
             if seen.bootstrapped_uid or source is None:
                 return plan
             if not seen.claims and seen.workload is None and plan.step is not None:
@@ -73,7 +73,7 @@ class Restore:
         reach("after-CreateRestoreClaim")
         return f"creating {self._names.claim(0)} for the restore"
 
-    def _fill(self, claim: ClaimSeen, source: RestoreSource | None) -> Plan:
+    def _run_restore_job(self, claim: ClaimSeen, source: RestoreSource | None) -> Plan:
         api, names = self._api, self._names
         if source is None or claim.requested_bytes < bytes_of(self._wanted.spec.storage.size):
             self._delete_job()

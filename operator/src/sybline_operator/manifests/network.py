@@ -181,9 +181,13 @@ def network_policy(wanted: Wanted) -> Json:
             "policyTypes": ["Ingress"],
             "ingress": [
                 {"from": [members], "ports": [_tcp(PEER_PORT)]},
-                {"from": [members, *_operator(wanted)], "ports": [_tcp(CLIENT_PORT), _tcp(HTTP_PORT)]},
-                *([{"from": [_console(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.console.enabled else []),
-                *([{"from": [_backups(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.backup else []),
+                {"from": [members, *_operator_peer(wanted)], "ports": [_tcp(CLIENT_PORT), _tcp(HTTP_PORT)]},
+                *(
+                    [{"from": [_console_peer(wanted)], "ports": [_tcp(CLIENT_PORT)]}]
+                    if wanted.spec.console.enabled
+                    else []
+                ),
+                *([{"from": [_backup_peer(wanted)], "ports": [_tcp(CLIENT_PORT)]}] if wanted.spec.backup else []),
                 *_rules_for(allowed.clients, [_tcp(CLIENT_PORT), _tcp(rest_port(wanted.spec)), *enabled, *beside]),
                 *_rules_for(allowed.metrics, [_tcp(HTTP_PORT), *beside]),
             ],
@@ -200,15 +204,15 @@ def _sidecar_ports(wanted: Wanted) -> list[Json]:
     ]
 
 
-def _console(wanted: Wanted) -> Json:
+def _console_peer(wanted: Wanted) -> Json:
     return {"podSelector": {"matchLabels": wanted.names.console_selector}}
 
 
-def _backups(wanted: Wanted) -> Json:
+def _backup_peer(wanted: Wanted) -> Json:
     return {"podSelector": {"matchLabels": wanted.names.component_selector(BACKUP)}}
 
 
-def _operator(wanted: Wanted) -> list[Json]:
+def _operator_peer(wanted: Wanted) -> list[Json]:
     """Return the operator's pods in its own namespace. Pods elsewhere could have the same label."""
     if not wanted.operator_namespace:
         return []

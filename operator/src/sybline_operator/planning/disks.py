@@ -19,7 +19,7 @@ from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
 
 def next_step(size: str, seen: Observed) -> ExpandClaim | ReplaceWorkload | None:
     """Return the next step towards the size, or None if there is none now."""
-    small = _smaller(size, seen)
+    small = _undersized_claims(size, seen)
     if expansion_blocker(size, seen):
         return None  # grow all disks or none
     if small:
@@ -42,7 +42,7 @@ def relabel_step(seen: Observed) -> ReplaceWorkload | None:
 
 def expansion_blocker(size: str, seen: Observed) -> str:
     """Return why the volumes cannot be expanded, or "" if nothing prevents it."""
-    small = _smaller(size, seen)
+    small = _undersized_claims(size, seen)
     refused = [claim for claim in small if claim.refused]
     if refused:
         return f"{refused[0].name} cannot grow to {size}: {refused[0].refused}"
@@ -77,7 +77,7 @@ def template_size(size: str, seen: Observed) -> str:
     return str(smallest) if smallest < bytes_of(size) else size
 
 
-def _smaller(size: str, seen: Observed) -> list[ClaimSeen]:
+def _undersized_claims(size: str, seen: Observed) -> list[ClaimSeen]:
     return [claim for claim in _in_use(seen) if claim.requested_bytes < bytes_of(size)]
 
 

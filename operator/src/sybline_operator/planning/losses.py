@@ -46,12 +46,12 @@ def tolerance(seen: Observed) -> Tolerance:
     fit = [voter for voter in seen.voters if voter.is_fit]
     lasting = sum(not seen.is_claim_deleting(voter.name) for voter in fit)
     needed = majority(len(seen.voters))
-    return Tolerance(_nodes(fit, needed, seen), max(0, lasting - needed))
+    return Tolerance(_tolerated_nodes(fit, needed, seen), max(0, lasting - needed))
 
 
 def tolerated_by_placement(seen: Observed) -> int:
     """Return how many nodes the cluster could lose if all voters were healthy. Voters on the same node reduce it."""
-    return _nodes(seen.voters, majority(len(seen.voters)), seen)
+    return _tolerated_nodes(seen.voters, majority(len(seen.voters)), seen)
 
 
 def shared_nodes(seen: Observed) -> dict[str, list[MemberSeen]]:
@@ -62,7 +62,7 @@ def shared_nodes(seen: Observed) -> dict[str, list[MemberSeen]]:
     return {node: voters for node, voters in sorted(found.items()) if len(voters) > 1}
 
 
-def _nodes(voters: Iterable[MemberSeen], needed: int, seen: Observed) -> int:
+def _tolerated_nodes(voters: Iterable[MemberSeen], needed: int, seen: Observed) -> int:
     """Return how many nodes may fail while enough voters stay. The nodes with the most voters fail first."""
     on_each = sorted(Counter(_node_of(voter, seen) for voter in voters).values(), reverse=True)
     left, gone = sum(on_each), 0

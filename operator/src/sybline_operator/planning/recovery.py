@@ -86,7 +86,7 @@ def assess(seen: Observed) -> Loss | None:
         prospect = f"to recover from {survivors[0].pod} alone, see status.recovery"
         if _others_differ(survivors[0], absent, seen):
             prospect = f"these run another pod template: undo the last change of the spec; or, {prospect}"
-    parts = (_count(len(voters), absent, seen), prospect)
+    parts = (_describe_voters(len(voters), absent, seen), prospect)
     return Loss(
         survivors,
         voters,
@@ -104,7 +104,7 @@ def _others_differ(survivor: Survivor, absent: Iterable[ConfiguredSeen], seen: O
     return own is not None and bool(running - {own.template})
 
 
-def _count(voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> str:
+def _describe_voters(voters: int, absent: tuple[ConfiguredSeen, ...], seen: Observed) -> str:
     """Describe how many voters respond, how many are needed, and why the others are missing."""
     here = voters - len(absent)
     text = (
@@ -408,19 +408,21 @@ def show(seen: Observed) -> Json | None:
     record = seen.recovery.record
     if record is not None:
         phase = "Fenced, the survivor has its order" if seen.recovery.is_ordered else "Fencing"
-        return _shown((), tuple(v.pod for v in record.fence), record.pod, record.request, phase)
+        return _build_status((), tuple(v.pod for v in record.fence), record.pod, record.request, phase)
     loss = assess(seen)
     if loss is not None and loss.is_offered:
-        return _shown(loss.survivors, loss.missing, loss.survivors[0].pod, loss.request, "Offered")
+        return _build_status(loss.survivors, loss.missing, loss.survivors[0].pod, loss.request, "Offered")
     return show_completed(seen.recovery.completed) if seen.recovery.completed else None
 
 
 def show_completed(request: str) -> Json:
     """Return status.recovery once a request has been carried out."""
-    return _shown((), (), "", request, COMPLETED)
+    return _build_status((), (), "", request, COMPLETED)
 
 
-def _shown(survivors: tuple[Survivor, ...], missing: tuple[str, ...], advised: str, request: str, phase: str) -> Json:
+def _build_status(
+    survivors: tuple[Survivor, ...], missing: tuple[str, ...], advised: str, request: str, phase: str
+) -> Json:
     return {
         "survivors": [
             {

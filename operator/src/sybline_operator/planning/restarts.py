@@ -155,11 +155,11 @@ def _affects_scheduling(before: TemplateSummary | None, after: TemplateSummary) 
 
 
 def _changed_keys(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str]:
-    old, new = dict(_flat(before)), dict(_flat(after))
+    old, new = dict(_flatten(before)), dict(_flatten(after))
     return sorted(key for key in old.keys() | new.keys() if old.get(key) != new.get(key))
 
 
-def _flat(settings: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+def _flatten(settings: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     for section, keys in settings.items():
         if isinstance(keys, Mapping):
             yield from ((f"{section}.{name}", value) for name, value in keys.items())
@@ -173,17 +173,17 @@ def is_in_window(windows: Iterable[Window], now: datetime) -> bool:
     return any(
         opening <= now < opening + timedelta(hours=window.hours)
         for window in windows
-        for opening in _openings(window, now)
+        for opening in _window_starts(window, now)
     )
 
 
 def next_opening(windows: Iterable[Window], now: datetime) -> datetime | None:
     """Return when the next window opens, in UTC, or None if there are none."""
-    coming = [each for window in windows for each in _openings(window, now) if each > now]
+    coming = [each for window in windows for each in _window_starts(window, now) if each > now]
     return min(coming, default=None)
 
 
-def _openings(window: Window, now: datetime) -> Iterator[datetime]:
+def _window_starts(window: Window, now: datetime) -> Iterator[datetime]:
     """Yield when a window opens around now, in UTC."""
     zone = ZoneInfo(window.time_zone)
     start = time.fromisoformat(window.start)

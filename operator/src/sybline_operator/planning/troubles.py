@@ -48,7 +48,7 @@ def troubles(seen: Observed, replicas: int, *, may_share_nodes: bool = False) ->
         *_logins_rejected(seen),
         *_settings_rejected(seen),
         *_too_old_for_amqp(seen),
-        *sorted((*_pods(seen, replicas), *_damage(seen)), key=_urgency),
+        *sorted((*_pod_problems(seen, replicas), *_damage_problems(seen)), key=_urgency),
         *_unhealthy_voters(seen),
         *_resource_alarms(seen),
         *([] if may_share_nodes else _nodes_shared(seen)),
@@ -206,13 +206,13 @@ def _with_name(text: str, seen: Observed) -> str:
     return f"{head} {name}" if name else text
 
 
-def _pods(seen: Observed, replicas: int) -> Iterator[Trouble]:
+def _pod_problems(seen: Observed, replicas: int) -> Iterator[Trouble]:
     """Yield the problems of pods, grouping pods with the same one, because the STATUS column is short."""
     found: dict[Trouble, list[str]] = {}
     for ordinal in range(replicas):
         pod = seen.pod(ordinal)
         if pod is None:
-            found.setdefault(_missing(ordinal, seen), []).append(seen.names.pod(ordinal))
+            found.setdefault(_explain_missing_pod(ordinal, seen), []).append(seen.names.pod(ordinal))
         elif not pod.ready:
             known = trouble_of(pod, seen) or Trouble(DegradedReason.PODS_MISSING, "not ready")
             found.setdefault(known, []).append(pod.name)
@@ -220,7 +220,7 @@ def _pods(seen: Observed, replicas: int) -> Iterator[Trouble]:
         yield Trouble(known.reason, f"{', '.join(pods)}: {known.text}")
 
 
-def _missing(ordinal: int, seen: Observed) -> Trouble:
+def _explain_missing_pod(ordinal: int, seen: Observed) -> Trouble:
     """Return why a pod does not exist.
 
     After a deletion, Kubernetes recreates it at once, unless a quota or a policy rejects it. An event of the
@@ -346,7 +346,7 @@ def _never_ready(pod: PodSeen, seen: Observed) -> Trouble | None:
     return Trouble(DegradedReason.MEMBERS_UNFIT, text)
 
 
-def _damage(seen: Observed) -> Iterator[Trouble]:
+def _damage_problems(seen: Observed) -> Iterator[Trouble]:
     """Yield the members that report lost messages, a disputed state or damaged files."""
     for member in seen.members:
         if (integrity := member.integrity) is not None and integrity.warnings:

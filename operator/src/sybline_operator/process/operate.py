@@ -105,7 +105,7 @@ class _Process:
         self._knows_crds = True
         guard = asyncio.create_task(self._stop_at_newer_crds(), name="release of the CRDs")
         try:
-            await self._lead(stop)
+            await self._run_with_lease(stop)
         finally:
             guard.cancel()
 
@@ -117,20 +117,20 @@ class _Process:
                 signal.raise_signal(signal.SIGTERM)
                 return
 
-    async def _lead(self, stop: asyncio.Event) -> None:
+    async def _run_with_lease(self, stop: asyncio.Event) -> None:
         if self._lease is None:
-            await self._act(stop)
+            await self._run_controllers(stop)
         elif await acquire(self._lease, stop):
             keeper = asyncio.create_task(keep(self._lease), name="lease")
             keeper.add_done_callback(_exit_on_lost_lease)
             try:
-                await self._act(stop)
+                await self._run_controllers(stop)
             finally:
                 keeper.remove_done_callback(_exit_on_lost_lease)
                 keeper.cancel()
             await asyncio.to_thread(self._lease.release)
 
-    async def _act(self, stop: asyncio.Event) -> None:
+    async def _run_controllers(self, stop: asyncio.Event) -> None:
         self.metrics.acts.set(1)
         if not await self._wait_for_crd(stop):
             return

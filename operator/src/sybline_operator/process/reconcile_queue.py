@@ -94,7 +94,7 @@ class ReconcileQueue:
         """Run a background task until `stop`. If it fails, terminate the process."""
         task = asyncio.create_task(work, name=name)
         self._tasks.add(task)
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
 
     def remove(self, namespace: str, name: str) -> None:
         """Stop reconciling a deleted cluster, after any running reconcile has finished."""
@@ -120,7 +120,7 @@ class ReconcileQueue:
         """Return the seconds since any reconcile succeeded, or 0 if the queue is empty."""
         return min(self.ages_s().values(), default=0.0)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             # This cluster would never be reconciled again, so restart the process.

@@ -19,7 +19,7 @@ Percent = Annotated[Int64, Schema(minimum=1, maximum=100)]
 Count = Annotated[Int64, Schema(minimum=0, maximum=_UINT32_MAX)]
 
 
-def _fixed(kind: str, *names: str) -> tuple[Rule, ...]:
+def _immutable_rules(kind: str, *names: str) -> tuple[Rule, ...]:
     """Return the rules for fields that cannot be added, changed or removed."""
     return tuple(
         Rule(
@@ -86,7 +86,7 @@ class ExchangeSpec(InVhost):
         "it acts like DeleteIfEmpty.",
         "Retain",
     )
-    rules = _fixed(EXCHANGE_KIND, "type", "internal", "hashHeader", "hashProperty")
+    rules = _immutable_rules(EXCHANGE_KIND, "type", "internal", "hashHeader", "hashProperty")
 
 
 class BindingSpec(InVhost):
@@ -105,7 +105,7 @@ class BindingSpec(InVhost):
         "Whether the binding is removed together with this resource.", "Delete"
     )
     # CEL cannot read the arguments, whose values have any type. If they change, the operator replaces the binding.
-    rules = _fixed(BINDING_KIND, "source", "destination", "destinationType", "routingKey")
+    rules = _immutable_rules(BINDING_KIND, "source", "destination", "destinationType", "routingKey")
 
 
 class PolicySpec(InVhost):
@@ -133,4 +133,4 @@ class PolicySpec(InVhost):
         "is retained.",
         "Delete",
     )
-    rules = _fixed(POLICY_KIND, "operator")
+    rules = _immutable_rules(POLICY_KIND, "operator")

@@ -60,7 +60,7 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
     try:
         spec = ClusterSpec.model_validate(dict(raw))
     except ValidationError as error:
-        raise SpecError(tuple(_line(part) for part in error.errors())) from error
+        raise SpecError(tuple(_format_error(part) for part in error.errors())) from error
     problems = [
         f"spec.config.{key} is set by the operator: {reason}"
         for key, reason in OWNED_KEYS.items()
@@ -348,6 +348,6 @@ def _check_additions(spec: ClusterSpec) -> Iterator[str]:
     yield from pod_rules.containers("spec.podTemplate.containers", extra.containers, own)
 
 
-def _line(error: Any) -> str:
+def _format_error(error: Any) -> str:
     path = ".".join(("spec", *(str(part) for part in error["loc"])))
     return f"{path}: {error['msg']}"

@@ -162,7 +162,7 @@ class CertificateReconciler:
             return None, ""
         source = self._given.material
         if self._composed is None:  # the Secret was lost: members may still serve certificates of published CAs
-            source = source.trusting(source.authorities | self._published())
+            source = source.trusting(source.authorities | self._read_published_cas())
         plan = plan_replacement(
             source, self._composed, members, now_s=self._now.timestamp(), clients_follow_s=limits.TLS_CLIENTS_FOLLOW_S
         )
@@ -195,7 +195,7 @@ class CertificateReconciler:
         self._composed = composed
         self._recorder.record_step(act, _describe(act, composed, left_out))
 
-    def _published(self) -> frozenset[Ca]:
+    def _read_published_cas(self) -> frozenset[Ca]:
         names = self._wanted.names
         found = self._api.get("v1", "ConfigMap", names.namespace, names.client_ca_config_map)
         if found is None or not is_ours(found, names):

@@ -117,8 +117,8 @@ def _switch_ca(
 ) -> Replacement:
     """Wait until members and clients trust the new CA, then use its certificate."""
     wanted = frozenset(ca.mark for ca in source.anchors)
-    behind = _behind(members, lambda seen: wanted <= seen.trusted, "does not trust the new CA yet")
-    awaited = _awaited(members, behind)
+    behind = _outdated_members(members, lambda seen: wanted <= seen.trusted, "does not trust the new CA yet")
+    awaited = _members_to_await(members, behind)
     if awaited and not (_expires_soon(composed, now_s) and _has_quorum(members, behind)):
         return _wait("every member trusts the new CA", awaited)
     if composed.trusted_since_s > early_s:
@@ -142,8 +142,8 @@ def _has_quorum(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> 
 def _finish(source: Material, composed: Composed, members: Mapping[str, MemberTls], early_s: float) -> Replacement:
     """Wait until all members serve the certificate, drop the other CAs, and wait until all members dropped them."""
     shown = frozenset((source.leaf,))
-    behind = _behind(members, lambda seen: seen.shown == shown, "presents another certificate")
-    if awaited := _awaited(members, behind):
+    behind = _outdated_members(members, lambda seen: seen.shown == shown, "presents another certificate")
+    if awaited := _members_to_await(members, behind):
         return _wait("every member serves the certificate", awaited)
     if composed.material.authorities != source.authorities:
         if behind and composed.trusted_since_s > early_s:
@@ -151,18 +151,20 @@ def _finish(source: Material, composed: Composed, members: Mapping[str, MemberTl
             return Replacement(waiting="until containers that start find the new certificate")
         return Replacement(Act.REDUCE, Composed(source, composed.trusted_since_s), behind=behind)
     wanted = frozenset(ca.mark for ca in source.authorities)
-    behind = _behind(members, lambda seen: seen.trusted == wanted, "trusts other CAs, too")
-    awaited = _awaited(members, behind)
+    behind = _outdated_members(members, lambda seen: seen.trusted == wanted, "trusts other CAs, too")
+    awaited = _members_to_await(members, behind)
     return _wait("every member trusts only these CAs", awaited) if awaited else Replacement()
 
 
-def _behind(members: Mapping[str, MemberTls], is_there: Callable[[MemberTls], bool], otherwise: str) -> dict[str, str]:
+def _outdated_members(
+    members: Mapping[str, MemberTls], is_there: Callable[[MemberTls], bool], otherwise: str
+) -> dict[str, str]:
     return {
         name: seen.trouble or otherwise for name, seen in sorted(members.items()) if seen.trouble or not is_there(seen)
     }
 
 
-def _awaited(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> dict[str, str]:
+def _members_to_await(members: Mapping[str, MemberTls], behind: Mapping[str, str]) -> dict[str, str]:
     """Return the outdated members that may be running."""
     return {name: why for name, why in behind.items() if not members[name].is_gone}
 

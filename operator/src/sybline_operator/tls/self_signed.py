@@ -106,7 +106,7 @@ def find_due_renewals(
     """
     ca_ends = authority.certificate.not_valid_after_utc
     leaf = None if issued is None else _leaf(issued)
-    fits = leaf is not None and _fits(leaf, authority, terms)
+    fits = leaf is not None and _matches_spec(leaf, authority, terms)
     left = leaf.not_valid_after_utc - now if leaf is not None else timedelta()
     is_ending = left <= terms.renew_before
     is_long = left > terms.duration  # the spec was changed to a shorter time
@@ -118,7 +118,7 @@ def find_due_renewals(
     return Due(authority=False, leaf=not fits or is_long or (is_ending and lasts_longer))
 
 
-def _fits(leaf: x509.Certificate, authority: Authority, terms: CertificateParameters) -> bool:
+def _matches_spec(leaf: x509.Certificate, authority: Authority, terms: CertificateParameters) -> bool:
     """Return whether a certificate comes from this CA and has the names that the spec asks for."""
     return is_signed_by(leaf, authority.certificate) and names_of(leaf) == subject_names(terms.hosts, terms.identity)
 

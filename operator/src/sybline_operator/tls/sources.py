@@ -70,7 +70,7 @@ class Source:
                     apply_if_changed(self._api, self._wanted.names, certificates.certificate(self._wanted))
                 return Given(self._from_cert_manager())
             case "Secret":
-                return Given(self._usable(tls.secret_name, "create it, or name another one"))
+                return Given(self._read_usable(tls.secret_name, "create it, or name another one"))
             case _:
                 return self._sign(applied, may_write=may_write)
 
@@ -83,9 +83,9 @@ class Source:
         if found is not None and _annotations(found).get(ISSUER_ANNOTATION) != issuer.name:
             text = f"the issuer {issuer.name} has issued no certificate yet, so the present one is not renewed: {state}"
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, text)
-        return self._usable(name, state)
+        return self._read_usable(name, state)
 
-    def _usable(self, name: str, if_missing: str) -> Material:
+    def _read_usable(self, name: str, if_missing: str) -> Material:
         found = self._secret(name)
         if found is None:
             text = f"the Secret {name} does not exist: {if_missing}"
@@ -126,7 +126,7 @@ class Source:
         names, terms, now = self._wanted.names, self._parameters(), self._now
         ca_found, issued_found = self._secret(names.ca_secret), self._secret(names.issued_secret)
         authority, request = self._authority(ca_found)
-        issued, kept = _issued(issued_found), ""
+        issued, kept = _read_issued(issued_found), ""
         if may_write:
             asked = self._wanted.spec.tls.rotate_ca
             due = Due(authority=True, leaf=True)
@@ -216,7 +216,7 @@ def put(api: KubernetesApi, body: Json, found: Json | None) -> None:
         raise ApiError(f"create {body['metadata']['name']}", HTTPStatus.CONFLICT, "it was created concurrently")
 
 
-def _issued(found: Json | None) -> Material | None:
+def _read_issued(found: Json | None) -> Material | None:
     """Return the issued material, or None if it is missing or cannot be used, so a new one is issued."""
     try:
         return None if found is None else read_material(found.get("data", {}))

@@ -1,4 +1,4 @@
-"""Makes the changes of several resources in one call, so that no message meets a mix of them (ADR-0038).
+"""Applies the changes of several resources atomically, in one call (ADR-0038).
 
 The pass then handles each resource from its earlier listing, as if nothing had happened. That repeats the calls without
 effect, claims the objects, and reports the error of each resource that was left out here.

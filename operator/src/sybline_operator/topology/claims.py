@@ -205,12 +205,12 @@ class _Policy(Claimed):
         given = specs.PolicySpec.model_validate(spec)
         wanted = vhosts_pb2.Policy(
             name=self.name,
-            definition=_normal(given.definition),
+            definition=_normalize(given.definition),
             **given.model_dump(include={"pattern", "apply_to", "priority", "operator"}),
         )
         found, changes = vhost.policies.get((self.name, given.operator)), []
         if found is not None:
-            found.definition = _normal(json.loads(found.definition))
+            found.definition = _normalize(json.loads(found.definition))
             changes = _differences(found, wanted, "pattern", "apply_to", "priority", "definition")
         if found is None or changes:
             vhost.call("Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=wanted))
@@ -309,5 +309,5 @@ def _differences(found: Message, wanted: Message, *fields: str) -> list[str]:
     ]
 
 
-def _normal(definition: Json) -> str:
+def _normalize(definition: Json) -> str:
     return json.dumps(definition, sort_keys=True)

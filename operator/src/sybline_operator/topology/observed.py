@@ -43,7 +43,10 @@ class Outcome:
 
 
 class Vhost:
-    """One listing of a virtual host. What has no owner of its own is listed when a resource first needs it."""
+    """One listing of a virtual host.
+
+    Objects that record no owner are listed lazily, when a resource first needs them.
+    """
 
     def __init__(self, broker: Broker, name: str, about: vhosts_pb2.Vhost) -> None:
         """The name of the default virtual host is ""."""
@@ -100,7 +103,7 @@ class Vhost:
         return self.claims.get(name, accounts_pb2.Owner())
 
     def set_claim(self, name: str, owner: accounts_pb2.Owner) -> None:
-        """Replace the owner that was listed. One without a name releases the claim."""
+        """Replace the listed owner of a claim. An owner with an empty name releases the claim."""
         self.call(
             "Vhosts.SetClaim", vhosts_pb2.SetClaimRequest(name=name, owner=owner, expected_owner=self.claim(name).name)
         )
@@ -113,7 +116,10 @@ class Vhost:
 
 
 class Topology:
-    """One listing of a cluster. The resources are listed afterwards, so a missing one is deleted, not yet unseen."""
+    """One listing of a cluster.
+
+    Resources are listed after it, so a missing resource was deleted rather than not yet seen.
+    """
 
     def __init__(self, cluster: Json, broker: Broker) -> None:
         """List the cluster.
@@ -224,7 +230,7 @@ class Topology:
         return owned._replace(vhost=self.resolve(owned.vhost) if owned.vhost in self.vhosts else "")
 
     def spellings(self, owned: Owned) -> list[Owned]:
-        """Return an object as resources may name it: the default virtual host by its name, or not at all."""
+        """Return the equivalent references to an object: the default virtual host may be named or omitted."""
         return [owned] if owned.vhost else [owned, owned._replace(vhost=default_vhost(self.cluster))]
 
     def is_orphan(self, owned: Owned) -> bool:
@@ -247,7 +253,7 @@ class Topology:
         return accounts_pb2.Owner(name=name, data=json.dumps(data))
 
     def recorded_policy(self, owner: accounts_pb2.Owner) -> OnDelete:
-        """Return the `onDelete` in an owner's data. After a restore it is Retain: the resource may still be to come."""
+        """Return the `onDelete` in an owner's data. After a restore it is Retain: the resource may be applied later."""
         policies: tuple[OnDelete, ...] = ("Delete", "DeleteIfEmpty")
         for policy in policies:
             if any(owner == self.build_owner(owner.name, policy, is_waiting=each) for each in (False, True)):

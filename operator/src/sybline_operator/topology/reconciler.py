@@ -192,7 +192,7 @@ class _Reconcile:
             progress.next_s = None
         is_stale = False
         for resource in self._iterate_due(resources):
-            mark = self._mark(resource)
+            mark = self._version_key(resource)
             if self._index.clock() >= self._ends_s:
                 return 0.0  # List again, so that newer changes go first.
             self._may_act()
@@ -227,14 +227,14 @@ class _Reconcile:
             return limits.TOPOLOGY_RETRY_S
         return limits.REQUEUE_S if is_stale else max(0.0, progress.next_s - self._index.clock())
 
-    def _mark(self, resource: Resource) -> object:
+    def _version_key(self, resource: Resource) -> object:
         about = self._topology.cluster["metadata"]
         return resource.version, about["uid"], about["generation"]
 
     def _iterate_due(self, resources: list[Resource]) -> Iterator[Resource]:
         """Yield the due resources: new objects, edits, new users, those without a change, and the slow ones."""
         live = (each for each in resources if "deletionTimestamp" not in each.metadata)
-        due = sorted((each for each in live if self._mark(each) not in self._round.checked), key=_rank)
+        due = sorted((each for each in live if self._version_key(each) not in self._round.checked), key=_rank)
         edits = {
             each.owner: each for each in due if joins_batch(self._topology, each) and self._check_scope(each) is None
         }

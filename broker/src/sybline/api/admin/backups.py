@@ -70,7 +70,7 @@ class BackupsService(grpc.GenericRpcHandler):
             while not (await asyncio.wait({opening}, timeout=_CHECK_S))[0]:
                 self._check_running()
                 if self._api_context.clock.monotonic_s() > ends_s:
-                    raise _lost("this member wrote no checkpoint in time; its disk may be full")
+                    raise _snapshot_lost_error("this member wrote no checkpoint in time; its disk may be full")
         except (CallError, asyncio.CancelledError):
             if not opening.cancel() and opening.exception() is None:
                 opening.result().close()
@@ -89,7 +89,7 @@ class BackupsService(grpc.GenericRpcHandler):
 
     def _check_running(self) -> None:
         if self._long_calls.has_ended:
-            raise _lost("this member is shutting down")
+            raise _snapshot_lost_error("this member is shutting down")
 
     async def _respond(self, call: Call, snapshot: PinnedSnapshot) -> None:
         response = pb.ReadSnapshotResponse(snapshot=self._describe(snapshot)).SerializeToString()
@@ -99,7 +99,7 @@ class BackupsService(grpc.GenericRpcHandler):
                     await call.context.write(response)
                     raw = await call.context.read()
             except TimeoutError:
-                raise _lost(f"no request arrived for {limits.BACKUP_IDLE_S_MAX:g} s") from None
+                raise _snapshot_lost_error(f"no request arrived for {limits.BACKUP_IDLE_S_MAX:g} s") from None
             if not isinstance(raw, bytes):  # the end of the stream
                 return
             request = _parse(raw, snapshot)
@@ -107,7 +107,7 @@ class BackupsService(grpc.GenericRpcHandler):
                 response = await asyncio.to_thread(_read, snapshot, request)
             except OSError as error:
                 _check_pinned(snapshot)
-                raise _lost(f"{request.file} cannot be read: {error.strerror}") from error
+                raise _snapshot_lost_error(f"{request.file} cannot be read: {error.strerror}") from error
             _check_pinned(snapshot)  # otherwise the file may have changed during the read
 
     def _describe(self, snapshot: PinnedSnapshot) -> pb.SnapshotDescription:
@@ -159,8 +159,8 @@ def _read(snapshot: PinnedSnapshot, request: pb.ReadSnapshotRequest) -> bytes:
 
 def _check_pinned(snapshot: PinnedSnapshot) -> None:
     if reason := snapshot.why_lost():
-        raise _lost(reason)
+        raise _snapshot_lost_error(reason)
 
 
-def _lost(reason: str) -> CallError:
+def _snapshot_lost_error(reason: str) -> CallError:
     return call_error("ABORTED", "the snapshot was released: {}", Word(reason), reason="SNAPSHOT_LOST")

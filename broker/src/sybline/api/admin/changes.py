@@ -31,7 +31,7 @@ _QUEUES_PER_TURN: Final = 20  # Of the event loop.
 
 
 class ChangeAdministration:
-    """The handler."""
+    """The handler of ApplyChanges."""
 
     def __init__(self, services: MemberServices) -> None:
         context, gate = self._context, self._gate = services.api_context, services.gate
@@ -123,7 +123,10 @@ class ChangeAdministration:
 
 
 def _check_distinct(commands: Sequence[BatchedChange]) -> None:
-    """Each command is built from the state before the batch, so a second one would undo the first."""
+    """Reject two changes to one object.
+
+    Both are built from the state before the batch, so the second would undo the first.
+    """
     subjects = [("queue", each.queue) for each in commands if isinstance(each, ConfigureQueue)]
     for each in commands:
         if isinstance(each, PutPolicy | DeletePolicy):

@@ -51,7 +51,7 @@ def show_membership(view: Membership, heard_s: float, *, is_confirmed: bool) -> 
         observer=view.member,
         leader=view.leader or 0,
         term=view.term,
-        age_ms=_ms(view.view_age_s),
+        age_ms=_to_ms(view.view_age_s),
         members=_show_views(view, heard_s),
         state_version=view.state_version,
         state_version_held_back_because=held_back_because(view),
@@ -76,7 +76,7 @@ def _show_views(view: Membership, heard_s: float) -> Iterable[admin.MemberView]:
             shown.healthy = is_healthy(each, view, heard_s)
             shown.caught_up = is_caught_up(each)
             if math.isfinite(each.heard_age_s):
-                shown.heard_age_ms = _ms(each.heard_age_s)
+                shown.heard_age_ms = _to_ms(each.heard_age_s)
         yield shown
 
 
@@ -85,7 +85,7 @@ def _show_integrity(integrity: Integrity) -> admin.MemberIntegrity:
         damaged_files=integrity.damaged_files,
         repairs=integrity.repairs,
         lost_messages=integrity.lost_messages,
-        scrub_age_ms=_ms(max(0.0, integrity.scrub_age_s)),
+        scrub_age_ms=_to_ms(max(0.0, integrity.scrub_age_s)),
         state_disputed=integrity.state_disputed,
         state_divergences=integrity.state_divergences,
         warnings=integrity.list_warnings(),
@@ -104,12 +104,12 @@ def show_verdict(verdict: Verdict, view: Membership, heard_s: float, *, is_confi
             quorum=evidence.quorum,
             fit_without_it=evidence.fit_without_it,
             hand_over_to=evidence.hand_over_to or 0,
-            heard_age_ms_max=_ms(heard_s),
+            heard_age_ms_max=_to_ms(heard_s),
             lag_entries_max=limits.CAUGHT_UP_LAG_ENTRIES_MAX,
             membership=show_membership(view, heard_s, is_confirmed=is_confirmed),
         ),
     )
 
 
-def _ms(seconds: float) -> int:
+def _to_ms(seconds: float) -> int:
     return max(0, round(seconds * 1000)) if math.isfinite(seconds) else 0

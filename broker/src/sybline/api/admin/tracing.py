@@ -40,7 +40,7 @@ def explain_route(
     """Return the part of a route that a user may see."""
     vhost, user = machine.vhost(caller.vhost), caller.user
     hops, is_complete = vhost.trace(exchange, routing_key, headers)
-    shown = list(_visible(vhost, user, hops))
+    shown = list(_visible_hops(vhost, user, hops))
     found = vhost.exchange(exchange)
     queues = tuple(map(name_of, vhost.queues_of(routing_key, exchange, headers) or ()))
     problem = ""
@@ -66,7 +66,7 @@ def _summarise(route: pb.TraceRouteResponse) -> str:
     return (f"unroutable: {route.problem}" if route.problem else reached) + rest
 
 
-def _visible(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator[Hop]:
+def _visible_hops(vhost: VhostReads, user: str, hops: Iterable[Hop]) -> Iterator[Hop]:
     """Omit the hops that the user may not see, and everything downstream of them."""
     depth_max = 0
     for hop in hops:

@@ -270,7 +270,7 @@ class ConsumeStream:
                 self._work = partial(_raise, error)
             if self._work is not None:
                 self._writer.wake()
-        elif self._is_answer_due():
+        elif self._is_confirm_due():
             self._writer.wake()
 
     async def _deliver(self) -> None:
@@ -286,7 +286,7 @@ class ConsumeStream:
                 del work  # It holds a response.
             elif consumer.has_lease:
                 self._work = self._send_now()
-            elif is_ending_due or self._is_keepalive_due or self._is_answer_due():
+            elif is_ending_due or self._is_keepalive_due or self._is_confirm_due():
                 response = self._begin_response()
                 response.ending = is_ending_due
                 is_ending_sent |= is_ending_due
@@ -298,7 +298,7 @@ class ConsumeStream:
             else:
                 await self._writer.wait()
 
-    def _is_answer_due(self) -> bool:
+    def _is_confirm_due(self) -> bool:
         """Return whether committed acks need a separate response now, which costs as much as a delivery."""
         consumer = self._consumer
         if isinstance(consumer, StreamReader) and consumer.missed != self._missed:
@@ -312,10 +312,10 @@ class ConsumeStream:
         now_s = loop.time()
         self._held_until_s = self._held_until_s or now_s + ANSWER_DELAY_S
         if self._answer_timer is None and now_s < self._held_until_s:  # A delivery leaves it running for later acks.
-            self._answer_timer = loop.call_at(self._held_until_s, self._on_answer_timer)
+            self._answer_timer = loop.call_at(self._held_until_s, self._on_confirm_timer)
         return now_s >= self._held_until_s
 
-    def _on_answer_timer(self) -> None:
+    def _on_confirm_timer(self) -> None:
         self._answer_timer = None
         self._on_change()
 

@@ -92,7 +92,7 @@ def _add_action(actions: Any, name: str, text: str) -> Any:
     parser = add_command(actions, name, text, examples=_EXAMPLES)
     parser.add_argument(
         "--size",
-        type=_sizes(first=TIME_BYTES if name in END_TO_END else 1),
+        type=_size_parser(first=TIME_BYTES if name in END_TO_END else 1),
         default=(1024,),
         metavar="BYTES[,BYTES…]",
         help="message sizes, used in turn (default: 1024)",
@@ -148,7 +148,7 @@ def _add_end(parser: Any) -> None:
     end.add_argument("--count", type=whole_number(1, _MESSAGES_MAX), metavar="N", help="how many messages to publish")
 
 
-def _sizes(*, first: int) -> Callable[[str], tuple[int, ...]]:
+def _size_parser(*, first: int) -> Callable[[str], tuple[int, ...]]:
     """Return a parser for sizes of at least `first`."""
     parse_one = whole_number(first, limits.BODY_BYTES_DEFAULT)
 

@@ -45,7 +45,7 @@ def add_to(commands: Any) -> None:
     )
     parser.add_argument(
         "--listen",
-        type=_address,
+        type=_parse_address,
         default=DEFAULT_LISTEN,
         metavar="HOST:PORT",
         help="address to listen on (default: %(default)s)",
@@ -73,7 +73,7 @@ def _add_sign_on_arguments(group: Any) -> None:
     )
     group.add_argument(
         "--oidc-parameter",
-        type=_parameter,
+        type=_parse_parameter,
         action="append",
         metavar="NAME=VALUE",
         help="further parameter of the authorization request, such as audience=sybline; repeatable",
@@ -103,7 +103,7 @@ def _load_sign_on(arguments: argparse.Namespace) -> "SignOnOptions | None":
     )
 
 
-def _parameter(text: str) -> tuple[str, str]:
+def _parse_parameter(text: str) -> tuple[str, str]:
     name, _, value = map(trim, text.partition("="))
     if not (name and value):
         raise argparse.ArgumentTypeError(f"{text!a} is not NAME=VALUE")
@@ -112,7 +112,7 @@ def _parameter(text: str) -> tuple[str, str]:
     return name, value
 
 
-def _address(text: str) -> str:
+def _parse_address(text: str) -> str:
     """Return an address to listen on, without white space around it."""
     address = trim(text)
     try:

@@ -141,18 +141,18 @@ async def _consume(consumer: "_Consumer", arguments: argparse.Namespace) -> None
         except CallFailed as error:
             if wanted is None or not error.is_transient:  # A transient error was retried until the deadline.
                 raise
-            raise CommandFailed(f"{too_few(consumer.printed, arguments)}; {error}") from error
+            raise CommandFailed(f"{describe_shortfall(consumer.printed, arguments)}; {error}") from error
         if fetched:
             await consumer.print(fetched)
         elif wanted is None:
             return
         elif consumer.left_s <= PAUSE_S:
-            raise CommandFailed(too_few(consumer.printed, arguments))
+            raise CommandFailed(describe_shortfall(consumer.printed, arguments))
         else:
             await asyncio.sleep(PAUSE_S)
 
 
-def too_few(printed: int, arguments: argparse.Namespace) -> str:
+def describe_shortfall(printed: int, arguments: argparse.Namespace) -> str:
     """Return the error text for fewer messages than --count."""
     return f"{printed} of {format_count(arguments.count, 'message')} came within {arguments.timeout:g} s"
 

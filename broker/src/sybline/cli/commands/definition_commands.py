@@ -27,7 +27,7 @@ async def export(client: MemberClient, arguments: Namespace) -> CommandResult:
     spelling: Spelling = "old" if arguments.old_keys else "both" if arguments.output == "json" else "new"
     try:
         content, warnings = await export_definitions(
-            _calling(client, arguments), password_hashes=arguments.password_hashes, spelling=spelling
+            _build_caller(client, arguments), password_hashes=arguments.password_hashes, spelling=spelling
         )
     except InvalidDefinitions as error:
         raise CommandFailed(str(error)) from error
@@ -69,7 +69,7 @@ async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
         raise CommandFailed(f"the cluster has changed, and the file would also {min(unconfirmed)}; nothing was changed")
     if not arguments.confirmed:  # Otherwise, they came with the question.
         await _print_effects(client, arguments, plan, with_matches=False)
-    await _make(client, arguments, plan)
+    await _apply_changes(client, arguments, plan)
     return CommandResult([change.text for change in changes], _list(changes) or "nothing to change")
 
 
@@ -79,7 +79,7 @@ async def import_export(client: MemberClient, arguments: Namespace) -> CommandRe
     changes = plan.changes
     await _print_effects(client, arguments, plan, with_matches=arguments.dry_run)
     if not arguments.dry_run:
-        await _make(client, arguments, plan)
+        await _apply_changes(client, arguments, plan)
     report = assess(arguments.export, converted, arguments.traffic)
     vhosts = [name for name, queues in converted.queues.items() if queues] or [*converted.queues]
     data = {
@@ -97,11 +97,11 @@ async def import_export(client: MemberClient, arguments: Namespace) -> CommandRe
 
 
 async def _print_effects(client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool) -> None:
-    lines = await describe_effects(_calling(client, arguments), plan, CommandFailed, with_matches=with_matches)
+    lines = await describe_effects(_build_caller(client, arguments), plan, CommandFailed, with_matches=with_matches)
     print_lines(map(escape_controls, lines))
 
 
-async def _make(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:
+async def _apply_changes(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:
     done = 0
     for change in plan.calls:
         client.extend(arguments.timeout)
@@ -113,7 +113,7 @@ async def _make(client: MemberClient, arguments: Namespace, plan: ChangePlan) ->
         done += change.parts
 
 
-def _calling(client: MemberClient, arguments: Namespace) -> VhostCalling:
+def _build_caller(client: MemberClient, arguments: Namespace) -> VhostCalling:
     async def call(method: str, request: Any, *, vhost: str = "") -> Any:
         client.extend(arguments.timeout)
         return await client.call(method, request, vhost=vhost)
@@ -122,7 +122,7 @@ def _calling(client: MemberClient, arguments: Namespace) -> VhostCalling:
 
 
 async def _plan(client: MemberClient, arguments: Namespace, *, is_dry_run: bool = False) -> ChangePlan:
-    call = _calling(client, arguments)
+    call = _build_caller(client, arguments)
     try:
         return await plan_changes(call, arguments.wanted, delete=arguments.delete, is_dry_run=is_dry_run)
     except InvalidDefinitions as error:
@@ -134,7 +134,11 @@ async def _plan_import(
 ) -> tuple[ChangePlan, Conversion]:
     try:
         return await plan_import(
-            _calling(client, arguments), arguments.export, logins, is_dry_run=is_dry_run, is_repair=arguments.repair
+            _build_caller(client, arguments),
+            arguments.export,
+            logins,
+            is_dry_run=is_dry_run,
+            is_repair=arguments.repair,
         )
     except InvalidDefinitions as error:
         raise UsageError(str(error)) from error

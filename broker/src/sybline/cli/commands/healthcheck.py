@@ -63,7 +63,7 @@ def _probe(settings: "Settings", timeout_s: float) -> str:
     """Return why the member is not alive, or an empty string if it is."""
     host, port = find_local_host(settings.listen.host), settings.listen.http_port
     connection = (
-        http.client.HTTPSConnection(host, port, timeout=timeout_s, context=_unverified())
+        http.client.HTTPSConnection(host, port, timeout=timeout_s, context=_unverified_context())
         if settings.tls.enabled
         else http.client.HTTPConnection(host, port, timeout=timeout_s)
     )
@@ -78,7 +78,7 @@ def _probe(settings: "Settings", timeout_s: float) -> str:
     return "" if response.status == http.client.OK else f"{_PATH} of port {port}: {body}"
 
 
-def _unverified() -> ssl.SSLContext:
+def _unverified_context() -> ssl.SSLContext:
     context = ssl.create_default_context()
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

@@ -37,15 +37,15 @@ def add_to(commands: Any) -> None:
 
 def run_inspect(arguments: argparse.Namespace) -> int:
     """Print the contents of a data directory."""
-    return _guarded(arguments.directory, lambda: _inspect(arguments.directory, as_json=arguments.json))
+    return _run_guarded(arguments.directory, lambda: _inspect(arguments.directory, as_json=arguments.json))
 
 
 def run_verify(arguments: argparse.Namespace) -> int:
     """Print everything that is damaged in a data directory."""
-    return _guarded(arguments.directory, lambda: _verify(arguments.directory, as_json=arguments.json))
+    return _run_guarded(arguments.directory, lambda: _verify(arguments.directory, as_json=arguments.json))
 
 
-def _guarded(directory: Path, work: Callable[[], int]) -> int:
+def _run_guarded(directory: Path, work: Callable[[], int]) -> int:
     """Run `work` on a data directory and return the exit status. An error is printed as one line."""
     from sybline.storage.errors import CorruptData, DirectoryInUse
 
@@ -71,7 +71,7 @@ def _inspect(directory: Path, *, as_json: bool) -> int:
     from sybline.storage.files import RealFiles
 
     info = inspect(RealFiles(), directory)
-    print(msgspec.json.encode(info).decode() if as_json else "\n".join(_lines(info)))
+    print(msgspec.json.encode(info).decode() if as_json else "\n".join(_format_lines(info)))
     return 0
 
 
@@ -91,7 +91,7 @@ def _verify(directory: Path, *, as_json: bool) -> int:
     return 1 if found else 0
 
 
-def _lines(info: "DirectoryInfo") -> list[str]:
+def _format_lines(info: "DirectoryInfo") -> list[str]:
     vote = f"for member {info.voted_for}" if info.voted_for else "for no member"
     lines = [
         f"member      {info.member} of cluster {info.cluster}, uid {info.cluster_uid}",

@@ -243,13 +243,15 @@ async def _add(session: _Command) -> CommandResult:
         address=arguments.address, name=arguments.name, expected_version=await session.expected_version()
     )
     try:
-        configuration = await session.change("AddMember", request, lambda now: _at(now, arguments.address) is not None)
+        configuration = await session.change(
+            "AddMember", request, lambda now: _find_by_address(now, arguments.address) is not None
+        )
         failure = CommandFailed("the new member was removed again by another command")
     except CallFailed as error:
         if error.reason != "ALREADY_MEMBER":
             raise
         configuration, failure = (await session.membership()).configuration, error
-    member = _at(configuration, arguments.address)
+    member = _find_by_address(configuration, arguments.address)
     if member is None:
         raise failure
     session.note(f"{describe_member(member)} is a {role_of(member)}")
@@ -412,5 +414,5 @@ def _with_id(configuration: admin.Configuration, member: int) -> admin.Member | 
     return next((each for each in configuration.members if each.id == member), None)
 
 
-def _at(configuration: admin.Configuration, address: str) -> admin.Member | None:
+def _find_by_address(configuration: admin.Configuration, address: str) -> admin.Member | None:
     return next((each for each in configuration.members if each.address == address), None)

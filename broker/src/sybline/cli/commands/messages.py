@@ -86,19 +86,19 @@ def add_to(commands: Any) -> None:
     when = publish.add_mutually_exclusive_group()
     when.add_argument(
         "--delay",
-        type=_option("delay", _seconds),
+        type=_option_parser("delay", _parse_seconds),
         metavar="S",
         help="seconds, or a duration such as 5m, until the messages are ready; up to 30 days",
     )
     when.add_argument(
         "--deliver-at",
-        type=_option("deliver_at", _time),
+        type=_option_parser("deliver_at", _parse_time),
         metavar="TIME",
         help="when the messages are ready, with a time zone, as in 2030-01-31T08:00:00Z",
     )
     publish.add_argument(
         "--ttl",
-        type=_option("ttl", _seconds),
+        type=_option_parser("ttl", _parse_seconds),
         metavar="S",
         help="seconds, or a duration such as 5m, after which a ready message expires",
     )
@@ -136,7 +136,11 @@ def add_to(commands: Any) -> None:
 
 def _add_message_options(parser: Any, route: Any) -> None:
     route.add_argument(
-        "--exchange", type=_option("exchange", str), default="", metavar="NAME", help="exchange that routes the key"
+        "--exchange",
+        type=_option_parser("exchange", str),
+        default="",
+        metavar="NAME",
+        help="exchange that routes the key",
     )
     parser.add_argument(
         "--priority",
@@ -146,25 +150,29 @@ def _add_message_options(parser: Any, route: Any) -> None:
         help="higher is delivered first, in a queue with priorities (default: 0)",
     )
     parser.add_argument(
-        "--group", type=_option("group", str), default="", metavar="NAME", help="ordering group: one message at a time"
+        "--group",
+        type=_option_parser("group", str),
+        default="",
+        metavar="NAME",
+        help="ordering group: one message at a time",
     )
 
 
-def _seconds(text: str) -> float:
+def _parse_seconds(text: str) -> float:
     if (seconds := parse_seconds(text)) is None:
         raise ValueError("give a number of seconds, or a duration such as 500ms, 30s or 5m")
     warn_of_missing_unit(text)
     return seconds
 
 
-def _time(text: str) -> datetime:
+def _parse_time(text: str) -> datetime:
     try:
         return datetime.fromisoformat(text)
     except ValueError:
         raise ValueError("give a time with a time zone, as in 2030-01-31T08:00:00Z") from None
 
 
-def _option(name: str, convert: Callable[[str], object]) -> Callable[[str], object]:
+def _option_parser(name: str, convert: Callable[[str], object]) -> Callable[[str], object]:
     """Return a parser for an option of a publish, with the client's checks."""
 
     def parse(text: str) -> object:

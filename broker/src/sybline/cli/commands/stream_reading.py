@@ -9,7 +9,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.cli.arguments import print_lines
-from sybline.cli.commands.consuming import open_output, print_body, too_few
+from sybline.cli.commands.consuming import describe_shortfall, open_output, print_body
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient, connected
 from sybline.cli.output import CommandResult, as_dict
@@ -64,7 +64,7 @@ async def _print_messages(
             if arguments.count is None:
                 return
             if client.left_s <= PAUSE_S:
-                raise CommandFailed(too_few(printed, arguments))
+                raise CommandFailed(describe_shortfall(printed, arguments))
             await asyncio.sleep(PAUSE_S)
 
 

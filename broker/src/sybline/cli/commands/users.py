@@ -284,14 +284,14 @@ async def _set_topic_permissions(client: MemberClient, arguments: Namespace) -> 
     given = pb.TopicPermissions(exchange=arguments.exchange, write=arguments.write, read=arguments.read)
     request = pb.SetTopicPermissionsRequest(username=arguments.name, permissions=given)
     response = await client.call_newer("Accounts.SetTopicPermissions", request)
-    if await _is_no_topic_exchange(client, arguments.exchange):
+    if await _lacks_topic_exchange(client, arguments.exchange):
         text = f"this has no effect until {arguments.exchange} exists as a topic exchange"
         print_lines([escape_controls(text)], kind="warning: ")
     shown = describe_expressions(pb.User(topic_permissions=[given]))
     return CommandResult(response, f"user {arguments.name} is restricted to these {shown}")
 
 
-async def _is_no_topic_exchange(client: MemberClient, name: str) -> bool:
+async def _lacks_topic_exchange(client: MemberClient, name: str) -> bool:
     if name in PREDECLARED:
         return PREDECLARED[name] != "topic"
     try:

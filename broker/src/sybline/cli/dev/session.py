@@ -153,11 +153,11 @@ class _Run:
         """Run the demo. The cluster keeps running if it rejects the demo, for example after a password change."""
         password = self._password_file.read_text().strip()
         try:
-            await show(self._fleet, ADMIN, password, say=self._say)
+            await show(self._fleet, ADMIN, password, say=self._print_line)
         except DemoRejected as error:
             _print_error(f"no demo: {error}")
 
-    def _say(self, line: str) -> None:
+    def _print_line(self, line: str) -> None:
         print(line, file=sys.stderr if self._as_json else sys.stdout, flush=True)
 
     def _amqp_url(self) -> str:

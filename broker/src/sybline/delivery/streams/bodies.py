@@ -40,7 +40,7 @@ def apply_filter(read: Rows, options: ReadOptions) -> Rows:
     """Return the rows that pass the filter of a reader."""
     if not options.filters:
         return read
-    passing = {headers for headers in read.headers if _passes(headers, options)}
+    passing = {headers for headers in read.headers if _passes_filter(headers, options)}
     kept = Rows(read.queue, read.dead_letter_info)
     for row in read.rows:
         if row.headers in passing:
@@ -49,6 +49,6 @@ def apply_filter(read: Rows, options: ReadOptions) -> Rows:
     return kept
 
 
-def _passes(headers: bytes, options: ReadOptions) -> bool:
+def _passes_filter(headers: bytes, options: ReadOptions) -> bool:
     value = read_values(headers).headers.get(FILTER_VALUE) if FILTER_VALUE.encode() in headers else None
     return value in options.filters if isinstance(value, str) else options.matches_unfiltered

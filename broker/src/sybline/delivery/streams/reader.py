@@ -67,7 +67,7 @@ class StreamReader(Consumer):
             self._turns.offer(self)
 
     def take_turn(self, *, is_short: bool) -> int:
-        """Move the cursor over the next messages, and pass them to the adapter; see `TurnTaker`."""
+        """Move the cursor over the next messages, and pass them to the adapter; see `ScheduledReader`."""
         if not self.wants_more() or (stream := self._find_stream()) is None:
             return 0
         messages, body_bytes = _SHORT_TURN if is_short else _TURN

@@ -17,7 +17,7 @@ _WINDOW_S: Final = 0.1
 _IDLE_ENTRIES: Final = 2  # Ticks and renewals add at most so many entries to a window of an idle cluster.
 
 
-class TurnTaker(Protocol):
+class ScheduledReader(Protocol):
     """A stream reader that can be scheduled."""
 
     number: int  # Of its stream.
@@ -39,30 +39,30 @@ class ReaderTurns:
         self._log = log
         self._machine = machine
         self._is_listening = False
-        self._due: dict[TurnTaker, None] = {}
-        self._retrying: dict[TurnTaker, None] = {}
-        self._resting: dict[TurnTaker, None] = {}
-        self._waiting: dict[int, dict[TurnTaker, int]] = {}  # By stream, with the offset that each awaits.
+        self._due: dict[ScheduledReader, None] = {}
+        self._retrying: dict[ScheduledReader, None] = {}
+        self._resting: dict[ScheduledReader, None] = {}
+        self._waiting: dict[int, dict[ScheduledReader, int]] = {}  # By stream, with the offset that each awaits.
         self._seen: tuple[Callable[[], StateMachine | None], int, int] = (lambda: None, 0, 0)  # See `_list_changed`.
         self._timer: asyncio.TimerHandle | None = None
         self._window = (0.0, 0)  # When it began, and how many entries of others there were by then.
         self._is_contended = False
         self._charged_s = 0.0  # The part of `decoding_s` that a rest has made up for.
 
-    def offer(self, reader: TurnTaker) -> None:
+    def offer(self, reader: ScheduledReader) -> None:
         """Schedule a reader soon."""
         if not self._due:
             asyncio.get_running_loop().call_soon(self._run)
         self._due[reader] = None
 
-    def wait(self, reader: TurnTaker, offset: int) -> None:
+    def wait(self, reader: ScheduledReader, offset: int) -> None:
         """Schedule a reader once its stream has this offset, or is deleted."""
         if not self._is_listening:  # A member without readers does no work for them.
             self._is_listening = True
             self._log.on_applied(self._on_applied, is_awaited=lambda: bool(self._waiting))
         self._waiting.setdefault(reader.number, {})[reader] = offset
 
-    def retry(self, reader: TurnTaker) -> None:
+    def retry(self, reader: ScheduledReader) -> None:
         """Schedule a later retry for a reader that waits for a repair or for its name."""
         if not self._retrying:
             asyncio.get_running_loop().call_later(REPAIR_POLL_S, self._end_retries)
@@ -72,7 +72,7 @@ class ReaderTurns:
         while self._retrying:
             self.offer(self._retrying.popitem()[0])
 
-    def withdraw(self, reader: TurnTaker) -> None:
+    def withdraw(self, reader: ScheduledReader) -> None:
         """Forget a reader, and the counters of deleted streams."""
         self._stop_waiting(reader)
         self._resting.pop(reader, None)
@@ -80,7 +80,7 @@ class ReaderTurns:
             for number in self.delivered.keys() - self._machine().stream_numbers():
                 del self.delivered[number], self.missed[number], self.skipped[number]
 
-    def _stop_waiting(self, reader: TurnTaker) -> None:
+    def _stop_waiting(self, reader: ScheduledReader) -> None:
         if (readers := self._waiting.get(reader.number)) is not None:
             readers.pop(reader, None)
             if not readers:

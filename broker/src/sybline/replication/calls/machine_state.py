@@ -1,4 +1,4 @@
-"""The state machine as replication uses it: it takes payloads of log entries and passes on the replies.
+"""Adapts the state machine to replication: applies the payloads of log entries, and passes on the replies.
 
 An entry of an unknown format stops the member with the entry's index, and so does an exception while the state changes,
 because the state cannot be trusted afterwards (C-9).
@@ -35,7 +35,7 @@ def _known_format() -> Iterator[None]:
 
 
 def check_stored_state(root: bytes) -> None:
-    """Check by the root of a stored state whether this version can read it.
+    """Check the root of a stored state, to see whether this version can read it.
 
     Raises:
         FailStop: a later version of Sybline has written it.
@@ -45,7 +45,7 @@ def check_stored_state(root: bytes) -> None:
 
 
 def load_stored_state(saved: SavedState) -> None:
-    """Read the pages of a stored state that a start reads.
+    """Read the pages of a stored state that are loaded at startup.
 
     Raises:
         CorruptData: one of them is damaged.
@@ -57,7 +57,7 @@ def load_stored_state(saved: SavedState) -> None:
 
 
 class MachineState(ReplicatedState):
-    """The state of this member, made of a state machine."""
+    """This member's replicated state, backed by a `StateMachine`."""
 
     def __init__(
         self, *, factory: type[StateMachine], replied: Replied, counters: Counters, read_page: ReadPage | None = None

@@ -130,7 +130,7 @@ class Handshake:
         if kind == HandshakeKind.WELCOME and self._has_admitted and not body:
             self.is_done = True
             return []
-        raise HandshakeRejected(f"unexpected frame {kind} during the handshake", _rejected("unexpected frame"))
+        raise HandshakeRejected(f"unexpected frame {kind} during the handshake", _rejection_frame("unexpected frame"))
 
     def _peer_rejection(self, body: bytes) -> HandshakeRejected:
         kind, text = body[:1], _printable(body[1:])
@@ -167,7 +167,7 @@ class Handshake:
             raise HandshakeRejected("not a member of a Sybline cluster")
         reason = self._mismatch(version, flags, cluster, group, member)
         if reason:
-            raise HandshakeRejected(reason, _rejected(reason))
+            raise HandshakeRejected(reason, _rejection_frame(reason))
         self._other_hello = body
         self._other_is_probe = bool(flags & _IS_PROBE)
         name = _printable(body[_HELLO.size :])
@@ -196,7 +196,7 @@ class Handshake:
     def _check_proof(self, body: bytes) -> Frames:
         if not hmac.compare_digest(body, self._proof(self._other_hello, self._hello)):
             reason = "the cluster secret is not the same"
-            raise HandshakeRejected(reason, _rejected(reason))
+            raise HandshakeRejected(reason, _rejection_frame(reason))
         self._is_authenticated = True
         own: Frames = []
         if not self.is_dialer:
@@ -208,7 +208,7 @@ class Handshake:
         assert self.other is not None
         rejection = self._side.judge(self.other)
         if rejection is not None:
-            raise HandshakeRejected(rejection.text, own + _rejected(rejection.text, rejection.kind))
+            raise HandshakeRejected(rejection.text, own + _rejection_frame(rejection.text, rejection.kind))
         self._has_admitted = True
         return [*own, (HandshakeKind.WELCOME, b"")]
 
@@ -224,7 +224,7 @@ class Handshake:
 _KINDS = {bytes([kind]): kind for kind in RejectionKind}
 
 
-def _rejected(reason: str, kind: RejectionKind = RejectionKind.OTHER) -> Frames:
+def _rejection_frame(reason: str, kind: RejectionKind = RejectionKind.OTHER) -> Frames:
     """Return the frame that reports the reason to the other side."""
     return [(HandshakeKind.REFUSED, bytes([kind]) + reason.encode()[:REASON_BYTES_MAX])]
 

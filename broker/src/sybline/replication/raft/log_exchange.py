@@ -97,7 +97,7 @@ class LogExchange:
         """Return the first entries of a run, as many as fit into one message."""
         entries: list[Entry] = []
         size = 0
-        for source in (self._salvage.entries(wanted), self._logged(wanted)):
+        for source in (self._salvage.entries(wanted), self._read_from_log(wanted)):
             try:
                 for entry in source:
                     size += len(entry.payload)
@@ -113,7 +113,7 @@ class LogExchange:
         self._unreadable = merged([*self._unreadable, wanted._replace(last=wanted.first)])[-RUNS_MAX:]
         return ()
 
-    def _logged(self, wanted: EntryRun) -> Iterator[Entry]:
+    def _read_from_log(self, wanted: EntryRun) -> Iterator[Entry]:
         journal = self._core.journal
         for index in range(wanted.first, wanted.last + 1):
             if index < journal.first or not journal.has_entry(index, wanted.term):

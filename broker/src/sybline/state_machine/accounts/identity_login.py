@@ -45,7 +45,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
     user, sessions = find_user(state, command.login), state.sessions
     if isinstance(user, Rejected):
         return user
-    resumed = _resumable(state, command)
+    resumed = _find_resumable(state, command)
     if isinstance(user, TokenUser):
         user.name = token_user_name(user.name, meta.index) if resumed is None else resumed.user
     rejected = _check_new(state, command, user) if resumed is None else _check_renewal(state, resumed, user)
@@ -76,7 +76,7 @@ def decide_open_identity_session(state: State, meta: Meta, command: OpenIdentity
     return change
 
 
-def _resumable(state: State, command: OpenIdentitySession) -> Session | None:
+def _find_resumable(state: State, command: OpenIdentitySession) -> Session | None:
     """Find the session to resume.
 
     Rebinding an identity ends its sessions, so the same identity implies the same user.

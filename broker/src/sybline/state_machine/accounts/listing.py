@@ -95,7 +95,7 @@ def sessions(state: State, user: str) -> Iterator[ListedSession]:
     for session in found:
         if session.tokens:
             queues = state.holders.get(session.consumer, {}).values()
-            held = (_held(queue, session.consumer) for queue in sorted(queues, key=lambda queue: queue.name))
+            held = (_leases_in_queue(queue, session.consumer) for queue in sorted(queues, key=lambda queue: queue.name))
             yield ListedSession(
                 account_of(session.user),
                 session.consumer,
@@ -116,7 +116,7 @@ def connection_of(state: State, consumer: bytes) -> ListedConnection | None:
     return ListedConnection(session.consumer, session.connection, account_of(session.user), session.vhost)
 
 
-def _held(queue: Queue, consumer: bytes) -> Held | None:
+def _leases_in_queue(queue: Queue, consumer: bytes) -> Held | None:
     """Return a consumer's leases in a queue, or None if it has none."""
     holding = queue.holdings[consumer]
     if not holding.messages:

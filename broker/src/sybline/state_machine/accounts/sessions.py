@@ -280,10 +280,10 @@ class Sessions:
         """Return the sessions in pages."""
         sessions = cls()
         sessions._rows.load(pages, reader, _decode)
-        sessions._compute()
+        sessions._rebuild_derived()
         return sessions
 
-    def _compute(self) -> None:
+    def _rebuild_derived(self) -> None:
         """Compute the fields that are not stored."""
         for session in self:
             self._index(session)

@@ -1,4 +1,4 @@
-"""Makes several changes of one virtual host in one entry, so that no message meets a mix of them (ADR-0038)."""
+"""Applies several changes of one virtual host atomically, in one log entry (ADR-0038)."""
 
 from collections.abc import Callable
 from typing import Final

@@ -1,4 +1,4 @@
-"""The commands that change policies, and the turns in which queues follow them (V-5 to V-7)."""
+"""The commands that change policies, and their incremental application to queues (V-5 to V-7)."""
 
 from collections.abc import Callable
 from functools import partial
@@ -67,7 +67,7 @@ def _change(state: State, vhost: Vhost, mutation: Callable[[], None]) -> Decisio
 
 
 def follow_changed_policies(state: State, vhost: Vhost, steps: int) -> None:
-    """Let the queues of a virtual host follow its policies, and leave the work beyond these steps to ticks."""
+    """Apply a virtual host's policies to its queues, within a step budget. Ticks do the remaining work."""
     _mark_stale(state, vhost)
     _match_some(state, vhost, steps)
 
@@ -88,7 +88,7 @@ def mark_all_stale(state: State) -> None:
 
 
 def match_stale_queues(state: State) -> None:
-    """Let some queues follow their changed policies, in a virtual host whose turn it is. This is a part of a tick."""
+    """Apply changed policies to some queues of the next virtual host. This is part of a tick."""
     if numbers := [each for each in sorted(state.busy_vhosts) if not state.vhosts[each].is_deleted]:
         _match_some(state, state.vhosts[numbers[state.index % len(numbers)]], STEPS_PER_ENTRY_MAX)
 

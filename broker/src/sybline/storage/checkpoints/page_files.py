@@ -183,9 +183,9 @@ class PageFile:
         """
         row = self._row_of[page]
         with reading(self.path):
-            return self._checked(page, self._file.read_at(self._offsets[row], self._sizes[row]))
+            return self._read_verified(page, self._file.read_at(self._offsets[row], self._sizes[row]))
 
-    def _checked(self, page: int, data: bytes) -> bytes:
+    def _read_verified(self, page: int, data: bytes) -> bytes:
         row = self._row_of[page]
         if len(data) != self._sizes[row] or crc32(data) != self._sums[row]:
             raise CorruptData(self.path, self._offsets[row], f"page {page} fails its checksum")
@@ -210,7 +210,7 @@ class PageFile:
                 offset, size = self._offsets[row], self._sizes[row]
                 if offset + size > start + len(window):
                     window, start = self._file.read_at(offset, max(size, limits.SCRUB_STEP_BYTES)), offset
-                self._checked(page, window[offset - start : offset - start + size])
+                self._read_verified(page, window[offset - start : offset - start + size])
 
     def close(self) -> None:
         """Close the file; may be called again."""

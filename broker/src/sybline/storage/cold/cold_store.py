@@ -234,9 +234,9 @@ class ColdStore:
         """
         if not self._leftovers.is_empty:
             return Work(self._leftovers.remove_some, self._leftovers.removed)
-        return self._removal() or self._sidecar() or self._rewrite(checkpoint_index, thin)
+        return self._removal_job() or self._sidecar_job() or self._rewrite(checkpoint_index, thin)
 
-    def _removal(self) -> Work | None:
+    def _removal_job(self) -> Work | None:
         paths = [path for path in self._to_remove if not self._is_pinned(path.name)]
         if not paths:
             return None
@@ -249,7 +249,7 @@ class ColdStore:
                 if self._files.exists(each):
                     self._files.remove(each)
 
-    def _sidecar(self) -> Work | None:
+    def _sidecar_job(self) -> Work | None:
         missing = next((file for file in self.tier if not file.has_sidecar and not self.is_damaged(file)), None)
         if missing is None or self._is_full:
             return None
@@ -269,7 +269,7 @@ class ColdStore:
         self._next_number += 1
         sources = [(file, needs) for file in group if (needs := file.needs) is not None]
         rewrite = Rewrite(name, self._files.random32(), sources, thin, self._compress)
-        return Work(lambda: rewrite.run(self._files, self._path, self._owner), lambda: self._rewritten(rewrite))
+        return Work(lambda: rewrite.run(self._files, self._path, self._owner), lambda: self._on_rewritten(rewrite))
 
     def has_rewrites(self, checkpoint_index: int) -> bool:
         """Return whether files should be rewritten now."""
@@ -319,7 +319,7 @@ class ColdStore:
         is_small = file.allocated <= self.segment_bytes * SMALL_SHARE
         return is_small or record_bytes < file.weight * REWRITE_SHARE
 
-    def _rewritten(self, rewrite: Rewrite) -> None:
+    def _on_rewritten(self, rewrite: Rewrite) -> None:
         result = rewrite.result
         if rewrite.damage is not None:
             self._damage.report(rewrite.damage)
@@ -328,7 +328,7 @@ class ColdStore:
             self._is_full = True
             return
         self.rewrites += 1
-        result.needs = _joined([needs for _, needs in rewrite.sources])
+        result.needs = _merge_needs([needs for _, needs in rewrite.sources])
         replaced = [file for file, _ in rewrite.sources]
         self.tier.replace(replaced, result)
         for file in replaced:
@@ -399,7 +399,7 @@ def _is_mostly_dead(file: ColdFile) -> bool:
     return file.needs is not None and file.needs.record_bytes < file.weight * REWRITE_SHARE
 
 
-def _joined(found: list[Needs]) -> Needs:
+def _merge_needs(found: list[Needs]) -> Needs:
     positions, counts = array(KEYS), array(NUMBERS)
     for needs in found:
         positions += needs.positions

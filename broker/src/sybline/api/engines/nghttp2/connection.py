@@ -95,7 +95,7 @@ class Connection:
                 self.wire.write(self.session.send(_WRITE_BYTES))
                 raise SessionError(self._violation.decode())
         except Exception as error:  # noqa: BLE001 - whatever a client causes ends only its own connection
-            self._break(error)
+            self._close_on_error(error)
         if self.after_receive:
             callbacks, self.after_receive = self.after_receive, []
             for callback in callbacks:
@@ -121,7 +121,7 @@ class Connection:
             if self._is_serving:
                 self._send_frames()
         except Exception as error:  # noqa: BLE001 - the other connections must still be flushed
-            self._break(error)
+            self._close_on_error(error)
 
     def _send_frames(self) -> None:
         session, wire = self.session, self.wire
@@ -139,7 +139,7 @@ class Connection:
         elif self._held_ping and session.sent - self._sent_at_ping >= _PING_ACK_BYTES:
             self._ack_held_ping()
 
-    def _break(self, error: Exception) -> None:
+    def _close_on_error(self, error: Exception) -> None:
         if isinstance(error, SessionError):
             self._report(str(error))
         else:
@@ -199,9 +199,9 @@ class Connection:
         if self._overhead_left < -limits.GRPC_OVERHEAD_FRAMES_MAX:
             self._violation = _TOO_MUCH_OVERHEAD
         elif self._overhead_left < 0 and "overhead" not in self._timers:
-            self._set_timer("overhead", 0.0, self._shed)
+            self._set_timer("overhead", 0.0, self._request_reconnect)
 
-    def _shed(self) -> None:
+    def _request_reconnect(self) -> None:
         """Move the client's next calls to a new connection.
 
         Open calls continue, because mass cancellation can be legitimate.
@@ -290,7 +290,7 @@ class Connection:
             self.wire.write(self.session.send(_WRITE_BYTES))  # The ping would overtake it.
             self.session.ping(_GOAWAY_PING, is_ack=False)
         except Exception as error:  # noqa: BLE001 - the other connections must still be told
-            self._break(error)
+            self._close_on_error(error)
         self.request_flush()
 
     def _reject_new_calls(self) -> None:

@@ -25,7 +25,7 @@ def fill(state: State, parts: Sequence[Part], loads: dict[Queue, Load]) -> KeyRe
     for queue in loads:
         loads[queue] += added
     size_bytes = prefixes.load(stored + 1).body_bytes - added.body_bytes
-    return KeyRejected(parts[0].run.key_number, _full(full, loads[full], size_bytes), stored)
+    return KeyRejected(parts[0].run.key_number, _explain_full(full, loads[full], size_bytes), stored)
 
 
 class _Prefixes:
@@ -79,11 +79,11 @@ def _fill_by_size(state: State, parts: Iterable[Part], loads: dict[Queue, Load])
             stored += fits
             if fits < messages:
                 queue = min(room, key=room.__getitem__)
-                return KeyRejected(part.run.key_number, _full(queue, loads[queue], size_bytes), stored)
+                return KeyRejected(part.run.key_number, _explain_full(queue, loads[queue], size_bytes), stored)
     return None
 
 
-def _full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
+def _explain_full(queue: Queue, load: Load, size_bytes: int) -> Rejected:
     """Return why the queue cannot take one more message besides the load."""
     if queue.is_held:
         return Rejected(Reason.QUEUE_FULL, queue.name)

@@ -132,7 +132,7 @@ def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: in
     first_key = END
     for span in islice(_droppable(state, queue), _INSPECTED_MAX if state.version >= versions.DEFERRED_DROPS else None):
         first_key, inspected = min(first_key, span.key), inspected + 1
-        count = _needed(queue, span, over - dropped, over_bytes - dropped_bytes)
+        count = _count_to_drop(queue, span, over - dropped, over_bytes - dropped_bytes)
         dropped, dropped_bytes = dropped + count, dropped_bytes + queue.body_bytes(span.key, count, span.size_bytes)
         if dropped >= over and dropped_bytes >= over_bytes:
             return first_key, dropped, dropped_bytes
@@ -144,7 +144,7 @@ def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: in
         if 0 < queue.config.max_bytes < load.largest_bytes:
             return None
         average = -(-(queue.bytes - dropped_bytes) // (queue.total - dropped))
-        count = _needed(queue, MessageRange(0, others, average, 0), over - dropped, over_bytes - dropped_bytes)
+        count = _count_to_drop(queue, MessageRange(0, others, average, 0), over - dropped, over_bytes - dropped_bytes)
         dropped, dropped_bytes = dropped + count, dropped_bytes + count * average
     if dropped < over or dropped_bytes < over_bytes:
         # Later messages of the load replace its earlier ones, provided that each of them would fit alone.
@@ -190,7 +190,7 @@ def _droppable(state: State, queue: Queue) -> Iterator[MessageRange]:
             yield from level.in_order()
 
 
-def _needed(queue: Queue, span: MessageRange, over: int, over_bytes: int) -> int:
+def _count_to_drop(queue: Queue, span: MessageRange, over: int, over_bytes: int) -> int:
     """Return how many leading messages of a range cover an excess, or all if they do not."""
     count = max(1, over)
     if over_bytes > 0 and span.size_bytes >= OWN_SIZES:
@@ -241,7 +241,7 @@ def _drop(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -
             queue.surplus = Surplus(owed.since_ms, owed.messages + max(0, over), owed.body_bytes + max(0, over_bytes))
             state.timers.surpluses.arm(queue)
             break
-        span.count = _needed(queue, span, over, over_bytes)
+        span.count = _count_to_drop(queue, span, over, over_bytes)
         over, over_bytes, used = over - span.count, over_bytes - _drop_range(state, queue, span), used + 1
     return used
 
@@ -274,7 +274,7 @@ def _trim(state: State, queue: Queue, last_key: int) -> None:
         span = next(_droppable(state, queue), None)
         if span is None or span.key > last_key:
             return
-        span.count = min(_needed(queue, span, over, over_bytes), left, last_key + 1 - span.key)
+        span.count = min(_count_to_drop(queue, span, over, over_bytes), left, last_key + 1 - span.key)
         left -= span.count
         state.dropped_ranges += state.version >= versions.DEFERRED_DROPS
         over, over_bytes = over - span.count, over_bytes - _drop_range(state, queue, span)

@@ -50,7 +50,7 @@ def action_of(command: Enqueue) -> Action:
 
 
 def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
-    """Decide SubmitMessage and SubmitBatchedMessages; the order of the checks is P-1."""
+    """Decide SubmitMessage and SubmitBatchedMessages. The first check that fails gives the error (P-1)."""
     caller = command.caller
     action = action_of(command)
     rejected = decide(state, caller, Perform(action, command.routing_keys))

@@ -139,26 +139,26 @@ class Lanes:
         route = self._lanes[number].route
         self._numbers[route], self._ends[number] = number, deque((end,))
         self._header_bytes += len(route.headers or b"")
-        self._enlist(number)
+        self._index_causes(number)
 
     def split(self, end: int, key: int) -> None:
         """Split a range before a key. Both parts have its ticket, and so its place."""
         self._owner.changes()
         number = self._rows[end].lane
-        self._unlist(number)
+        self._unindex_causes(number)
         self._rows.copy_before(end, key)
         self._ends[number].insert(self._ends[number].index(end), key)
-        self._enlist(number)
+        self._index_causes(number)
 
     def remove(self, end: int) -> None:
         """Remove a range from its lane."""
         self._owner.changes()
         number = self._rows[end].lane
-        self._unlist(number)
+        self._unindex_causes(number)
         self._ends[number].remove(end)
         self._rows.remove(end)
         if self._ends[number]:
-            self._enlist(number)
+            self._index_causes(number)
             return
         route = self._lanes.remove(number).route
         del self._numbers[route], self._ends[number]
@@ -168,11 +168,11 @@ class Lanes:
         end = self._ends[number][0]
         return self._rows[end].ticket, end
 
-    def _enlist(self, number: int) -> None:
+    def _index_causes(self, number: int) -> None:
         for cause in self._lanes[number].causes:
             insort(self._firsts.setdefault(cause, []), self._first_of(number))
 
-    def _unlist(self, number: int) -> None:
+    def _unindex_causes(self, number: int) -> None:
         for cause in self._lanes[number].causes:
             firsts = self._firsts[cause]
             del firsts[bisect_left(firsts, self._first_of(number))]
@@ -208,9 +208,9 @@ class Lanes:
         """Record that the lane from `next_due` cannot move, and why."""
         number = self._numbers[route]
         if causes != self._lanes[number].causes:
-            self._unlist(number)
+            self._unindex_causes(number)
             self._lanes.put(number, _Lane(route, causes))
-            self._enlist(number)
+            self._index_causes(number)
         elif not self._sweep_from:
             del self._due[next(iter(self._due))]  # The other lanes wait behind it for the same room.
         if self._sweep_from:

@@ -204,7 +204,7 @@ class MoveRecords:
         if not self._records:
             return
         unindex = self._keys_by_position.remove
-        for number, places in reversed(self._places(key, key + count)):
+        for number, places in reversed(self._locate_range(key, key + count)):
             self.owner.changes()
             chunk = self._chunks[number]
             chunk.changes()
@@ -219,7 +219,7 @@ class MoveRecords:
             if not chunk.keys:
                 del self._chunks[number], self._firsts[number]
 
-    def _places(self, start: int, end: int) -> list[tuple[int, slice]]:
+    def _locate_range(self, start: int, end: int) -> list[tuple[int, slice]]:
         """Return the chunks that have records with a key in [start, end), and the places of those in each."""
         found = []
         for number in range((bisect_right(self._firsts, start) or 1) - 1, bisect_left(self._firsts, end)):
@@ -294,7 +294,7 @@ class MoveRecords:
             yield KeyRange(key, self.position(key), 1)
             return
         positions: dict[int, int] = {}
-        for number, places in self._places(key, key + count):
+        for number, places in self._locate_range(key, key + count):
             chunk = self._chunks[number]
             positions.update(zip(chunk.keys[places], chunk.positions[places], strict=True))
         keys = range(key, key + count)
