@@ -6,7 +6,15 @@ from typing import Final
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import is_more
 from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata, pod_metadata
-from sybline_operator.manifests.configuration import ADMIN_DIRECTORY, DATA_DIRECTORY, PEER_DIRECTORY, SECRET_KEY
+from sybline_operator.manifests.configuration import (
+    ADMIN_DIRECTORY,
+    CONFIG_DIRECTORY,
+    CONFIG_KEY,
+    DATA_DIRECTORY,
+    OPTIONAL_CONFIG_KEY,
+    PEER_DIRECTORY,
+    SECRET_KEY,
+)
 from sybline_operator.manifests.workload import RESTRICTED, pepper_variables, pod_security
 from sybline_operator.names import BACKUP_KIND, CLIENT_PORT, GROUP, RESTORE_ANNOTATION, TEMPLATE_ANNOTATION, VERSION
 from sybline_operator.resource.backup import S3, Backup, RestoreSource
@@ -116,7 +124,20 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
     pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": names.claim(0)}})
     pod["containers"][0]["volumeMounts"].append({"name": "data", "mountPath": "/data"})
     pod["containers"][0]["env"] += pepper_variables(wanted)
+    if spec.max_state_version:
+        _hold_state_version(template, spec.max_state_version)
     return _job(wanted, names.restore_job, _job_spec(template, source.timeout))
+
+
+def _hold_state_version(template: Json, version: int) -> None:
+    """Pass the hold in an optional configuration file, because a rolled-back image would reject it as an argument."""
+    files = {CONFIG_KEY: "{}", OPTIONAL_CONFIG_KEY: f"member: {{max_state_version: {version}}}"}
+    template["metadata"]["annotations"] |= {f"{GROUP}/{name}": text for name, text in files.items()}
+    items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['{GROUP}/{name}']"}} for name in files]
+    template["spec"]["volumes"].append({"name": "config", "downwardAPI": {"items": items}})
+    [container] = template["spec"]["containers"]
+    container["volumeMounts"].append({"name": "config", "mountPath": CONFIG_DIRECTORY, "readOnly": True})
+    container["args"].append(f"--config={CONFIG_DIRECTORY}/{CONFIG_KEY}")
 
 
 def _source_cluster(wanted: Wanted, source: RestoreSource) -> str:
