@@ -16,9 +16,10 @@ from pika.exceptions import ChannelClosedByBroker, NackError
 
 import sybline
 from sybline.cli.main import main
-from sybline.definitions.rabbitmq.management import RunningQueue
+from sybline.definitions.rabbitmq.management import ManagementApi, RunningQueue
 from sybline.migration.connection import AmqpEndpoint, BrokerConnection
 from sybline.migration.queue_move import QueueMove
+from sybline.migration.retry_permissions import RetryPermissions
 from sybline.migration.vhost_move import VhostMove
 from sybline.v1.accounts_pb2 import CreateUserRequest
 from tests.support.admin_cli import ask
@@ -133,7 +134,8 @@ def stepping(source: Side, target: Side, listed: RunningQueue) -> Iterator[Queue
     )
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(contextlib.closing(BrokerConnection(each, "/"))) for each in ends]
-        queue = QueueMove(listed, *connections, moves_idle=listed.type == "classic")
+        retries = RetryPermissions(ManagementApi(target.api, password="", ca=None, timeout_s=HANG_S), "/")
+        queue = QueueMove(listed, *connections, moves_idle=listed.type == "classic", retries=retries)
         queue.at_target = RunningQueue("/", listed.name)
         yield queue
 
@@ -301,3 +303,20 @@ async def test_a_moved_message_keeps_its_group(clusters: tuple[Cluster, Cluster]
         assert (await asyncio.to_thread(move, source, target, "tenants"))["tenants"]["moved"] == 2
         assert (await new.queue_info("tenants")).blocked == 1
     assert [each.headers for _, each, _ in target.drain("tenants")] == [{"x-sybline-group": "ann"}] * 2
+
+
+def test_tasks_stay_until_their_workers_may_retry_them_through_the_new_exchange(
+    source: Side, target: Side, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("sybline.migration.publisher.ORIGIN_HEADER", "a capability that the target lacks")
+    for each in (source, target):
+        each.fill("tasks")
+    with source.channel() as channel:
+        channel.confirm_delivery()
+        channel.basic_publish("amq.direct", "key.tasks", b"1", pika.BasicProperties(headers={"task": "add"}))
+    target.put("users/celery", {"password": "a long password", "tags": ""})
+    for write, left in (("^amq", 1), ("^(amq|moved)", 0)):
+        target.put("permissions/%2F/celery", {"configure": "", "write": write, "read": "^tasks$"})
+        assert main(["move", source.api, target.api, "--queue=tasks"]) == left
+        assert (source.depth("tasks"), target.depth("tasks")) == (left, 1 - left)
+    assert "let celery write to the exchange moved.tasks" in capsys.readouterr().out

@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
@@ -14,6 +15,7 @@ from sybline.amqp_codec.properties import DELIVERY_COUNT_HEADER, ORIGIN_HEADER, 
 from sybline.migration.connection import BrokerConnection, ChannelClosed, Message
 
 _EXCHANGE_PREFIX: Final = "moved."
+_DEFAULT: Final = "amq.default"
 _ORDINARY_BYTES: Final = 64 * limits.KIB  # Every broker takes a message of this size.
 _HEADER_FRAME_OVERHEAD_BYTES: Final = 20
 
@@ -69,6 +71,16 @@ class QueuePublisher:
                 has_failed = True
             elif len(stored) < len(group):
                 return
+
+    def list_replaced_exchanges(self, queue: str, messages: Sequence[Message]) -> set[tuple[str, str]]:
+        """Return the old and the new exchange of the Celery tasks that cannot keep theirs, as permissions name them."""
+        found = set()
+        with self._connection.using() as client:
+            for each in () if client.server_capabilities.get(ORIGIN_HEADER) else messages:
+                with suppress(MalformedData):  # `publish` reports it.
+                    if "task" in split_table(split_properties(each.properties).get("headers", b"")):
+                        found.add((each.method.exchange or _DEFAULT, _prepare(client, queue, each)[1] or _DEFAULT))
+        return found
 
     def _is_ordinary(self, message: Message) -> bool:
         return message.size <= self._accepted_bytes and _user_of(message) in self._accepted_users

@@ -9,6 +9,7 @@ from typing import Final
 from sybline.definitions.rabbitmq.management import RunningQueue
 from sybline.migration.connection import BrokerConnection, ChannelClosed, Depth
 from sybline.migration.publisher import QueuePublisher
+from sybline.migration.retry_permissions import RetryPermissions
 from sybline.migration.room import Room
 from sybline.migration.source import BATCH_BYTES, SourceQueue, needs_use
 
@@ -41,7 +42,13 @@ class QueueMove:
     """The state of one queue's move. All of it can be lost, because the source keeps what is not moved."""
 
     def __init__(
-        self, listed: RunningQueue, source: BrokerConnection, target: BrokerConnection, *, moves_idle: bool
+        self,
+        listed: RunningQueue,
+        source: BrokerConnection,
+        target: BrokerConnection,
+        *,
+        moves_idle: bool,
+        retries: RetryPermissions,
     ) -> None:
         """`moves_idle` also moves the queue while it has no consumer on either side."""
         self.source = SourceQueue(source, listed)
@@ -51,6 +58,8 @@ class QueueMove:
         self._name, self._moves_idle = listed.name, moves_idle
         self._target, self._publisher, self._room = target, QueuePublisher(target), Room()
         self._obstacle = ""
+        self._retries = retries
+        self._replaced: set[tuple[str, str]] = set()  # The old and new exchanges of the last batch's tasks.
         self._moved = 0
         self._mean_bytes = max(1, (listed.message_bytes or 0) // (listed.messages or 1))
         self._target_used_s = -math.inf
@@ -89,6 +98,8 @@ class QueueMove:
             return "the queue has no consumer at the target"
         if len(self.source.held) >= _HELD_MAX:
             return f"the rest waits behind {_HELD_MAX:,} rejected messages"
+        if denial := self._retries.find_obstacle(self._name, self._replaced):
+            return denial
         self._room.update(self.at_target, depth)
         if self.source.depth.consumers and not self.source.pending:
             self._room.share_with_source(depth)
@@ -104,6 +115,10 @@ class QueueMove:
                 self._obstacle = _SILENT
                 return False
             self._mean_bytes = max(1, sum(each.size for each in queue.pending) // len(queue.pending))
+            self._replaced = self._publisher.list_replaced_exchanges(self._name, queue.pending)
+            if denial := self._retries.find_obstacle(self._name, self._replaced):
+                self._obstacle = "; ".join(filter(None, (denial, self.release())))
+                return False
         before = len(queue.pending)
         for message in [each for each in queue.pending if each.size > room.bytes_max]:
             queue.hold(message, f"it exceeds the target's max-length-bytes of {room.bytes_max}")

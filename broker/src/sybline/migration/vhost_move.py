@@ -13,6 +13,7 @@ from sybline.definitions.model import InvalidDefinitions
 from sybline.definitions.rabbitmq.management import ManagementApi, RunningQueue
 from sybline.migration.connection import AmqpEndpoint, BrokerConnection, ChannelClosed, ConnectionLost
 from sybline.migration.queue_move import QueueMove, QueueReport
+from sybline.migration.retry_permissions import RetryPermissions
 
 _LISTING_S: Final = 5.0
 _WORKERS: Final = 32  # unless there are more virtual hosts
@@ -72,6 +73,7 @@ class VhostMove:
         self._source = BrokerConnection(source.listener, self.vhost)
         self._target = BrokerConnection(target.listener, self._target_vhost)
         self._queues: dict[str, QueueMove] = {}
+        self._retries = RetryPermissions(target.api, self._target_vhost)
         self._listed_s = 0.0
 
     def run(self, stop: threading.Event) -> None:
@@ -156,7 +158,9 @@ class VhostMove:
                 self.reports[name] = QueueReport(self.vhost, name, moved)
         for name, each in at_source.items():
             if name not in self._queues:
-                self._queues[name] = QueueMove(each, self._source, self._target, moves_idle=self._options.moves_idle)
+                self._queues[name] = QueueMove(
+                    each, self._source, self._target, moves_idle=self._options.moves_idle, retries=self._retries
+                )
                 self.reports[name] = self._queues[name].report()
             self._queues[name].source.listed, self._queues[name].at_target = each, at_target.get(name)
         self._listed_s = time.monotonic()

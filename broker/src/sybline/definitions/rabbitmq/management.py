@@ -76,6 +76,14 @@ class _QueueTotals(msgspec.Struct):
     messages_unacknowledged: int | None = None
 
 
+class UserPermissions(msgspec.Struct):
+    """An entry of /api/permissions."""
+
+    user: str
+    write: str
+    read: str
+
+
 class _VhostLimits(msgspec.Struct):
     vhost: str
     value: dict[str, int]
@@ -209,6 +217,10 @@ class ManagementApi:
         """Like `fetch_export`, for the virtual hosts that limit their connections."""
         listed = self._list("/api/vhost-limits", list[_VhostLimits])
         return {each.vhost for each in listed if each.value.get("max-connections", -1) >= 0}
+
+    def fetch_permissions(self, vhost: str) -> list[UserPermissions]:
+        """Like `fetch_export`, for the permissions in a virtual host."""
+        return self._list(f"/api/vhosts/{quote(vhost, safe='')}/permissions", list[UserPermissions])
 
     def fetch_amqp_port(self) -> int | None:
         """Like `fetch_export`, for the AMQP port of the responding node. It has TLS if this API has."""

@@ -1,0 +1,47 @@
+"""Finds the users whose Celery tasks would be lost in a retry, because a move changes the tasks' exchange."""
+
+import contextlib
+import re
+import time
+from collections.abc import Iterable
+from typing import Final
+
+from sybline.definitions.model import InvalidDefinitions
+from sybline.definitions.rabbitmq.management import ManagementApi, UserPermissions
+
+_CACHED_S: Final = 5.0
+
+
+class RetryPermissions:
+    """The permissions in one virtual host of the target."""
+
+    def __init__(self, api: ManagementApi, vhost: str) -> None:
+        self._api, self._vhost = api, vhost
+        self._users: list[UserPermissions] = []
+        self._due_s = 0.0
+
+    def find_obstacle(self, queue: str, replaced: Iterable[tuple[str, str]]) -> str:
+        """Return why tasks must not move yet, given their old and new exchanges, or "" if they may."""
+        for old, new in replaced:
+            if denied := [each.user for each in self._list_users() if _loses_retries(each, queue, old, new)]:
+                return (
+                    f"Celery would lose the tasks that it retries; at the target, let {', '.join(denied)} "
+                    f"write to the exchange {new}"
+                )
+        return ""
+
+    def _list_users(self) -> list[UserPermissions]:
+        if time.monotonic() >= self._due_s:
+            # Only administrators may list them. For others, the report's notice about the exchange has to do.
+            with contextlib.suppress(InvalidDefinitions):
+                self._users = self._api.fetch_permissions(self._vhost)
+            self._due_s = time.monotonic() + _CACHED_S
+        return self._users
+
+
+def _loses_retries(user: UserPermissions, queue: str, old: str, new: str) -> bool:
+    read, write = user.read or "^$", user.write or "^$"
+    try:
+        return bool(re.search(read, queue) and re.search(write, old) and not re.search(write, new))
+    except re.error:
+        return False  # The expression has syntax that only PCRE knows.
