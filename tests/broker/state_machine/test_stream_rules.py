@@ -222,3 +222,16 @@ def test_retained_bodies_survive_compaction_and_power_loss_and_trimmed_ones_free
     broker.apply(c.TrimStream(CALLER, "s", view(broker.state.machine).number))
     compact()
     assert not broker.journal.cold.tier.files
+
+
+@pytest.mark.parametrize("sizes", [(100,), (100, 102)])
+@pytest.mark.parametrize(("version", "kept"), [(5, 10), (6, 2)])
+def test_retention_counts_headers_without_a_limit_of_the_virtual_host(
+    sizes: tuple[int, ...], version: int, kept: int
+) -> None:
+    log, sets = Replicas(version=version), [header_set({"h": "x" * size}) for size in sizes]
+    log.apply(stream_declaration(log.root, "s", retention_bytes=2 * sum(map(len, sets))))
+    for _ in range(10):
+        log.apply(frame(log.root, *[("s", b"")] * len(sets), headers=join_headers([(1, each) for each in sets])))
+    log.tick(2_000)
+    assert len(positions(log.machine)) == kept * len(sets)

@@ -15,7 +15,7 @@ from sybline.state_machine.metadata.header_values import COPIES_MARK
 from sybline.state_machine.metadata.sizes import join_sizes
 from sybline.state_machine.permissions.access import authenticate, has_session
 from sybline.state_machine.queues.enqueue import storing
-from sybline.state_machine.queues.enqueue.parts import are_options_valid, uncounted_header_bytes
+from sybline.state_machine.queues.enqueue.parts import are_options_valid, counts_all_headers, uncounted_header_bytes
 from sybline.state_machine.queues.enqueue.publishing import action_of, find_queues
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.groups import group_number
@@ -63,7 +63,7 @@ class _Route(Struct, frozen=True, gc=False):
     vhost: Vhost
     routing_key: str
     queues: Sequence[Queue]
-    uncounted_header_bytes: int | None
+    uncounted_header_bytes: int | None  # The lowest of its queues.
 
 
 def _find_route(state: State, command: Enqueue) -> _Route | None:
@@ -75,7 +75,8 @@ def _find_route(state: State, command: Enqueue) -> _Route | None:
     if vhost.exchanges.reads_headers(exchange, key):
         return None
     scope = state.accounts.scope_of(caller)
-    return _Route(caller.user, scope, vhost, key, queues, uncounted_header_bytes(state, vhost))
+    uncounted = 0 if state.streams and any(map(counts_all_headers, queues)) else uncounted_header_bytes(state, vhost)
+    return _Route(caller.user, scope, vhost, key, queues, uncounted)
 
 
 class Appender:
@@ -143,15 +144,20 @@ class Appender:
             return
         runs, self._runs = self._runs, []
         group = group_number(options.group)
-        marks = MessageMarks(options.ttl_ms, options.priority, group, route.routing_key, self._header_bytes)
-        is_unmarked = options is NO_DELIVERY_OPTIONS and not self._header_bytes
+        marks = measured = MessageMarks(options.ttl_ms, options.priority, group, route.routing_key, self._header_bytes)
+        if self._header_bytes:
+            uncounted = uncounted_header_bytes(state, route.vhost)
+            if uncounted is None or self._header_bytes <= uncounted:  # Only a stream counts them.
+                marks = marks._replace(header_bytes=0)
+        is_unmarked = options is NO_DELIVERY_OPTIONS and not marks.header_bytes
         joins = state.version >= versions.JOINED_PUBLISHES and len(runs) > 1
         for count, size_bytes, own_sizes in join_sizes(runs) if joins else [(*run, None) for run in runs]:
             for queue in route.queues:
                 if queue.is_plain and is_unmarked:
                     queue.enter(position, count, size_bytes, state.now_ms, own_sizes)
                 else:
-                    storing.store(state, queue, MessageRange(position, count, size_bytes, 0), own_sizes, marks)
+                    kept = measured if measured is marks or counts_all_headers(queue) else marks
+                    storing.store(state, queue, MessageRange(position, count, size_bytes, 0), own_sizes, kept)
                 queue.counters.published += count
             position += count
 

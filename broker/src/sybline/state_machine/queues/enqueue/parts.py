@@ -87,6 +87,11 @@ def uncounted_header_bytes(state: State, vhost: Vhost) -> int | None:
     return 0 if vhost.max_share else limits.UNCOUNTED_HEADERS_BYTES_MAX
 
 
+def counts_all_headers(queue: Queue) -> bool:
+    """Return whether a queue is a stream with a retention by bytes, which needs the size of even small headers."""
+    return queue.history is not None and queue.history.counts_headers and queue.options.retention_bytes > 0
+
+
 def count_headers(parts: list[Part], headers: HeaderColumns, uncounted_bytes: int) -> list[Part]:
     """Return the runs with the average size of their headers. Those of up to `uncounted_bytes` count as none."""
     if max(map(len, headers.sets), default=0) <= uncounted_bytes:
@@ -180,7 +185,8 @@ def store_parts(
     stored: dict[int, int] = {}  # By key number.
     routes: dict[int, tuple[Queue, ...]] = {}  # The budget of a frame has paid for one search of each key (R-7).
     skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped the rest.
-    for run, own_sizes, delivery_options, due_ms, header_bytes in parts:
+    measured: list[Part] = []  # The parts with the sizes of all their headers, once a stream needs those.
+    for at, (run, own_sizes, delivery_options, due_ms, header_bytes) in enumerate(parts):
         number, messages = run.key_number, run.count
         before = stored.get(number, 0)
         if number in first:
@@ -208,6 +214,9 @@ def store_parts(
                     keys[number],
                     header_bytes,
                 )
+                if counts_all_headers(queue) and isinstance(command := destinations.command, EnqueueFrame):
+                    measured = measured or count_headers([*parts], command.headers, 0)
+                    kept = kept._replace(header_bytes=measured[at].header_bytes)
                 if number in destinations.headers and _leaves_keys_to_log(state, queue, destinations.headers[number]):
                     queue.changes()
                     queue.keys_kept_from, kept = position + taken, kept._replace(routing_key=None)
