@@ -4,6 +4,7 @@ import json
 from dataclasses import replace
 
 import pytest
+import yaml
 
 from sybline.cli.main import build_parser
 from sybline_operator.cluster.backups import Backups, too_old_for_backups
@@ -277,3 +278,19 @@ def test_jobs_get_what_a_mesh_a_quota_and_a_proxy_need() -> None:
         assert names & {"HTTPS_PROXY", "AWS_ACCESS_KEY_ID"} == {"HTTPS_PROXY"}
         arguments = build_parser().parse_args(container["args"])
         assert (arguments.addressing_style, arguments.encryption_key_file.name) == ("virtual", "key")
+
+
+def test_a_restore_gets_the_held_state_version_in_a_file_that_earlier_releases_ignore() -> None:
+    desired = wanted(backup=BACKUP, bootstrap={"from": {}}, maxStateVersion=5)
+    pod = backup.restore_job(desired, desired.spec.bootstrap.source, voters=1)["spec"]["template"]
+    [container] = pod["spec"]["containers"]
+    mounts = {each["name"]: each["mountPath"] for each in container["volumeMounts"]}
+    files = {
+        f"{mounts[volume['name']]}/{item['path']}": yaml.safe_load(
+            pod["metadata"]["annotations"][item["fieldRef"]["fieldPath"].split("'")[1]]
+        )
+        for volume in pod["spec"]["volumes"]
+        for item in volume.get("downwardAPI", {}).get("items", ())
+    }
+    config = build_parser().parse_args(container["args"]).config
+    assert files == {f"{config}": {}, f"{config}.optional": {"member": {"max_state_version": 5}}}
