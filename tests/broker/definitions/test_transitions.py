@@ -25,7 +25,10 @@ POLICY = {"put_policy": {"policy": {"name": "p", "pattern": "q", "definition": '
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["file", "import", "http"])
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_no_step_loses_a_message_that_both_states_keep(seed: int, way: str) -> None:
+async def test_no_step_loses_a_message_that_both_states_keep(
+    seed: int, way: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sybline.state_machine.vhosts.change_batches.CHANGES_PER_SLICE", 1 + seed % 5)
     rng = random.Random(seed)
     old, new = random_state(rng), random_state(rng)
     async with cluster() as api:
@@ -110,3 +113,23 @@ async def test_of_too_many_changes_the_policies_and_options_stay_together(monkey
         ]
         assert batches == [["Bind"], ["PutPolicy", "ConfigureQueue"]]
         assert await apply(client, file) == []
+
+
+@pytest.mark.slow
+async def test_hundreds_of_queues_get_a_binding_and_follow_a_policy_in_one_entry() -> None:
+    names = [f"q{number}" for number in range(600)]
+    new = {
+        "queues": {name: {"routing_keys": [name, "all"]} for name in names},
+        "policies": {"p": {"pattern": "q", "definition": {"max-length": 1}}},
+    }
+    async with cluster() as api:
+        await apply(client := log_in(api, "mover"), json.dumps({"queues": {name: {} for name in names}}))
+        seen = set()
+
+        def observe() -> None:
+            vhost = api.log.machine.vhost(0)
+            seen.add((len(vhost.queues_of("all") or ()), len(vhost.policies()), vhost.has_stale_queues))
+
+        api.log.on_applied(observe, is_awaited=lambda: False)
+        await apply(client, json.dumps(new))
+        assert seen == {(0, 0, False), (600, 1, False)}

@@ -181,13 +181,13 @@ async def test_a_member_catches_up_during_live_writes_strictly_in_log_order(
 def watch_applies(monkeypatch: pytest.MonkeyPatch) -> dict[int, list[int]]:
     """Note the index of every command that any member's state gets, from now on."""
     seen: dict[int, list[int]] = {}
-    original = MachineState.apply
+    original = MachineState.apply_slice
 
     def apply(self: MachineState, index: int, term: int, payload: bytes) -> None:
         seen.setdefault(id(self), []).append(index)
         original(self, index, term, payload)
 
-    monkeypatch.setattr(MachineState, "apply", apply)
+    monkeypatch.setattr(MachineState, "apply_slice", apply)
     return seen
 
 

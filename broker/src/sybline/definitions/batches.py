@@ -4,6 +4,7 @@ New queues and exchanges come first, then one batch with all that decides where 
 then the removals, which only take away what the new configuration does not use.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
@@ -33,12 +34,34 @@ _FIELDS: Final = {
     "Exchanges.UpdateExchange": "update_exchange",
     "Exchanges.Unbind": "unbind",
 }
+_CHANGES_PER_S: Final = 400  # Even a busy member is faster.
+_FRAMING_BYTES: Final = 8  # Of each change in a request.
 _REMOVALS: Final = ("Queues.UnbindQueue", "Exchanges.DeleteExchange", "Queues.DeleteQueue")
 
 
 def is_batchable(method: str, request: Message) -> bool:
     """Return whether a call can be a part of a batch."""
     return method in _FIELDS and (not isinstance(request, queues_pb2.DefineQueueRequest) or request.replace)
+
+
+def needs_batch(changes: Sequence[Change], queues: int) -> bool:
+    """Return whether single calls would pass through mixed states. Queues follow even one policy a few at a time."""
+    return len(changes) > 1 or (queues > 1 and any(each.method.startswith("Vhosts.") for each in changes))
+
+
+def extra_timeout_s(call: Change) -> int:
+    """Return how much longer than a single change a call may take."""
+    return call.parts // _CHANGES_PER_S
+
+
+def describe_splits(calls: Iterable[Change]) -> Iterator[str]:
+    """Yield a warning for each virtual host whose changes do not fit one batch."""
+    for vhost, count in Counter(each.vhost for each in calls if each.method == APPLY_CHANGES).items():
+        if count > 1:
+            yield (
+                f"{f'vhost {vhost}: ' if vhost else ''}the changes are too many for one instant, and take {count} "
+                "steps; pause the publishers if they move a route"
+            )
 
 
 def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:
@@ -50,7 +73,7 @@ def plan_calls(current: Definitions, changes: Iterable[Change]) -> Iterator[Chan
             continue
         yield from (each for each in group if not _belongs_in_batch(each, queues) and each.method not in _REMOVALS)
         switches = [each for each in group if _belongs_in_batch(each, queues)]
-        yield from join_changes(switches) if len(switches) > 1 else switches
+        yield from join_changes(switches) if needs_batch(switches, len(queues)) else switches
         yield from (each for each in group if each.method in _REMOVALS)
 
 
@@ -83,15 +106,28 @@ def _belongs_in_batch(change: Change, queues: Collection[str]) -> bool:
 def join_changes(changes: Sequence[Change], *, is_dry_run: bool = False) -> Iterator[Change]:
     """Yield the batches for changes of one virtual host. If they exceed one batch, bindings are split off first."""
     ordered = sorted(_merge_options(changes), key=lambda each: [*_FIELDS].index(each.method))
-    most = limits.CHANGES_PER_BATCH_MAX
+    most = len(next(_fill_requests(ordered[::-1]), ()))
     additions = sum(each.method in ("Queues.SetQueueAccess", "Queues.BindQueue", "Exchanges.Bind") for each in ordered)
     early = min(additions, max(0, len(ordered) - most))
     for part in (ordered[:early], ordered[early:]):
-        for batch in (part[first : first + most] for first in range(0, len(part), most)):
+        for batch in _fill_requests(part):
             fields = [{_FIELDS[each.method]: each.request} for each in batch]
             request = vhosts_pb2.ApplyChangesRequest(changes=fields, dry_run=is_dry_run)
             action = batch[0].action + ", and the changes that go with it" * (len(batch) > 1)
             yield Change(action, APPLY_CHANGES, request, vhost=batch[0].vhost, parts=sum(each.parts for each in batch))
+
+
+def _fill_requests(changes: Sequence[Change]) -> Iterator[Sequence[Change]]:
+    first = total_bytes = 0
+    for number, each in enumerate(changes):
+        total_bytes += (size_bytes := each.request.ByteSize() + _FRAMING_BYTES)
+        if number > first and (
+            number - first == limits.CHANGES_PER_BATCH_MAX or total_bytes > limits.BODY_BYTES_DEFAULT
+        ):
+            yield changes[first:number]
+            first, total_bytes = number, size_bytes
+    if changes:
+        yield changes[first:]
 
 
 def _merge_options(changes: Iterable[Change]) -> list[Change]:

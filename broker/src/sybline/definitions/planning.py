@@ -8,7 +8,7 @@ from typing import Any
 
 from sybline.client.listing import Calling, list_all
 from sybline.client.previews import describe_losses
-from sybline.definitions.batches import plan_calls, plan_previews
+from sybline.definitions.batches import describe_splits, plan_calls, plan_previews
 from sybline.definitions.changes import ChangePlan, compare
 from sybline.definitions.dry_run import dry_run_changes
 from sybline.definitions.exchanges import check_records
@@ -192,7 +192,7 @@ async def describe_effects(
     `failure` is what `call` raises. It is reported as a line of output, so that a read-only user can still compare a
     file.
     """
-    lines: list[str] = []
+    lines = [*describe_splits(plan.calls)]
     for each in plan.previews:
         try:
             preview = await call(each.method, each.request, vhost=each.vhost)

@@ -284,8 +284,14 @@ class ReplicatedState(Protocol):
     In a running member, this is `MachineState`.
     """
 
+    is_mid_entry: bool = False  # A large entry is applied only in part, so the state is that of no log index.
+
     def apply(self, index: int, term: int, payload: bytes) -> None:
         """Apply one committed entry. An exception stops the member (C-9)."""
+
+    def apply_slice(self, index: int, term: int, payload: bytes) -> None:
+        """Like `apply`, but a large entry may take further calls, while `is_mid_entry`."""
+        self.apply(index, term, payload)
 
     def begin_capture(self, first_page: int) -> StateCapture:
         """Return the state as of the last applied entry, to be collected while it goes on changing.

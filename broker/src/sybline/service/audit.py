@@ -3,6 +3,7 @@
 Publishing, consuming and logins are not audited.
 """
 
+import asyncio
 from collections.abc import Sequence
 from typing import Final, get_args
 
@@ -14,6 +15,7 @@ from sybline.service.call import Call
 from sybline.state_machine import commands
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import AnyReply, Moved, Rejected
+from sybline.state_machine.vhosts import change_batches
 
 log = structlog.get_logger(__name__)
 
@@ -90,11 +92,17 @@ _LOGGED_FIELDS: Final = (
 )
 
 
+async def audit_batch(call: Call, batch: commands.ChangeBatch, reply: AnyReply, vhost: str) -> None:
+    """Like `audit_change`, for each change of a batch."""
+    made = batch.commands[: reply.count if isinstance(reply, Moved) else None]
+    for part in change_batches.split(commands.ChangeBatch(batch.caller, made)):
+        for each in part.commands:
+            audit_change(call, each, reply, vhost)
+        await asyncio.sleep(0)
+
+
 def audit_change(call: Call, command: commands.AnyCommand, reply: AnyReply, vhost: str) -> None:
     """Log the user, its virtual host, the change, the client's address, and the reason if the change was rejected."""
-    if isinstance(command, commands.ChangeBatch):
-        for each in command.commands[: reply.count if isinstance(reply, Moved) else None]:
-            audit_change(call, each, reply, vhost)
     if type(command) not in _AUDITED:
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}

@@ -4,13 +4,14 @@ The local state may be slightly stale, so a member catches up with the leader be
 state machine checks every permission again when it applies the command (A-3).
 """
 
+import asyncio
 from collections.abc import Sequence
 from urllib.parse import unquote
 
 from sybline.delivery.consumers import Consumers
 from sybline.delivery.multiplexer import Multiplexer
 from sybline.delivery.publisher import MemberPublisher
-from sybline.service.audit import audit_change
+from sybline.service.audit import audit_batch, audit_change
 from sybline.service.call import VHOST_KEY, Call, HttpContext, Token
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, vhost_not_found
@@ -18,7 +19,7 @@ from sybline.service.errors import call_error, no_session
 from sybline.service.identity_logins import IdentityLogins
 from sybline.service.password_callers import PasswordCallers
 from sybline.service.port_shares import PortShares
-from sybline.state_machine.commands import AnyCommand, Caller, Enqueue
+from sybline.state_machine.commands import AnyCommand, Caller, ChangeBatch, Enqueue
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Perform
 from sybline.state_machine.permissions.privileges import HAVE_SESSION, Connect
@@ -183,6 +184,8 @@ class Gate:
         reply = await self.multiplexer.propose(command, deadline_s=call.remaining_s())
         if self._has_audit_log:
             audit_change(call, command, reply, vhost)
+            if type(command) is ChangeBatch:  # A caller that leaves must not cut the audit log short.
+                await asyncio.shield(audit_batch(call, command, reply, vhost))
         return reply
 
     async def execute(self, call: Call, command: AnyCommand) -> AnyReply:

@@ -4,7 +4,7 @@ The first phase decides and only reads; an exception there becomes the reply INT
 state; an exception there stops the member. A duplicate of a numbered command gets the cached reply.
 """
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Generator
 from functools import partial
 from typing import Any, get_args
 
@@ -95,8 +95,17 @@ def _decide(state: State, meta: Meta, command: commands.AnyCommand) -> Decision:
     return _HANDLERS[type(command)](state, meta, command)
 
 
+def _finish(slices: Generator[None, None, AnyReply]) -> AnyReply:
+    try:
+        while True:
+            next(slices)
+    except StopIteration as end:
+        reply: AnyReply = end.value
+        return reply
+
+
 _HANDLERS: dict[type[commands.Command], Handler] = {
-    commands.ChangeBatch: partial(change_batches.decide_change_batch, decide=_decide, execute=_execute),
+    commands.ChangeBatch: partial(change_batches.check_slice, decide=_decide),  # See `apply_in_slices`.
     commands.EnqueueBatch: partial(batches.decide_enqueue_batch, execute=_execute),
     commands.ConsumerBatch: partial(batches.decide_consumer_batch, execute=_execute),
     commands.Enqueue: publishing.decide_enqueue,
@@ -192,6 +201,8 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         Raises:
             Exception: an effect failed. The state can no longer be trusted, so the member must stop.
         """
+        if type(command) is commands.ChangeBatch:
+            return _finish(self.apply_in_slices(meta, command))
         state = self._state
         state.begin_entry(meta.index, meta.now_ms)
         # A duplicate tick is harmless. If its reply were cached, an idle cluster would tick forever to expire it.
@@ -204,6 +215,19 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         if state.overflowed:
             dead_letters.move_overflow(state, batches.count_published(command))
         if is_numbered:
+            state.requests.remember(meta, reply, state.now_ms)
+        return reply
+
+    def apply_in_slices(self, meta: Meta, batch: commands.ChangeBatch) -> Generator[None, None, AnyReply]:
+        """Like `apply`, with pauses. In a pause the state may be read, but not changed, saved or compared."""
+        state = self._state
+        state.begin_entry(meta.index, meta.now_ms)
+        if meta.origin and (first := state.requests.repeated(meta)) is not None:
+            return first
+        reply = yield from change_batches.apply_batch(state, meta, batch, _execute)
+        if state.overflowed:
+            dead_letters.move_overflow(state, 0)
+        if meta.origin:
             state.requests.remember(meta, reply, state.now_ms)
         return reply
 
@@ -223,10 +247,14 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         offsets = [] if queue.history is None else lost_messages.list_offsets(queue.history, bodies)
         return lost_messages.list_ids(queue, bodies), offsets
 
-    def preview(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview | Rejected:
-        """Return what valid changes would do at this log time, or why they would be rejected. It changes nothing."""
-        decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), batch)
-        return decided if isinstance(decided, Rejected) else ChangePreview(self._state, batch, now_ms)
+    def check_changes(self, part: commands.ChangeBatch, now_ms: int) -> Rejected | None:
+        """Return why a slice of a batch would be rejected at this log time. It changes nothing."""
+        decided = _decide(self._state, Meta(self._state.index + 1, 0, now_ms, 0, 0, 0), part)
+        return decided if isinstance(decided, Rejected) else None
+
+    def preview(self, batch: commands.ChangeBatch, now_ms: int) -> ChangePreview:
+        """Return what checked changes would do at this log time. It changes nothing."""
+        return ChangePreview(self._state, batch, now_ms)
 
     def take_losses(self) -> dict[Loss, int]:
         """Return how many messages left their queues without an ack since the last call, for logging."""

@@ -9,8 +9,9 @@ from contextlib import suppress
 
 import structlog
 
-from sybline.definitions.batches import is_batchable, join_changes
+from sybline.definitions.batches import extra_timeout_s, is_batchable, join_changes, needs_batch
 from sybline.definitions.model import Change
+from sybline_operator import limits
 from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND
 from sybline_operator.resource.topology import QUEUE_KIND
 from sybline_operator.topology.brokers import Rejected
@@ -41,7 +42,8 @@ def apply_together(topology: Topology, vhost: Vhost, resources: Sequence[Resourc
     Raises:
         ClusterUnavailable: it does not respond.
     """
-    if len(resources) + len(deleted) <= 1 and all(each.kind != QUEUE_KIND for each in resources):
+    kinds = [each.kind for each in resources] + [each.kind for each in deleted]
+    if len(kinds) <= 1 and {QUEUE_KIND, POLICY_KIND}.isdisjoint(kinds):
         return
     planned = _plan_resources(topology, vhost, resources)
     existing = {each.owner for each in topology.existing}
@@ -50,7 +52,7 @@ def apply_together(topology: Topology, vhost: Vhost, resources: Sequence[Resourc
         with vhost.recording() as changes:
             read_claim(owned.key).delete(vhost)
         planned.setdefault(owned.owner, []).extend(changes)
-    if sum(map(len, planned.values())) <= 1:
+    if not needs_batch([each for group in planned.values() for each in group], len(vhost.queues)):
         return
     accepted = _select_accepted(vhost, [*filter(None, planned.values())])
     try:
@@ -92,4 +94,5 @@ def _select_accepted(vhost: Vhost, groups: list[list[Change]]) -> list[Change]:
 
 def _call(vhost: Vhost, changes: list[Change], *, is_dry_run: bool) -> None:
     for batch in join_changes(changes, is_dry_run=is_dry_run):
-        vhost.call(batch.method, batch.request)
+        extra_s = extra_timeout_s(batch)
+        vhost.call(batch.method, batch.request, timeout_s=limits.TOPOLOGY_RETRY_S + extra_s if extra_s else None)

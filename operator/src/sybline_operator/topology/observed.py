@@ -59,12 +59,12 @@ class Vhost:
         self.definitions: Definitions | None = None  # See `Topology.definitions`.
         self._recorded: list[Change] | None = None
 
-    def call(self, method: str, request: Any) -> Any:
+    def call(self, method: str, request: Any, *, timeout_s: float | None = None) -> Any:
         """Make a call in this virtual host, or raise as `Broker.call` does."""
         if self._recorded is not None and is_batchable(method, request):
             self._recorded.append(Change(method, method, request))
             return None
-        return self._broker.call(method, request, vhost=self.name)
+        return self._broker.call(method, request, vhost=self.name, timeout_s=timeout_s)
 
     @contextmanager
     def recording(self) -> Iterator[list[Change]]:

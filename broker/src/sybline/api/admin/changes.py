@@ -5,6 +5,8 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, get_args
 
+from msgspec import msgpack
+
 from sybline import limits
 from sybline.api.admin.exchanges import ExchangeAdministration
 from sybline.api.admin.queues import QueueAdministration
@@ -18,16 +20,20 @@ from sybline.state_machine import versions
 from sybline.state_machine.commands import BatchedChange, ChangeBatch, ConfigureQueue, DeletePolicy, Policy, PutPolicy
 from sybline.state_machine.declared import policy_keys
 from sybline.state_machine.permissions.privileges import See
-from sybline.state_machine.replies import Moved, Rejected
+from sybline.state_machine.replies import Moved
+from sybline.state_machine.vhosts import change_batches, policy_admin
+from sybline.state_machine.vhosts.policies import compile_policy
 from sybline.state_machine.vhosts.previews import Cause, ChangePreview
 from sybline.util.durations import write_duration
 from sybline.util.text import format_count
 from sybline.v1 import vhosts_pb2 as pb
 
 _ORDER: Final = get_args(BatchedChange)
+_ENTRY_BYTES_MAX: Final = 16 * limits.MIB
 _QUEUES_SHOWN: Final = 20
 _LOSSES_SHOWN: Final = 100
 _QUEUES_PER_TURN: Final = 20  # Of the event loop.
+_CHANGES_PER_TURN: Final = 20
 
 
 class ChangeAdministration:
@@ -60,9 +66,12 @@ class ChangeAdministration:
         commands = await self._stage(call, request.changes)
         _check_distinct(commands)
         if request.dry_run:
-            preview = self._context.machine().preview(ChangeBatch(call.caller, commands), self._context.log.now_ms())
-            if isinstance(preview, Rejected):
-                raise rejection_error(preview)
+            batch, now_ms = ChangeBatch(call.caller, commands), self._context.log.now_ms()
+            for part in change_batches.split(batch):
+                await asyncio.sleep(0)
+                if (rejected := self._context.machine().check_changes(part, now_ms)) is not None:
+                    raise rejection_error(rejected)
+            preview = self._context.machine().preview(batch, now_ms)
             return (await self._report(call, commands, preview)).SerializeToString()
         while commands:  # If a limit has stopped the batch, the rest is rejected with its error.
             reply = await self._gate.execute(call, ChangeBatch(call.caller, commands))
@@ -74,13 +83,23 @@ class ChangeAdministration:
     async def _stage(self, call: Call, changes: Sequence[pb.TopologyChange]) -> tuple[BatchedChange, ...]:
         await self._gate.catch_up(call)
         staged: list[Any] = []
-        call.staged = staged
+        call.staged, size_bytes, weight = staged, 0, 0
         for number, change in enumerate(changes):
             kind = change.WhichOneof("request")
             if kind is None or (kind == "define_queue" and not change.define_queue.replace):
                 raise invalid("changes", "changes[{}] must have one known request, which creates no queue", number)
+            before = len(staged)
             await self._handlers[kind](call, getattr(change, kind))
-            await asyncio.sleep(0)
+            for command in staged[before:]:
+                size_bytes += len(msgpack.encode(command))
+                if isinstance(command, PutPolicy):
+                    weight += compile_policy(command.policy, self._context.machine().version).pattern.weight
+            if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
+                raise rejection_error(policy_admin.reject_pattern_weight())
+            if size_bytes > _ENTRY_BYTES_MAX:
+                raise invalid("changes", "the changes take more than {} bytes; make fewer at once", _ENTRY_BYTES_MAX)
+            if kind == "put_policy" or number % _CHANGES_PER_TURN == 0:
+                await asyncio.sleep(0)
         call.staged = None
         return tuple(sorted(staged, key=lambda each: _ORDER.index(type(each))))
 

@@ -10,6 +10,7 @@ from sybline.cli.arguments import print_lines
 from sybline.cli.connection import UsageError
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
+from sybline.definitions.batches import extra_timeout_s
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostCalling
 from sybline.definitions.planning import describe_effects, export_definitions, plan_changes
@@ -104,7 +105,7 @@ async def _print_effects(client: MemberClient, arguments: Namespace, plan: Chang
 async def _apply_changes(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:
     done = 0
     for change in plan.calls:
-        client.extend(arguments.timeout)
+        client.extend(arguments.timeout + extra_timeout_s(change))
         try:
             await client.call_with_retries(change.method, change.request, vhost=change.vhost)
         except CommandFailed as error:

@@ -14,7 +14,7 @@ from sybline.replication.interface import BodyRuns, ReplicatedState
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.checkpoint import UnknownCheckpoint, check_readable
 from sybline.state_machine.checkpoints.pages import PageReader, ReadPage
-from sybline.state_machine.commands import RaiseVersion
+from sybline.state_machine.commands import ChangeBatch, RaiseVersion
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.queues.live_bodies import LiveRuns
@@ -75,14 +75,25 @@ class MachineState(ReplicatedState):
         self._saved_version = self.machine.version  # as of the last checkpoint
         # The index of the entry that is being applied, for the log line of a fatal error.
         self.applying_index: int | None = None
+        self.is_mid_entry = False
+        self._slices: Iterator[None] = iter(())  # The rest of that entry.
 
     def apply(self, index: int, term: int, payload: bytes) -> None:
-        """Apply one committed entry and pass on its reply.
+        """Apply a whole entry."""
+        self.apply_slice(index, term, payload)
+        while self.is_mid_entry:
+            self.apply_slice(index, term, payload)
+
+    def apply_slice(self, index: int, term: int, payload: bytes) -> None:
+        """Apply one committed entry and pass on its reply. A large one takes further calls, while `is_mid_entry`.
 
         Raises:
             FailStop: this version does not know the format of the entry.
             Exception: an error while the state changed; the member must stop.
         """
+        if self.is_mid_entry:
+            next(self._slices, None)
+            return
         self.applying_index = index
         try:
             header = decode_header(payload)
@@ -93,12 +104,24 @@ class MachineState(ReplicatedState):
             raise FailStop(f"entry {index} cannot be read by this version: {versions.too_old(command.version)}")
         origin, sequence = header.origin, header.sequence
         meta = Meta(index, term, header.now_ms, origin, sequence, header.answered_below)
+        if type(command) is ChangeBatch:
+            self._slices = self._apply_in_slices(meta, command)
+            next(self._slices, None)
+            return
         errors = self.machine.internal_errors
         reply = self.machine.apply(meta, command)
         self._counters.entries_applied += 1
         self._counters.apply_errors += self.machine.internal_errors - errors  # A batch may have several.
         self._replied(origin, sequence, reply)
         self.applying_index = None
+
+    def _apply_in_slices(self, meta: Meta, batch: ChangeBatch) -> Iterator[None]:
+        self.is_mid_entry, errors = True, self.machine.internal_errors
+        reply = yield from self.machine.apply_in_slices(meta, batch)
+        self._counters.entries_applied += 1
+        self._counters.apply_errors += self.machine.internal_errors - errors
+        self._replied(meta.origin, meta.sequence, reply)
+        self.is_mid_entry, self.applying_index = False, None
 
     @property
     def wants_checkpoint(self) -> bool:
@@ -124,6 +147,7 @@ class MachineState(ReplicatedState):
             reader = PageReader(saved.page, is_kept=saved.is_kept, read_later=self._read_page)
             self.machine = self._factory.load_checkpoint(saved.root, reader)
             self._saved_version = self.machine.version
+        self.is_mid_entry, self.applying_index, self._slices = False, None, iter(())
 
     def live_bodies(self, start: int, end: int, runs_max: int) -> LiveRuns:
         """Return which messages the queues need between two positions, or in a first part of this range."""

@@ -267,11 +267,12 @@ class RaftNode(RaftCore):
         self.leadership.serve_reads()
         if now_s >= self._demands.due_s:
             self._demands.step(now_s)
-        self.checkpointing.begin_if_due()
-        if not self.follower.is_verifying:  # otherwise a snapshot is about to reuse or replace all files
-            if now_s >= self.repairs.due_s:
-                self.repairs.step(now_s)
-            self.upkeep.step()
+        if not self.state.is_mid_entry:  # These need the state of exactly the applied index.
+            self.checkpointing.begin_if_due()
+            if not self.follower.is_verifying:  # otherwise a snapshot is about to reuse or replace all files
+                if now_s >= self.repairs.due_s:
+                    self.repairs.step(now_s)
+                self.upkeep.step()
         if not is_steady:
             self._notify_listener()
 
@@ -426,7 +427,11 @@ class RaftNode(RaftCore):
             self.set_applied(index)  # first: an entry is never applied twice
             if entry.kind == COMMAND:
                 applied_bytes += len(entry.payload)
-                self.state.apply(index, entry.term, entry.payload)
+                self.state.apply_slice(index, entry.term, entry.payload)
+                if self.state.is_mid_entry:  # The next tick continues it.
+                    self.set_applied(index - 1)
+                    applied_bytes, took_s = applied_bytes - len(entry.payload), self.now_s() - began_s
+                    break
             if index == self._watched_index:
                 self._on_watched_index()
             took_s = self.now_s() - began_s
@@ -438,7 +443,7 @@ class RaftNode(RaftCore):
     def call_at_index(self, index: int, call: Callable[[], None]) -> None:
         """Call a function when exactly `index` is applied, if that moment is not over. It replaces the last one."""
         self._watched_index, self._on_watched_index = index, call
-        if index == self.applied_index:
+        if index == self.applied_index and not self.state.is_mid_entry:
             call()
 
     # --- listener notifications ---

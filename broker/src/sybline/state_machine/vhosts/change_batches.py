@@ -1,49 +1,87 @@
-"""Applies several changes of one virtual host atomically, in one log entry (ADR-0038)."""
+"""Applies several changes of one virtual host atomically, in one log entry (ADR-0038).
 
-from collections.abc import Callable
+A large batch pauses between slices, so that the member can serve its event loop. No other entry is applied meanwhile.
+"""
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from itertools import groupby
 from typing import Final
 
 from sybline import limits
 from sybline.state_machine.batches import Execute
-from sybline.state_machine.commands import AnyCommand, ChangeBatch, DeletePolicy, PutPolicy
+from sybline.state_machine.commands import AnyCommand, BatchedChange, ChangeBatch, DeletePolicy, PutPolicy
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.replies import AnyReply, Moved, Rejected
+from sybline.state_machine.replies import AnyReply, Done, Moved, Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.vhosts import policy_admin
+from sybline.state_machine.vhosts import policy_admin, shares
 from sybline.state_machine.vhosts.policies import compile_policy
 
-_POLICY_STEPS_MAX: Final = 5 * policy_admin.STEPS_PER_ENTRY_MAX  # About as much work as the most changes of options.
+CHANGES_PER_SLICE: Final = 100
+_POLICY_SLICES_MAX: Final = 200  # Enough for QUEUES_MAX queues, unless the patterns are unusually expensive.
 
 
-def decide_change_batch(
-    state: State,
-    meta: Meta,
-    batch: ChangeBatch,
-    *,
-    decide: Callable[[State, Meta, AnyCommand], Decision],
-    execute: Execute,
-) -> Decision:
-    """Decide a batch. Each change must be valid alone; if they exceed a limit only together, the batch stops there."""
-    if len(batch.commands) > limits.CHANGES_PER_BATCH_MAX or any(
-        each.caller != batch.caller for each in batch.commands
-    ):
-        raise ValueError("the batch has too many changes, or a change from another caller")
+def split(batch: ChangeBatch) -> Iterator[ChangeBatch]:
+    """Yield the slices of a batch."""
+    for first in range(0, len(batch.commands), CHANGES_PER_SLICE):
+        yield ChangeBatch(batch.caller, batch.commands[first : first + CHANGES_PER_SLICE])
+
+
+def check_slice(
+    state: State, meta: Meta, batch: ChangeBatch, *, decide: Callable[[State, Meta, AnyCommand], Decision]
+) -> Done | Rejected:
+    """Check that each change is valid alone. This changes nothing."""
     weight = 0
     for command in batch.commands:
+        if command.caller != batch.caller:
+            raise ValueError("the batch has a change from another caller")
         if isinstance(decided := decide(state, meta, command), Rejected):
             return decided
         if isinstance(command, PutPolicy):  # This also bounds the work of compiling.
             weight += compile_policy(command.policy, state.version).pattern.weight
             if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
                 return policy_admin.reject_pattern_weight()
+    return Done()
 
-    def change() -> AnyReply:
-        state.defers_policies, made = True, 0
-        while made < len(batch.commands) and not isinstance(execute(state, meta, batch.commands[made]), Rejected):
+
+def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) -> Generator[None, None, AnyReply]:
+    """Check all changes, and then make them. If they exceed a limit only together, the batch stops there."""
+    for part in split(batch):
+        if isinstance(checked := execute(state, meta, part), Rejected):
+            return checked
+        if len(batch.commands) > CHANGES_PER_SLICE:
+            yield
+    made = 0
+    for part in split(batch):
+        if made:
+            yield
+        made += (count := _make(state, meta, part.commands, execute))
+        if count < len(part.commands):
+            break
+    if any(map(_is_policy, batch.commands[:made])):
+        vhost = state.vhost_of(batch.caller)
+        policy_admin.follow_changed_policies(state, vhost)
+        for _ in range(shares.part_of(_POLICY_SLICES_MAX, vhost.max_share or 100)):
+            if not vhost.stale_queues:
+                break
+            yield
+            policy_admin.match_some(state, vhost)
+    return Moved(made)
+
+
+def _is_policy(command: BatchedChange) -> bool:
+    return isinstance(command, PutPolicy | DeletePolicy)
+
+
+def _make(state: State, meta: Meta, commands: Sequence[BatchedChange], execute: Execute) -> int:
+    """Make changes until one is rejected, and return how many were made."""
+    made = 0
+    for are_policies, group in groupby(commands, _is_policy):
+        end, state.defers_policies = made + len([*group]), True
+        while made < end and not isinstance(execute(state, meta, commands[made]), Rejected):
             made += 1
         state.defers_policies = False
-        if any(isinstance(each, PutPolicy | DeletePolicy) for each in batch.commands[:made]):
-            policy_admin.follow_changed_policies(state, state.vhost_of(batch.caller), _POLICY_STEPS_MAX)
-        return Moved(made)
-
-    return change
+        if are_policies:
+            state.vhost_of(commands[0].caller).policies.build_index()
+        if made < end:
+            break
+    return made

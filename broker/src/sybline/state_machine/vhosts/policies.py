@@ -112,15 +112,23 @@ class Policies:
         """Like `match_steps`, for `find_alternate`."""
         return self.alternates_cost.steps(exchange)
 
-    def put(self, policy: CompiledPolicy) -> None:
-        """Add or replace a policy."""
-        self.rows.put((policy.stored.is_operator, policy.stored.name), policy)
-        self._index()
+    def put(self, policy: CompiledPolicy, *, is_deferred: bool = False) -> None:
+        """Add or replace a policy. A deferred change needs `build_index` afterwards."""
+        key = policy.stored.is_operator, policy.stored.name
+        self.weight += policy.pattern.weight - self._weight_of(key)
+        self.rows.put(key, policy)
+        if not is_deferred:
+            self.build_index()
 
-    def remove(self, name: str, *, is_operator: bool) -> None:
+    def remove(self, name: str, *, is_operator: bool, is_deferred: bool = False) -> None:
         """Remove a policy that exists."""
+        self.weight -= self._weight_of((is_operator, name))
         self.rows.remove((is_operator, name))
-        self._index()
+        if not is_deferred:
+            self.build_index()
+
+    def _weight_of(self, key: _Key) -> int:
+        return 0 if (policy := self.rows.get(key)) is None else policy.pattern.weight
 
     @classmethod
     def of(cls, policies: Iterable[CompiledPolicy]) -> "Policies":
@@ -128,10 +136,11 @@ class Policies:
         table = cls()
         for each in policies:
             table.rows.put((each.stored.is_operator, each.stored.name), each)
-        table._index()
+        table.build_index()
         return table
 
-    def _index(self) -> None:
+    def build_index(self) -> None:
+        """Rank the policies. A batch does this once for many changes, because it reads all of them."""
         self._ranked, self._costs, self.weight = {}, {}, 0
         for each in sorted(self.rows.values(), key=lambda each: (-each.stored.priority, each.stored.name)):
             self.weight += each.pattern.weight
@@ -150,4 +159,4 @@ class Policies:
     def load(self, pages: bytes, reader: PageReader) -> None:
         """Fill this empty table from pages."""
         self.rows.load(pages, reader, _decode)
-        self._index()
+        self.build_index()

@@ -55,21 +55,21 @@ def decide_delete_policy(state: State, _meta: Meta, command: DeletePolicy) -> De
     return _change(state, vhost, partial(vhost.policies.remove, command.name, is_operator=command.is_operator))
 
 
-def _change(state: State, vhost: Vhost, mutation: Callable[[], None]) -> Decision:
+def _change(state: State, vhost: Vhost, mutation: Callable[..., None]) -> Decision:
     def change() -> AnyReply:
-        mutation()
+        mutation(is_deferred=state.defers_policies)
         vhost.exchanges.clear_cache()
         if not state.defers_policies:
-            follow_changed_policies(state, vhost, STEPS_PER_ENTRY_MAX)
+            follow_changed_policies(state, vhost)
         return Done()
 
     return change
 
 
-def follow_changed_policies(state: State, vhost: Vhost, steps: int) -> None:
-    """Apply a virtual host's policies to its queues, within a step budget. Ticks do the remaining work."""
+def follow_changed_policies(state: State, vhost: Vhost) -> None:
+    """Let the first queues of a virtual host follow its policies, and mark the others as stale."""
     _mark_stale(state, vhost)
-    _match_some(state, vhost, steps)
+    match_some(state, vhost)
 
 
 def _mark_stale(state: State, vhost: Vhost) -> None:
@@ -90,10 +90,12 @@ def mark_all_stale(state: State) -> None:
 def match_stale_queues(state: State) -> None:
     """Apply changed policies to some queues of the next virtual host. This is part of a tick."""
     if numbers := [each for each in sorted(state.busy_vhosts) if not state.vhosts[each].is_deleted]:
-        _match_some(state, state.vhosts[numbers[state.index % len(numbers)]], STEPS_PER_ENTRY_MAX)
+        match_some(state, state.vhosts[numbers[state.index % len(numbers)]])
 
 
-def _match_some(state: State, vhost: Vhost, steps: int) -> None:
+def match_some(state: State, vhost: Vhost) -> None:
+    """Let a bounded number of stale queues follow their policies."""
+    steps = STEPS_PER_ENTRY_MAX
     while vhost.stale_queues and steps > 0:
         queue = state.numbers.get(vhost.stale_queues.pop())
         steps -= 1 if queue is None else options.follow_policies(state, queue)
