@@ -24,6 +24,7 @@ jobs:
           - test-celery
           - test-logins
           - test-permissions
+          - test-rollback
           - fuzz-amqp fuzz-grpc SECONDS=1200
           - sim N=5000 JOBS=4
           - mutations
