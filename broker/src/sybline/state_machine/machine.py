@@ -225,6 +225,7 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         if meta.origin and (first := state.requests.repeated(meta)) is not None:
             return first
         reply = yield from change_batches.apply_batch(state, meta, batch, _execute)
+        state.permitted.clear()
         if state.overflowed:
             dead_letters.move_overflow(state, 0)
         if meta.origin:
