@@ -1,4 +1,4 @@
-"""The checker of the delivery features finds each kind of broken promise, and excuses what a fault may cause."""
+"""The checker for delivery features detects each kind of violation and tolerates the legal effects of faults."""
 
 import math
 

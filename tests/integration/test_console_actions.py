@@ -1,4 +1,4 @@
-"""What a person can do with the web console, and what each user is offered; in Chromium, with a member in memory."""
+"""Console actions and their permissions, in Chromium against an in-memory member."""
 
 import asyncio
 import random
@@ -91,7 +91,7 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
     await expect(page.get_by_role("heading", level=1)).to_have_text("The cluster is available.")
 
 
-async def test_the_name_of_a_queue_is_text_whatever_is_in_it(page: Page, client: Client) -> None:
+async def test_queue_names_are_html_escaped(page: Page, client: Client) -> None:
     await log_in(page)
     for name in (HOSTILE, "..", "100%"):
         await client.create_queue(name)
@@ -126,7 +126,7 @@ async def test_a_message_is_shown_as_soon_as_it_is_published_and_until_it_is_pur
     await expect(page.get_by_text("The queue is empty.")).to_be_visible()
 
 
-async def test_a_dead_letter_is_shown_as_it_was_sent_and_goes_back(page: Page, client: Client) -> None:
+async def test_dead_letter_is_shown_unchanged_and_can_be_redriven(page: Page, client: Client) -> None:
     await client.create_queue("orders", retry_limit=1, dead_letter=True)
     await client.publish("orders", b'{"id": 9007199254740993, "price": 1.50}')
     [(message_id, _)] = await client.fetch("orders")
@@ -143,7 +143,7 @@ async def test_a_dead_letter_is_shown_as_it_was_sent_and_goes_back(page: Page, c
     assert len(await client.fetch("orders")) == 1
 
 
-async def test_dead_letters_go_back_by_reason(page: Page, api: Api, client: Client) -> None:
+async def test_dead_letters_are_redriven_by_reason(page: Page, api: Api, client: Client) -> None:
     await client.create_queue("orders", retry_limit=1, dead_letter=True)
     await client.publish_batch([("orders", b"fails")] * 2 + [("orders", b"wrong")])
     async with sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD) as broker:
@@ -213,7 +213,7 @@ async def test_an_amqp_connection_is_one_row_and_can_be_closed(page: Page, api: 
     await expect(page.get_by_text("There are no AMQP connections.")).to_be_visible()
 
 
-async def test_the_keyboard_is_enough_to_find_and_open_one_of_10000_queues(page: Page, api: Api) -> None:
+async def test_one_of_10000_queues_can_be_found_and_opened_by_keyboard(page: Page, api: Api) -> None:
     await expect(page.get_by_label("User")).to_be_focused()
     for number in range(10_000):
         api.log.apply(DeclareQueue(api.admin, f"queue-{number}", f"queue-{number}", 100, 0, dead_letter=False))
@@ -248,7 +248,7 @@ async def test_the_keyboard_is_enough_to_find_and_open_one_of_10000_queues(page:
     await expect(page.get_by_role("heading", level=1)).to_have_text("queue-4990")
 
 
-async def test_a_page_renews_the_session_of_its_user_and_asks_for_no_news_of_pages_before(page: Page) -> None:
+async def test_page_renews_its_session_and_stops_polling_for_previous_pages(page: Page) -> None:
     assert page.context.browser is not None
     address, page = page.url, await open_page(page.context.browser, page.url)  # All tabs of a context share its clock.
     wrong = watch_for_faults(page, address)
@@ -320,7 +320,7 @@ async def test_bidirectional_controls_in_a_name_are_visible(page: Page, client: 
     await expect(page.locator("[type=password]")).to_have_attribute("autocomplete", "new-password")
 
 
-async def test_a_queue_is_created_with_options_and_shows_what_steers_its_messages(page: Page, api: Api) -> None:
+async def test_queue_is_created_with_options_and_shows_delivery_settings(page: Page, api: Api) -> None:
     await log_in(page)
     await page.get_by_role("link", name="Queues").click()
     await page.get_by_role("button", name="New queue").click()
@@ -408,7 +408,7 @@ async def test_dead_letters_behind_an_exchange_are_listed_and_redriven(page: Pag
     assert [total(api, queue) for queue in ("orders", "emails", "failures")] == [2, 1, 1]
 
 
-async def test_a_queue_shows_its_bindings_and_no_limit_and_when_a_message_is_due(page: Page, api: Api) -> None:
+async def test_queue_page_shows_bindings_absent_limits_and_due_times(page: Page, api: Api) -> None:
     async with connect(api) as broker:
         await broker.create_queue("jobs", max_messages=4_294_967_295, max_priority=9)
         await broker.create_exchange("events", "topic")

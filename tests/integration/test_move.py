@@ -78,7 +78,7 @@ async def test_a_message_keeps_its_route_and_properties_and_enters_only_its_queu
     assert target.depth("copies") == sent.count(rich)
 
 
-def test_what_cannot_move_stays_and_is_reported(source: Side, target: Side) -> None:
+def test_unmovable_messages_stay_and_are_reported(source: Side, target: Side) -> None:
     bodies, large = numbered(20), bytes(TARGET_BYTES_MAX + 1)
     source.fill("large", [*bodies[:7], large, *bodies[7:]], delivery_limit=0)
     for name in ("short", "small", "missing", "busy"):
@@ -107,7 +107,7 @@ def test_what_cannot_move_stays_and_is_reported(source: Side, target: Side) -> N
         assert target.bodies(name) + source.bodies(name) == bodies
 
 
-def test_success_needs_a_last_count_with_unacked_and_late_messages(
+def test_final_count_includes_unacked_and_late_messages(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     source.fill("polled", numbered(3))
@@ -127,7 +127,7 @@ def test_success_needs_a_last_count_with_unacked_and_late_messages(
 
 @contextlib.contextmanager
 def stepping(source: Side, target: Side, listed: RunningQueue) -> Iterator[QueueMove]:
-    """Yield the move of one queue, which takes a turn only when it is asked."""
+    """Yield the move of one queue, which the test advances step by step."""
     ends = (
         AmqpEndpoint("", "127.0.0.1", urlsplit(each.amqp_url).port, ADMIN, ADMIN_PASSWORD, HANG_S)
         for each in (source, target)
@@ -140,7 +140,7 @@ def stepping(source: Side, target: Side, listed: RunningQueue) -> Iterator[Queue
         yield queue
 
 
-def test_the_first_switched_consumer_does_not_get_the_backlog(source: Side, target: Side) -> None:
+def test_first_migrated_consumer_does_not_get_the_whole_backlog(source: Side, target: Side) -> None:
     source.fill("shared", numbered(50))
     target.fill("shared", [b"slow"])
     with (
@@ -178,7 +178,7 @@ def test_keeping_a_quorum_queue_alive_withholds_no_message(
         assert (queue.report().left, source.bodies("waiting")) == (3, numbered(3))
 
 
-async def test_following_retries_a_connection_that_was_refused_at_the_start(source: Side, target: Side) -> None:
+async def test_follow_mode_retries_an_initially_refused_connection(source: Side, target: Side) -> None:
     source.fill("refused", numbered(3))
     target.fill("refused")
     source.put("vhost-limits/%2F/max-connections", {"value": 0})
@@ -224,7 +224,7 @@ async def test_a_stopped_move_resumes(source: Side, target: Side, number: signal
     assert duplicates_max or arrived == bodies
 
 
-async def test_following_moves_only_consumed_queues_and_outlasts_restarts(
+async def test_follow_mode_moves_only_consumed_queues_and_survives_restarts(
     clusters: tuple[Cluster, Cluster], source: Side, target: Side
 ) -> None:
     for name in ("abandoned", "consumed"):
@@ -247,7 +247,7 @@ async def test_following_moves_only_consumed_queues_and_outlasts_restarts(
     assert source.bodies("abandoned") == [b"waits"]
 
 
-async def test_an_origin_needs_a_permission_and_never_pushes_out_a_message(
+async def test_origin_header_needs_a_permission_and_never_evicts_a_message(
     clusters: tuple[Cluster, Cluster], target: Side
 ) -> None:
     def publish(side: Side, origin: object, exchange: str = "") -> None:
@@ -284,7 +284,7 @@ async def test_an_origin_needs_a_permission_and_never_pushes_out_a_message(
         ("--target-amqp 127.0.0.1", 2, "must be amqp://HOST:PORT"),
     ],
 )
-def test_a_mistake_is_named(
+def test_usage_errors_are_reported(
     source: Side, more: str, status: int, text: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     source.fill("any")

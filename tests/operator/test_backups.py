@@ -70,7 +70,7 @@ def begin_restore(kube: Kube) -> None:
     assert {CLAIM, RESTORE} <= kube.objects.keys()
 
 
-def test_backups_restart_no_member_and_their_jobs_are_let_in_but_are_no_members() -> None:
+def test_backup_jobs_reach_members_without_restarting_or_joining_them() -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": {}})
     assert pod_template(desired) == pod_template(wanted())
     scheduled = backup.cron_job(desired, desired.spec.backup)["spec"]["jobTemplate"]
@@ -96,7 +96,7 @@ def test_the_longest_cluster_names_give_valid_and_distinct_job_names() -> None:
         ({"backup": BACKUP, "tls": {"clientAuth": "Required"}}, "certificateSecretName"),
     ],
 )
-def test_a_spec_that_cannot_work_is_rejected(spec: Json, text: str) -> None:
+def test_an_invalid_spec_is_rejected(spec: Json, text: str) -> None:
     with pytest.raises(SpecError, match=text):
         parse_spec(spec)
 
@@ -155,7 +155,7 @@ def test_the_status_keeps_the_last_success_and_reports_failure_and_age(kube: Kub
 
 
 @pytest.mark.slow
-def test_a_request_says_what_it_waits_for(kube: Kube) -> None:
+def test_pending_backup_reports_what_it_waits_for(kube: Kube) -> None:
     def reason() -> str:
         reconcile(Context(KubernetesApi(kube.new_client()), "sybline:1", now=lambda: NOW), "shop", "orders")
         return kube.objects[REQUEST]["status"]["conditions"][0]["reason"]
@@ -170,7 +170,7 @@ def test_a_request_says_what_it_waits_for(kube: Kube) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("version", "phase"), [("0.2.0", "Failed"), ("0.3.0", "Running"), ("0.20.0", "Running")])
-def test_a_request_fails_while_one_member_has_no_online_backup(kube: Kube, version: str, phase: str) -> None:
+def test_backup_fails_while_a_member_lacks_online_backup_support(kube: Kube, version: str, phase: str) -> None:
     world = World("a")
     settle_world(world, Goal(3, "a"))
     seen = world.observe()
@@ -195,7 +195,7 @@ def hold_open(kube: Kube, path: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("report", "reason"), [(RESULT, "Completed"), ({"error": "no"}, "BackupFailed")])
-def test_a_job_that_a_sidecar_holds_open_is_reported_and_then_deleted(kube: Kube, report: Json, reason: str) -> None:
+def test_job_kept_running_by_a_sidecar_is_reported_and_deleted(kube: Kube, report: Json, reason: str) -> None:
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
     end_job(kube, f"{JOBS}/first", "backup", report)
     hold_open(kube, f"{JOBS}/first")
@@ -205,7 +205,7 @@ def test_a_job_that_a_sidecar_holds_open_is_reported_and_then_deleted(kube: Kube
 
 
 @pytest.mark.slow
-def test_a_verification_reaches_the_status_and_the_metrics_but_is_no_backup(kube: Kube) -> None:
+def test_verification_updates_status_and_metrics_without_counting_as_a_backup(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"backup": {**BACKUP, "verifySchedule": "@weekly"}}
     end_job(kube, f"{JOBS}/first", "verify", {"id": RESULT["id"]})
     told = reconcile_once(kube)
@@ -228,7 +228,7 @@ def test_a_verification_reaches_the_status_and_the_metrics_but_is_no_backup(kube
         ({"remaining": {"indexes": [20], "until": 20}, "cluster_uid": "of a successor"}, "Completed"),
     ],
 )
-def test_a_request_expires_when_a_later_backup_finds_its_backup_gone(kube: Kube, later: Json, phase: str) -> None:
+def test_backup_resource_expires_once_its_backup_is_pruned(kube: Kube, later: Json, phase: str) -> None:
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
     status = {"phase": "Completed", "id": RESULT["id"], "location": S3["url"], "clusterUid": "a"}
     conditions = [{"type": "Ready", "status": "True", "lastTransitionTime": NOW}]
@@ -256,7 +256,7 @@ def test_a_cluster_restores_only_its_own_backups_unless_it_names_others(source: 
     assert list(filter(None, [arguments.source_cluster])) == expected
 
 
-def test_jobs_get_what_a_mesh_a_quota_and_a_proxy_need() -> None:
+def test_jobs_get_service_mesh_quota_and_proxy_settings() -> None:
     s3 = {"url": "s3://backups", "serviceAccountName": "backups", "addressingStyle": "Virtual"}
     desired = wanted(
         backup={"s3": {**s3, "encryptionKeySecretRef": {"name": "key"}}, "keepFor": "30d"},

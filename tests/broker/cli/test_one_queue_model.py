@@ -138,7 +138,7 @@ async def test_celery_honours_the_defaults(api: Api, typed: Typed) -> None:
     assert options_of(api, "celery") == DEFAULTS
 
 
-async def test_without_defaults_of_the_cluster_the_released_defaults_stay(api: Api, typed: Typed) -> None:
+async def test_released_defaults_apply_without_cluster_defaults(api: Api, typed: Typed) -> None:
     def declare() -> None:
         with Connection(f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{api.address}") as connection:
             connection.channel().queue_declare("celery", durable=True)

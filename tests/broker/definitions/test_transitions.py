@@ -25,7 +25,7 @@ POLICY = {"put_policy": {"policy": {"name": "p", "pattern": "q", "definition": '
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["file", "import", "http"])
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_no_step_loses_a_message_that_both_states_keep(
+async def test_apply_loses_no_message_that_both_states_keep(
     seed: int, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sybline.state_machine.vhosts.change_batches.CHANGES_PER_SLICE", 1 + seed % 5)
@@ -77,7 +77,7 @@ def as_export(state: dict[str, Any]) -> dict[str, Any]:
         ("worker", {"bind_queue": {"name": "q", "routing_key": "k"}}, "FORBIDDEN"),
     ],
 )
-async def test_a_batch_with_a_rejected_change_makes_none(user: str, second: dict[str, Any], reason: str) -> None:
+async def test_batch_with_a_rejected_change_applies_nothing(user: str, second: dict[str, Any], reason: str) -> None:
     async with cluster() as api:
         await api.add_user("worker", "CONSUMER")
         await apply(log_in(api, "mover"), "queues: {q: {}}")
@@ -89,7 +89,7 @@ async def test_a_batch_with_a_rejected_change_makes_none(user: str, second: dict
             assert (raised.value.reason, api.log.machine.vhost(0).policies()) == (reason, [])
 
 
-async def test_a_limit_that_changes_exceed_only_together_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_limit_exceeded_by_the_combined_changes_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "QUEUES_PER_KEY_MAX", 1)
     async with cluster() as api:
         await apply(client := log_in(api, "mover"), "queues: {q: {}, r: {}}")
@@ -99,7 +99,7 @@ async def test_a_limit_that_changes_exceed_only_together_is_reported(monkeypatch
         assert api.log.machine.vhost(0).policies() == []
 
 
-async def test_of_too_many_changes_the_policies_and_options_stay_together(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_splitting_a_large_batch_keeps_policies_and_options_together(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CHANGES_PER_BATCH_MAX", 2)
     file = """
         queues: {q: {dead_letters: true, routing_keys: [a]}, q-dlq: {max_messages: 5, overflow: drop_oldest}}

@@ -1,4 +1,4 @@
-"""Defects of the earlier implementation in replication and storage, by the ids of the regression list."""
+"""Regression tests for replication and storage defects of the original Sybline."""
 
 import asyncio
 import random
@@ -103,7 +103,7 @@ def test_a_member_restarted_between_two_elections_of_a_term_votes_once() -> None
         assert sent == [(3, VoteReply(7, granted=False)), (2, VoteReply(7, granted=True))]
 
 
-def test_the_last_of_several_terms_and_votes_is_there_after_a_restart() -> None:
+def test_latest_term_and_vote_survive_a_restart() -> None:
     disk = SimulatedDisk(random.Random(1))
     journal = journal_on(disk)
     for term, vote in ((1, 1), (2, None), (2, 3), (9, 2)):
@@ -113,9 +113,7 @@ def test_the_last_of_several_terms_and_votes_is_there_after_a_restart() -> None:
         assert (journal.current_term, journal.voted_for) == (term, vote)
 
 
-async def test_committed_entries_never_change_while_the_leader_does(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_committed_entries_survive_leader_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(Group(tmp_path)) as group:
         root = await Root.create(await group.leader())
         await group.equal_states()
@@ -179,7 +177,7 @@ async def test_a_member_catches_up_during_live_writes_strictly_in_log_order(
 
 
 def watch_applies(monkeypatch: pytest.MonkeyPatch) -> dict[int, list[int]]:
-    """Note the index of every command that any member's state gets, from now on."""
+    """Record the index of every command that any member applies from now on."""
     seen: dict[int, list[int]] = {}
     original = MachineState.apply_slice
 

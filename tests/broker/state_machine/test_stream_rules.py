@@ -1,4 +1,4 @@
-"""Retention, the hold and the live bodies of streams, in three replicas and on a simulated disk."""
+"""Retention, the disk guard and live bodies of streams, on three replicas and a simulated disk."""
 
 import json
 import random
@@ -39,7 +39,7 @@ def positions(machine: StateMachine) -> list[int]:
     return [run.position + run.shift + at for run in view(machine).read(0, 10**6, 10**9) for at in range(run.count)]
 
 
-def test_retention_by_age_deletes_only_what_is_older_and_offsets_go_on() -> None:
+def test_age_retention_deletes_only_older_messages_and_keeps_offsets() -> None:
     log = with_stream(retention_ms=60_000)
     log.publish("s", 2)
     log.tick(30_000)
@@ -86,7 +86,7 @@ def set_retention(log: Replicas, **options: int) -> None:
 
 
 @pytest.mark.parametrize("lowered", [{"retention_ms": 1_000}, {"retention_ms": 60_000, "retention_bytes": 1}], ids=str)
-def test_during_a_grace_period_the_earlier_retention_applies_and_an_undo_ends_it(lowered: dict[str, int]) -> None:
+def test_old_retention_applies_during_the_grace_period_and_reverting_ends_it(lowered: dict[str, int]) -> None:
     log = with_stream(retention_ms=60_000)
     for _ in range(3):
         log.publish("s")
@@ -110,7 +110,7 @@ def test_lowering_a_retention_again_restarts_the_grace_period() -> None:
         assert positions(log.machine) == kept
 
 
-def test_retention_counts_headers_but_the_upgrade_trims_only_in_a_full_virtual_host() -> None:
+def test_retention_counts_headers_but_upgrading_trims_only_full_vhosts() -> None:
     log, headers = Replicas(version=5), header_set({"h": "x" * 100})
     log.apply(c.PutVhost(log.root, "", c.VhostSettings(max_bytes=10 * len(headers)), max_share=50))
     log.apply(stream_declaration(log.root, "s", retention_bytes=2 * len(headers)))
@@ -130,7 +130,7 @@ def test_retention_counts_headers_but_the_upgrade_trims_only_in_a_full_virtual_h
     assert view(log.machine).next_offset == 22
 
 
-def test_a_start_time_includes_a_message_that_the_lagging_clock_has_stamped_earlier() -> None:
+def test_start_time_tolerates_timestamps_from_a_lagging_clock() -> None:
     log = with_stream()
     log.apply(c.SetClock(-CLOCK_LAG_MS - CLOCK_DRIFT_MS_MAX))
     log.publish("s")
@@ -146,7 +146,7 @@ def test_the_lag_of_a_reader_is_measured_against_the_retention_by_bytes() -> Non
     assert view(log.machine).measure_lags([*view(log.machine).readers()], log.now_ms) == [0.75, 0.25, 0]
 
 
-def test_a_hold_stops_only_the_streams_that_grow() -> None:
+def test_disk_guard_blocks_only_growing_streams() -> None:
     log = with_stream()
     log.apply(stream_declaration(log.root, "bounded", retention_bytes=1))
     log.declare("q")
@@ -160,7 +160,7 @@ def test_a_hold_stops_only_the_streams_that_grow() -> None:
     log.publish("s")
 
 
-def test_the_largest_stream_rejects_publishes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stream_at_the_maximum_size_rejects_publishes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "STREAM_MESSAGES_MAX", 2)
     log = with_stream()
     log.publish("s", 2)

@@ -109,7 +109,7 @@ async def test_only_an_observed_deletion_with_policy_delete_destroys_messages(
     assert await world.settle() is None, "nothing is left to manage"
 
 
-async def test_after_a_restore_a_resource_that_is_not_applied_yet_loses_nothing(world: World) -> None:
+async def test_restored_queue_is_kept_until_its_resource_is_applied(world: World) -> None:
     paths = world.queue("orders", onDelete="Delete"), world.user("app")
     await world.settle()
     for path in paths:
@@ -194,7 +194,7 @@ async def test_options_that_cannot_apply_are_reported(world: World) -> None:
     assert world.machine.vhost(0).queue_names() == ["shop.taken"]
 
 
-async def test_a_tenant_that_loses_a_prefix_loses_its_dead_letter_target_there(world: World) -> None:
+async def test_revoking_a_prefix_removes_dead_letter_targets_under_it(world: World) -> None:
     shop, billing = ({"namespace": "shop", "prefix": prefix} for prefix in ("shop.", "billing."))
     world.set_cluster(tenants=[shop, billing])
     world.queue("orders", deadLetterExchange="billing.failed")
