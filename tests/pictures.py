@@ -7,7 +7,7 @@ from typing import Final
 
 from playwright.async_api import Page, ViewportSize
 
-from sybline.console.history import KEPT
+from sybline.console.history import EVERY_S, KEPT
 from tests.support.browsers import chromium, open_page
 from tests.support.console_scene import PAGES, log_in, open_shop, show
 
@@ -34,6 +34,8 @@ async def main() -> None:
         page = await open_page(browser, address)
         await page.goto("/")
         await log_in(page)
+        stream = (await (await page.request.get("/api/queue?name=ledger")).json())["queue"]["stream"]
+        await page.clock.set_fixed_time(int(stream["first_ms"]) / 1000 + KEPT * EVERY_S)  # The shop has its own clock.
         for look, (size, colours) in LOOKS.items():
             await page.set_viewport_size(size)
             await page.emulate_media(color_scheme=colours)

@@ -28,6 +28,7 @@ from sybline.console.serving import serve
 from sybline.membership.configuration import MemberInfo
 from sybline.service.context import CertificateInUse
 from sybline.v1 import admin_pb2, vhosts_pb2
+from tests.broker.amqp.steps import pass_time
 from tests.support.amqp import Amqp, serving_amqp
 from tests.support.api_server import Api
 from tests.support.client import Client
@@ -205,13 +206,15 @@ async def _trade(amqp: Amqp, console: str, samples: int) -> None:
         number = 1000
         held: dict[str, list[bytes]] = {queue: [] for queue in consumers}
         for _ in range(samples):
-            api.log.advance(EVERY_S)
+            await pass_time(amqp, EVERY_S)
             batch = []
             for queue, (come, _, _) in TRAFFIC.items():
                 for _ in range(round(come * chance.uniform(0.85, 1.15))):
                     number += 1
                     batch.append((queue, json.dumps({"id": number, "customer": chance.randrange(10**5)}).encode()))
             await shop.publish_batch([*batch, *(("ledger", body) for _, body in batch[:6])])
+            *_, last = [await ledger.receive() for _ in range(6)]
+            ledger.send("basic.ack", delivery_tag=last["delivery_tag"], multiple=True)
             for queue, (out, consumer) in consumers.items():
                 if held[queue]:
                     await consumer.batch_ack(queue, held[queue])
