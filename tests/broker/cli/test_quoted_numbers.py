@@ -14,9 +14,9 @@ def parse(text: str) -> Definitions:
     "text",
     [
         "queues: {s: {type: stream, retention_ms: '604800000', retention_bytes: '1000000'}}",
-        "queues: {q: {max_messages: '5', message_ttl_ms: '60000'}}",
+        "queues: {q: {max_messages: '5', rate_limit: '20', message_ttl_ms: '60000'}}",
         "queues: {q: {type: classic, arguments: {x-max-length: '5'}}}",
-        "policies: {p: {pattern: a, priority: '-1', definition: {message-ttl: '60000'}}}",
+        "policies: {p: {pattern: a, priority: '-1', definition: {message-ttl: '60000', max-unacked: '5'}}}",
         "vhosts: {v: {limits: {max_queues: '5'}}}",
     ],
 )

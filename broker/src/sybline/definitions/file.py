@@ -44,6 +44,7 @@ from sybline.queue_options import (
 from sybline.queue_options.rates import parse_rate
 from sybline.queue_options.setting_names import documented_setting, stored_setting
 from sybline.state_machine.declared.arguments import DEFAULT_TYPES, QUEUE_TYPES
+from sybline.state_machine.declared.flow_keys import FLOW_KEYS
 from sybline.state_machine.declared.policy_keys import APPLY_TO, CONSUMER_TIMEOUT, LIMIT_KEYS
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
@@ -56,7 +57,7 @@ _SHOWN_NAME_CHARACTERS_MAX: Final = 60
 _INTEGER: Final = re.compile(r"[-+]?(?:(?P<decimal>[0-9][0-9_]{0,30})|0x[0-9a-fA-F][0-9a-fA-F_]{0,30})")
 _JSON_LITERAL: Final = re.compile(r"true|false|-?(?:0|[1-9][0-9]{0,30})(?:\.[0-9]{1,30}(?:e[-+][0-9]{1,2})?)?")
 _RABBITMQ_KEYS: Final = frozenset({"rabbit_version", "rabbitmq_version"})
-_NUMBER_KEYS: Final = frozenset({*LIMIT_KEYS, CONSUMER_TIMEOUT, "max-priority"})
+_NUMBER_KEYS: Final = frozenset({*LIMIT_KEYS, *FLOW_KEYS, CONSUMER_TIMEOUT, "max-priority"})
 _PRIORITY_MAX: Final = (1 << 31) - 1
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
