@@ -87,7 +87,7 @@ def test_the_summary_counts_every_kind() -> None:
         ({"rate_limit": 1, "rate_burst": 2, "max_unacked": 3, "group_max_unacked": 2}, [(2.5, 9)], False),
     ],
 )
-def test_three_deliveries_in_a_second_break_only_lower_limits(options: dict, pauses: list, is_broken: bool) -> None:
+def test_checker_reports_a_rate_violation_only_above_the_limit(options: dict, pauses: list, is_broken: bool) -> None:
     messages = {"a": sent(group="g"), "b": sent(group="g"), "c": sent()}
     receipts = [acked(tag, 3, leased_after_s=2, acked_s=4) for tag in messages]
     findings = check(Ledger(messages, receipts, {"q": options}, {"q": pauses}))

@@ -305,7 +305,7 @@ async def test_a_moved_message_keeps_its_group(clusters: tuple[Cluster, Cluster]
     assert [each.headers for _, each, _ in target.drain("tenants")] == [{"x-sybline-group": "ann"}] * 2
 
 
-def test_tasks_stay_until_their_workers_may_retry_them_through_the_new_exchange(
+def test_tasks_are_not_moved_until_workers_may_publish_retries_to_the_new_exchange(
     source: Side, target: Side, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sybline.migration.publisher.ORIGIN_HEADER", "a capability that the target lacks")

@@ -280,7 +280,7 @@ def test_jobs_get_service_mesh_quota_and_proxy_settings() -> None:
         assert (arguments.addressing_style, arguments.encryption_key_file.name) == ("virtual", "key")
 
 
-def test_a_restore_gets_the_held_state_version_in_a_file_that_earlier_releases_ignore() -> None:
+def test_restore_gets_the_version_hold_in_a_file_that_older_releases_ignore() -> None:
     desired = wanted(backup=BACKUP, bootstrap={"from": {}}, maxStateVersion=5)
     pod = backup.restore_job(desired, desired.spec.bootstrap.source, voters=1)["spec"]["template"]
     [container] = pod["spec"]["containers"]

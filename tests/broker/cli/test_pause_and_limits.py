@@ -37,7 +37,9 @@ async def test_resuming_fails_while_a_policy_pauses_the_queue(typed: Typed) -> N
 
 
 @pytest.mark.parametrize("typing", [{}, {"type": "quorum", "arguments": {"x-max-unacked": 3}}])
-async def test_a_file_changes_a_pause_only_if_it_names_it(api: Api, typed: Typed, tmp_path: Path, typing: dict) -> None:
+async def test_definitions_file_changes_the_pause_only_if_it_sets_the_field(
+    api: Api, typed: Typed, tmp_path: Path, typing: dict
+) -> None:
     async def apply(**entry: object) -> list[bool]:
         queues = {"q": {**typing, "dead_letters": True, **entry}, "q-dlq": entry}
         (file := tmp_path / "queues.json").write_text(json.dumps({"queues": queues}))
@@ -55,7 +57,7 @@ async def test_a_file_changes_a_pause_only_if_it_names_it(api: Api, typed: Typed
 
 
 @pytest.mark.parametrize(("minutes", "kinds"), [(59, []), (60, ["long pause"])])
-def test_a_pause_is_trouble_only_after_an_hour(minutes: int, kinds: list[str]) -> None:
+def test_pause_is_reported_as_a_problem_only_after_an_hour(minutes: int, kinds: list[str]) -> None:
     queue = pb.Queue(
         routing_keys=["q"], counts={"ready": 5_000}, flow={"held_by": "paused", "paused_ms": minutes * 60_000}
     )

@@ -252,7 +252,7 @@ async def test_arguments_without_effect_get_warnings(world: World) -> None:
     assert ("shop.typo does not exist" in missing, "did you mean x-max-length" in misspelt) == (True, True)
 
 
-async def test_a_resource_sets_limits_and_ends_a_pause_only_if_it_names_it(world: World) -> None:
+async def test_resource_sets_limits_and_unpauses_only_explicitly(world: World) -> None:
     path = world.queue("orders", paused=True)
     await world.settle()
     world.publish(QUEUE)

@@ -36,7 +36,7 @@ def assert_equal_states(cluster: SteppedCluster) -> None:
     assert len({each.state.machine.dump() for each in cluster.members}) == 1
 
 
-def test_later_entries_wait_and_the_leader_stays(cluster: SteppedCluster) -> None:
+def test_later_entries_wait_for_a_large_entry_and_leadership_is_kept(cluster: SteppedCluster) -> None:
     term = cluster.leader.node.term
     assert_equal_states(cluster)
     assert (cluster.leader.node.term, cluster.leader.replies[SEQUENCE]) == (term, Moved(len(KEYS)))
@@ -58,7 +58,7 @@ def test_a_leader_that_crashes_halfway_replays_all_changes(cluster: SteppedClust
     assert_equal_states(cluster)
 
 
-def test_a_snapshot_ends_the_entry(cluster: SteppedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_supersedes_a_partly_applied_entry(cluster: SteppedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     member = cluster.followers[0]
     with monkeypatch.context() as patch:
         patch.setattr(member.state, "apply_slice", lambda *_: None)

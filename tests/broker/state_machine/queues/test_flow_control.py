@@ -33,7 +33,7 @@ def filled(groups: str = "", **options: int) -> Replicas:
     return replicas
 
 
-def test_a_step_of_the_wall_clock_refills_no_token() -> None:
+def test_wall_clock_jump_does_not_refill_the_token_bucket() -> None:
     replicas = filled(rate_limit=1)
     replicas.apply(c.SetClock(0))
     assert len(replicas.fetch(replicas.root, "q")) == 2
@@ -44,7 +44,7 @@ def test_a_step_of_the_wall_clock_refills_no_token() -> None:
     assert len(replicas.fetch(replicas.root, "q")) == 1
 
 
-def test_a_repeated_fetch_returns_its_messages_during_a_pause_and_takes_no_token() -> None:
+def test_retried_fetch_works_during_a_pause_and_uses_no_rate_token() -> None:
     replicas = filled(rate_limit=1)
     held = replicas.fetch(replicas.root, "q", 1)
     configure(replicas, rate_limit=1, paused=True)
@@ -53,7 +53,7 @@ def test_a_repeated_fetch_returns_its_messages_during_a_pause_and_takes_no_token
     assert len(replicas.fetch(replicas.root, "q")) == 1
 
 
-def test_an_expired_lease_frees_the_queue_but_keeps_the_slot_of_its_group() -> None:
+def test_expired_lease_frees_queue_capacity_but_keeps_its_group_slot() -> None:
     replicas = filled("a", max_unacked=1, group_max_unacked=1)
     held = replicas.fetch(replicas.root, "q", lease_ms=1_000)
     replicas.tick(1_000)
@@ -85,7 +85,7 @@ def test_a_changed_group_limit_holds_while_ticks_apply_it(monkeypatch, limit: in
     assert replicas.stats("q").leased == unacked
 
 
-def test_an_argument_that_an_earlier_release_stored_stays_without_effect() -> None:
+def test_argument_stored_by_an_earlier_release_stays_inactive() -> None:
     replicas = Replicas(version=5)
     stored = QueueDefinition(type="quorum", arguments=b'{"x-paused":true,"x-rate-limit":"fast"}')
     replicas.apply(c.DeclareQueue(replicas.root, "q", "q", 10, -1, False, definition=stored))
@@ -93,7 +93,7 @@ def test_an_argument_that_an_earlier_release_stored_stays_without_effect() -> No
     assert replicas.publish("q") == replicas.fetch(replicas.root, "q")
 
 
-def test_every_way_to_set_an_option_waits_for_the_state_version() -> None:
+def test_flow_control_options_require_the_new_state_version() -> None:
     caller = c.Caller("root", b"")
     definition = QueueRequest(type="quorum", arguments={"x-paused": False}).define(QueueOptions())
     for command in (
@@ -118,7 +118,7 @@ def test_every_way_to_set_an_option_waits_for_the_state_version() -> None:
         ("", {"rate_limit": 100}, "", 10),
     ],
 )
-def test_metrics_name_the_limit_and_count_only_what_consumers_would_get(groups, options, held_by, backlog) -> None:
+def test_metrics_name_the_active_limit_and_count_only_deliverable_messages(groups, options, held_by, backlog) -> None:
     replicas = filled(groups, **options)
     replicas.fetch(replicas.root, "q", 4)
     page = QueueTable().write([replicas.stats("q")], now_ms=replicas.now_ms, deleted={}, vhosts={0: ""}).splitlines()
@@ -127,7 +127,7 @@ def test_metrics_name_the_limit_and_count_only_what_consumers_would_get(groups, 
     assert held == [f'sybline_queue_held{{queue="q",by="{held_by}"}} 1'] * bool(held_by)
 
 
-def test_one_worker_stays_while_a_group_waits_for_a_retry() -> None:
+def test_autoscaling_keeps_one_worker_while_a_group_awaits_a_retry() -> None:
     replicas = filled("a")
     replicas.give_back(replicas.root, "q", replicas.fetch(replicas.root, "q"), delays_ms=[5_000])
     assert count_backlog(replicas.stats("q")) == 1
