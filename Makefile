@@ -234,6 +234,10 @@ bench-neighbour: sync  ## the confirms of one virtual host while another one flo
 bench-survey: sync  ## the CPU time of compaction's survey with 1 to 1,000 streams; MILLIONS=n messages
 	$(BIN)/python -m tests.bench.survey $(or $(MILLIONS),1)
 
+.PHONY: bench-stream-background
+bench-stream-background: sync  ## a member's disk use with 1 to 1,000 streams, and the cost of idle readers; MILLIONS=n messages
+	$(BIN)/python -m tests.bench.stream_background --millions $(or $(MILLIONS),1)
+
 soak: sync  ## workers and readers through shortened timers, restarts and rotating credentials; MINUTES=n
 	$(BIN)/python -m tests.soak.run $(if $(MINUTES),--minutes $(MINUTES))
 

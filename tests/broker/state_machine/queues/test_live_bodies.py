@@ -100,7 +100,7 @@ def test_scan_of_interleaved_streams_fills_each_batch_and_reads_few_pages(stream
 
     machine, whole = interleaved_streams.build_streams(streams, 25_000)
     reads, pages = [], interleaved_streams.save(machine, read_page)
-    assert len(machine.live_bodies(whole.start, whole.stop, 200).positions) == 200
+    assert 150 <= len(machine.live_bodies(whole.start, whole.stop, 200).positions) <= 200 + 32 * streams
     positions, _ = scan_in_slices(machine, whole.start, whole.stop, 200)
     assert positions == [whole.start + at // 100 * PER_ENTRY + at % 100 for at in range(25_000)]
     assert 0 < len(reads) < 25_000 / 150

@@ -19,11 +19,12 @@ from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.runs import Runs
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
-from sybline.state_machine.streams.segments import IndexSegment
+from sybline.state_machine.streams.segments import BodyPart, IndexSegment
 from sybline.util.binary import KEYS, NUMBERS
 from sybline.util.ranges import parts_outside
 
 _RUNS_EACH_MIN: Final = 16  # The minimum for each list of a queue, even if earlier lists used up `runs_max`.
+_STREAM_RUNS_MIN: Final = 32  # With fewer, finding the place in each stream would cost more than its runs.
 _Row = tuple[int, int, int]  # position, messages, bytes of each body
 _IsMoved = Callable[[int], bool]  # by key
 
@@ -48,7 +49,7 @@ class _Found:
     def __init__(self, end: int, runs_max: int) -> None:
         self.end = end
         self.budget = self.left = runs_max
-        self.parts: list[list[_Row]] = []
+        self.parts: list[Iterable[_Row]] = []
 
     @property
     def runs_max(self) -> int:
@@ -122,33 +123,38 @@ def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
 
 
 def _merge_streams(streams: list[tuple[StreamHistory, list[IndexSegment]]], start: int, found: _Found) -> None:
-    """Add the retained messages of all streams as one list. The merge reads no run that it would have to drop."""
+    """Add the retained messages of all streams as one list.
+
+    A heap is slow with many streams, so it only chooses the parts, and one sort orders their runs. They
+    stay in columns, because so many tuples would not fit in the CPU's cache.
+    """
     sources = [_retained(history, each, start) for history, segments in streams for each in segments]
-    most, end = max(found.runs_max, _RUNS_EACH_MIN * len(streams)), found.end
-    rows: list[_Row] = []
-    for row in merge(*sources):
-        if row[0] >= end:
+    most = max(found.runs_max, _STREAM_RUNS_MIN * len(streams))
+    positions, counts, sizes = array(KEYS), array(NUMBERS), array(NUMBERS)
+    for part in merge(*sources, key=itemgetter(0)):
+        if part[0] >= found.end or (len(positions) >= most and part[0] > start):
+            found.end = min(found.end, part[0])
             break
-        if len(rows) >= most and row[0] > start:
-            found.end = row[0]
-            break
-        if row[1]:
-            rows.append(row)
-    if rows:
-        found.parts.append(rows)
+        positions.extend(part[1])
+        counts.extend(part[2])
+        sizes.extend(part[3])
+    order = sorted(range(len(positions)), key=positions.__getitem__)
+    if order and positions[order[0]] < found.end:
+        found.parts.append((positions[at], counts[at], sizes[at]) for at in order)
 
 
-def _retained(history: StreamHistory, segment: IndexSegment, start: int) -> Iterable[_Row]:
+def _retained(history: StreamHistory, segment: IndexSegment, start: int) -> Iterator[BodyPart]:
     parts = segment.bodies_from(start, history.read_ahead)
-    if history.discarded:
-        parts = (sorted(_without(history.discarded, rows, start)) for rows in parts)
-    return chain.from_iterable(parts)
+    return (_without(history.discarded, part, start) for part in parts) if history.discarded else parts
 
 
-def _without(discarded: Sequence[tuple[int, int]], rows: Iterable[_Row], start: int) -> Iterator[_Row]:
-    for at, count, size in rows:
-        for first, stop in parts_outside(discarded, max(at, start), at + count) if count else ((at, at),):
-            yield first, stop - first, size
+def _without(discarded: Sequence[tuple[int, int]], part: BodyPart, start: int) -> BodyPart:
+    rows = [
+        (first, stop - first, size)
+        for at, count, size in zip(*part[1:], strict=True)
+        for first, stop in parts_outside(discarded, max(at, start), at + count)
+    ]
+    return part[0], [row[0] for row in rows], [row[1] for row in rows], [row[2] for row in rows]
 
 
 def _estimate_retained(segments: list[IndexSegment], start: int, end: int) -> tuple[int, int]:
@@ -192,7 +198,7 @@ def _size_at(queue: Queue, key: int) -> int:
     return next(queue.ranges(key, key + 1)).size_bytes if size_bytes is None else size_bytes
 
 
-def _union(rows: list[_Row], start: int, end: int) -> LiveRuns:
+def _union(rows: Iterable[_Row], start: int, end: int) -> LiveRuns:
     """Join rows in position order. Messages in several rows count once."""
     positions: list[int] = []
     counts: list[int] = []

@@ -6,7 +6,7 @@ compaction load them from there.
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import Struct, msgpack
@@ -16,9 +16,10 @@ from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.replies import Delivery
 from sybline.util.binary import KEYS, NUMBERS, column_bytes, column_from
 
-BodyRow = tuple[int, int, int]  # position, messages, bytes of each body
-_Columns = tuple["array[int]", ...]  # The same.
-_AHEAD_RUNS: Final = 256  # They take 4 KiB for each stream.
+_Columns = tuple["array[int]", ...]  # Of runs: the position, the messages, and the bytes of each body.
+BodyPart = tuple[int, Sequence[int], Sequence[int], Sequence[int]]  # A position, and columns of runs from there on.
+_PART_RUNS: Final = 16
+_AHEAD_RUNS: Final = 512  # They take 8 KiB for each stream.
 _TIMES: Final = "q"
 _CODES: Final = (NUMBERS, KEYS, NUMBERS, NUMBERS, _TIMES)
 _decoder = msgpack.Decoder(tuple[list[bytes], dict[int, bytes]])
@@ -96,9 +97,11 @@ def _first_behind(columns: _Columns, position: int) -> int:
     return at - 1 if at and columns[0][at - 1] + columns[1][at - 1] > position else at
 
 
-def _rows_from(columns: _Columns, at: int) -> Iterator[BodyRow]:
-    part = slice(at, at + _AHEAD_RUNS)
-    return zip(columns[0][part], columns[1][part], columns[2][part], strict=True)
+def _parts_from(columns: _Columns, at: int) -> Iterator[BodyPart]:
+    positions, counts, sizes = columns
+    for first in range(at, len(positions), _PART_RUNS):
+        part = slice(first, first + _PART_RUNS)
+        yield positions[first], positions[part], counts[part], sizes[part]
 
 
 class IndexSegment(Paged):
@@ -174,15 +177,16 @@ class IndexSegment(Paged):
         runs = self._load()
         return self.summary.offset + (runs.firsts[bisect_left(runs.times_ms, time_ms)] if runs.firsts else 0)
 
-    def bodies_from(self, start: int, ahead: "ReadAhead") -> Iterator[Iterable[BodyRow]]:
+    def bodies_from(self, start: int, ahead: "ReadAhead") -> Iterator[BodyPart]:
         """Yield the runs that end behind a position, sorted, in parts. Nothing is loaded before it is asked for."""
         if self.summary.lowest > start:
-            yield ((self.summary.lowest, 0, 0),)  # A merge may end before it gets here.
+            yield self.summary.lowest, (), (), ()  # A merge may end before it gets here.
         if not self.summary.is_ordered:  # A message that was dead-lettered again and again is there many times.
-            yield sorted({row for row in zip(*self._load()[1:4], strict=True) if row[0] + row[1] > start})
+            rows = sorted({row for row in zip(*self._load()[1:4], strict=True) if row[0] + row[1] > start})
+            yield from ((at, (at,), (count,), (size,)) for at, count, size in rows)
             return
         if self._runs is None and ahead.page == self.page and ahead.start <= start < (end := ahead.end):
-            yield _rows_from(ahead.columns, _first_behind(ahead.columns, start))
+            yield from _parts_from(ahead.columns, _first_behind(ahead.columns, start))
             start = end
         if start < self.summary.ceiling:
             columns = self._load()[1:4]
@@ -190,8 +194,7 @@ class IndexSegment(Paged):
             if self._runs is None and at < len(columns[0]):
                 ahead.columns = kept = tuple([each[at : at + _AHEAD_RUNS] for each in columns])
                 ahead.page, ahead.start, ahead.end = self.page, start, kept[0][-1] + kept[1][-1]
-            for first in range(at, len(columns[0]), _AHEAD_RUNS):
-                yield _rows_from(columns, first)
+            yield from _parts_from(columns, at)
 
     # --- checkpoints ---
     def dump(self) -> bytes:
