@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import sybline
-from tests.soak.timers import shorten
+from tests.soak import timers
 
 JOB_S: Final = 5.0  # Longer than the age of an RPC.
 STREAMS: Final = ("events-0", "events-1", "events-2")
@@ -111,5 +111,5 @@ def celery() -> None:
 
 
 if __name__ == "__main__":
-    shorten()
+    timers.shorten(timers.CELERY if sys.argv[1] == "celery" else timers.CLIENT)
     globals()[sys.argv[1]]()

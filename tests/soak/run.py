@@ -1,6 +1,7 @@
 """`make soak`: workers and readers through shortened timers, rolling restarts and rotating credentials.
 
-Members and workers restart in turn during the first part. In the second, nothing restarts, so that growth shows.
+Members and workers restart in turn during the first part. In the second, probes wait for the timers that workers
+do not reach. In the third, only the workers run, so that growth shows.
 """
 
 import argparse
@@ -13,18 +14,21 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import sybline
-from tests.soak import programs, timers
+from tests.soak import console, probes, programs, timers
 from tests.soak.limited import LimitedQueue
 from tests.support.certificates import IDENTITY, Authority, SecretVolume
 from tests.support.channels import Trust
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster, http_get
 from tests.support.issuer import Issuer
+from tests.support.ports import free_port
+from tests.support.redis_server import RedisServer
 from tests.support.waiting import HANG_S, wait_for
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -71,23 +75,30 @@ class Soak:
             "CLIENT_LOGIN": "common_name",
             "CHECK_S": "0.5",
         }
-        settings = timers.SETTINGS | issuer.environment() | {f"SYBLINE_TLS__{key}": tls[key] for key in tls}
+        settings = issuer.environment() | {f"SYBLINE_TLS__{key}": tls[key] for key in tls}
         trust = Trust(b"".join(each.pem for each in self.authorities))
-        self.cluster = Cluster(
-            directory / "cluster", settings=settings | {"PYTHONPATH": str(ROOT)}, trust=trust, amqp=True
-        )
-        program = directory / "sybline-soak"
-        code = 'import runpy, tests.soak.timers as t; t.shorten(); runpy.run_module("sybline", run_name="__main__")'
-        program.write_text(f"#!/bin/sh\nexec '{sys.executable}' -c '{code}' \"$@\"\n")
-        program.chmod(0o700)
-        for member in self.cluster.members.values():
-            member.program = program
+        self.environment = {"PYTHONPATH": str(ROOT), timers.RECORD: os.environ[timers.RECORD]}
+        self.cluster = self._build_cluster("cluster", settings, trust=trust, amqp=True)
         self.url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(self.cluster.addresses)}"
         self.workers: dict[str, subprocess.Popen[bytes]] = {}
         self.processes: list[subprocess.Popen[bytes]] = []
         self.sent: set[str] = set()
         self.is_publishing = True
         (directory / "effects").touch()
+
+    def _write_program(self, kind: str) -> Path:
+        """Return the command `sybline` with the shortened timers of a member or a console."""
+        code = f"import tests.soak.timers as t; t.run_sybline(t.{kind})"
+        program = self.directory / f"sybline-{kind.lower()}"
+        program.write_text(f"#!/bin/sh\nexec '{sys.executable}' -c '{code}' \"$@\"\n")
+        program.chmod(0o700)
+        return program
+
+    def _build_cluster(self, name: str, settings: dict[str, str], **options: Any) -> Cluster:
+        cluster = Cluster(self.directory / name, settings=timers.ENVIRONMENT | self.environment | settings, **options)
+        for member in cluster.members.values():
+            member.program = self._write_program("MEMBER")
+        return cluster
 
     def effects(self) -> Effects:
         return [line.split() for line in (self.directory / "effects").read_text().split("\n")[:-1]]
@@ -97,7 +108,10 @@ class Soak:
         self.volumes[0].update(trusted[0].issue(ends_s=timers.CREDENTIAL_S), *trusted)
         self.volumes[1].update(trusted[0].issue(identity="", common_name=ADMIN, ends_s=timers.CREDENTIAL_S), *trusted)
         (new := self.directory / "token.new").write_text(self.issuer.token(timers.CREDENTIAL_S))
+        self.issuer.token_response = {"access_token": new.read_text(), "refresh_token": "refresh"}
         new.replace(self.directory / "token")
+        if step * ROTATION_S > timers.CREDENTIAL_S:  # One more certificate that was in use has expired.
+            timers.record("certificate")
 
     async def keep_rotating(self) -> None:
         for step in itertools.count(1):
@@ -105,20 +119,19 @@ class Soak:
             self.rotate(step)
 
     async def start(self, name: str) -> "subprocess.Popen[bytes]":
-        process = self._spawn(name)
+        process = self._spawn(name, sys.executable, "-m", programs.__name__, name)
         ready = ["ready", name, str(process.pid)]
         await wait_for(lambda: ready in self.effects() or process.poll() is not None, what=name, deadline_s=HANG_S)
         return process
 
-    def _spawn(self, name: str) -> "subprocess.Popen[bytes]":
+    def _spawn(self, name: str, *command: str | Path) -> "subprocess.Popen[bytes]":
         environment = {
-            "PYTHONPATH": str(ROOT),
+            **self.environment,
             "MEMBERS": ",".join(self.cluster.addresses),
             "AMQP_URLS": ",".join(map(self.cluster.amqp_url, self.cluster.members)),
             "CELERY_URL": self.url,
         }
         with (self.directory / f"{name}.log").open("ab") as log:
-            command = sys.executable, "-m", programs.__name__, name
             self.processes.append(
                 subprocess.Popen(
                     command, cwd=self.directory, env=environment, stdout=log, stderr=log, start_new_session=True
@@ -160,6 +173,49 @@ class Soak:
             member.start()
             await self.cluster.wait_serving(number)
 
+    async def visit_console(self, broker: sybline.Broker) -> list[str]:
+        issuer, address = self.issuer, f"127.0.0.1:{free_port()}"
+        issuer.discovery |= {"authorization_endpoint": f"{issuer.url}/authorize", "token_endpoint": issuer.url}
+        self.workers["console"] = self._spawn(
+            "console",
+            *(self._write_program("CONSOLE"), "console", "--listen", address),
+            *(f"--server={each}" for each in self.cluster.addresses),
+            f"--ca={programs.CA}",
+            *("--oidc-issuer", issuer.url, "--oidc-client-id", "console", "--oidc-ca", issuer.ca_file),
+        )
+        async with asyncio.timeout(HANG_S):
+            await probes.poll(lambda: asyncio.to_thread(http_get, f"http://{address}", None), lambda page: page[0])
+        return await console.visit(f"http://{address}", f"https://127.0.0.1:{self.cluster[2].http_port}", broker)
+
+    async def cause_outages(self) -> None:
+        with ExitStack() as stack:
+            stack.callback((redis := RedisServer(self.directory / "redis").start()).stop)
+            sessions = {"STORE": "redis", "REALM": "soak", "TOKEN_DURATION_S": "50"}
+            settings = {f"SYBLINE_SESSIONS__{key}": value for key, value in sessions.items()}
+            settings["REDIS_IP"] = f"redis://127.0.0.1:{redis.port}"
+            await (lone := stack.enter_context(self._build_cluster("lone", settings, members=1))).start_and_wait()
+            await probes.outages(lone, redis)
+
+    async def send_burst(self, name: str) -> None:
+        """Send more tasks than Celery can start, so that some wait too long in the worker."""
+        with programs.build_celery(self.url, str(self.directory / programs.CA)) as app:
+            for number in range(3):
+                self.sent.add(task := f"{name}/{number}")
+                await asyncio.to_thread(app.send_task, "work", (task,))
+
+    async def probe(self, broker: sybline.Broker) -> list[str]:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(32))  # Some probes block for a long time.
+        repeated = (
+            *probes.Probes(self.cluster, broker, self.issuer, self.url, self.directory / programs.CA),
+            self.send_burst,
+        )
+        found = await asyncio.gather(
+            self.visit_console(broker), probes.report(self.cause_outages), *map(probes.repeat, repeated)
+        )
+        print("firings:", firings := timers.count_firings(), flush=True)
+        rare = [f"{timer} fired {count} times" for timer, count in firings.items() if count < timers.FIRINGS_MIN]
+        return [*itertools.chain(*found), *rare]
+
     async def measure_mib(self, seconds: float) -> Counter[str]:
         """Return the peaks of memory and disk during this time."""
         peaks = Counter[str]()
@@ -191,6 +247,7 @@ class Soak:
                 began_s = time.monotonic()
                 await asyncio.gather(self.restart_members(), *map(self.replace, WORKERS))
                 print(f"round {number + 1}: {time.monotonic() - began_s:.0f} s", flush=True)
+            findings = await self.probe(broker) if steady_s else []
             before, after = await self.measure_mib(steady_s / 2), await self.measure_mib(steady_s / 2)
             self.is_publishing = False
             await publishing
@@ -205,6 +262,7 @@ class Soak:
         growth = {name: f"{name}: {before[name]} MiB, then {after[name]}" for name in after}
         print(*growth.values(), sep="\n")
         return [
+            *findings,
             *judge(self.effects(), self.sent),
             *limited.findings(),
             *([] if dead else ["no poison message was dead-lettered"]),
@@ -242,9 +300,11 @@ async def run(directory: Path, *, rounds: int, steady_s: float) -> list[str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="of rolling restarts")
-    parser.add_argument("--minutes", type=float, default=10, help="without restarts")
+    parser.add_argument("--minutes", type=float, default=10, help="of steady load; 0 also skips the probes")
     chosen, directory = parser.parse_args(), Path(tempfile.mkdtemp(prefix="sybline-soak-"))
     print(f"the logs are in {directory}", flush=True)
+    os.environ[timers.RECORD] = str(directory / "firings")
+    timers.shorten(timers.CELERY)
     findings = asyncio.run(run(directory, rounds=chosen.rounds, steady_s=60 * chosen.minutes))
     print("\n".join(findings) or "no findings")
     return int(bool(findings))
