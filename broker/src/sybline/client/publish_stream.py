@@ -291,7 +291,7 @@ class PublishStream:
         )
         call = self._call = open_stream(metadata=session.metadata)
         try:
-            await run_duplex(call, self._read(call, self._producer), self._write(call, self._producer))
+            await run_duplex(session, call, self._read(call, self._producer), self._write(call, self._producer))
         finally:
             self._call = None
 

@@ -2,14 +2,19 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any
+from typing import Any, Final
 
 import grpc
 
-from sybline.client.connection import CALL_S
+from sybline.client.connection import CALL_S, SessionChannel
+
+_LOST_STATUS: Final = "Internal error from Core"  # grpc.aio replaces the status of a call that ends during a write.
+_SESSION_CHECK_S: Final = 3.0
 
 
-async def run_duplex(call: Any, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]) -> None:
+async def run_duplex(
+    session: SessionChannel, call: Any, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]
+) -> None:
     """Read and write a stream until it has ended.
 
     Raises:
@@ -28,8 +33,24 @@ async def run_duplex(call: Any, reading: Coroutine[Any, Any, None], writing: Cor
             nothing = grpc.aio.Metadata()
             raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, details="the connection broke")
         reader.result()
+    except grpc.aio.AioRpcError as error:
+        if error.details() == _LOST_STATUS:
+            await _check_session(session)
+        raise
     finally:
         reader.cancel()
         writer.cancel()
         call.cancel()
         await asyncio.gather(reader, writer, return_exceptions=True)
+
+
+async def _check_session(session: SessionChannel) -> None:
+    """Raise the member's error if a session has expired. That needs a new login, and a failover would not help."""
+    try:
+        who_am_i: Any = session.channel.unary_unary("/sybline.v1.Accounts/WhoAmI")
+        await who_am_i(b"", metadata=session.metadata, timeout=_SESSION_CHECK_S)
+    except grpc.aio.AioRpcError as error:
+        if error.code() is grpc.StatusCode.UNAUTHENTICATED:
+            raise
+    except grpc.aio.UsageError:  # The channel is closed, which the caller's own error covers.
+        pass

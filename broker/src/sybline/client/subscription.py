@@ -314,7 +314,7 @@ class Subscription:
         try:
             with self._connection.members.using(session.channel):
                 reading = self._read(call, stream, session, former)
-                await run_duplex(call, reading, stream.send_acks(call, first, self._apply_prefetch))
+                await run_duplex(session, call, reading, stream.send_acks(call, first, self._apply_prefetch))
         except grpc.aio.AioRpcError as error:
             self._recover(stream, session, error)
         finally:
