@@ -79,7 +79,14 @@ class Sequence:
         self.deliveries = 0
 
     def run(self) -> int:
-        weights = {self.publish: 9, self.fetch: 10, self.settle: 7, self.pass_time: 4, self.change: 3}
+        weights = {
+            self.publish: 7,
+            self.publish_together: 2,
+            self.fetch: 10,
+            self.settle: 7,
+            self.pass_time: 4,
+            self.change: 3,
+        }
         weights |= {self.disconnect: 0.5, self.purge: 0.5, self.redrive: 1, self.members.checkpoint_and_compact: 1}
         for step in self.rng.choices(list(weights), list(weights.values()), k=STEPS):
             step()
@@ -111,6 +118,17 @@ class Sequence:
         self.model.publish(
             [Message(id_, options.group, options.priority, options.ttl_ms) for id_ in ids], options.delay_ms
         )
+
+    def publish_together(self) -> None:
+        """Single messages of several publishers share a log entry, and may share a range."""
+        rng, members, model = self.rng, self.members, self.model
+        groups = rng.choices((*"aabcdefg", ""), k=min(rng.randint(2, 9), model.max_messages - len(model.messages)))
+        shared = {"priority": rng.choice((0, 0, 1)), "ttl_ms": rng.choice((0, 0, 1_500))}
+        options = [(c.DeliveryOptions(group=group, **shared),) for group in groups]
+        frames = [frame(members.root, ("q", bytes(rng.randint(1, 3))), delivery_options=each) for each in options]
+        members.apply(c.EnqueueBatch(tuple(frames)))
+        first = members.index * limits.BATCH_MESSAGES_MAX
+        model.publish([Message(id_, group, **shared) for id_, group in enumerate(groups, first)])
 
     def fetch(self) -> None:
         name, amount = self.rng.choice(list(self.consumers)), self.rng.choice((1, 1, 2, 3, 20))

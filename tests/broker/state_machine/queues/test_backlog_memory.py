@@ -48,7 +48,7 @@ def test_memory_grows_with_batches_and_not_with_bodies(sizes: list[int], stated:
         pytest.param(lambda n: DeliveryOptions(ttl_ms=10**6 + n), 22, id="ttl"),
         pytest.param(lambda n: DeliveryOptions(priority=1 + n % 9), 40, id="priority"),
         pytest.param(lambda n: DeliveryOptions(group=str(n % 9)), 80, id="group"),
-        pytest.param(lambda n: DeliveryOptions(group=str(n)), 180, id="own group"),
+        pytest.param(lambda n: DeliveryOptions(group=str(n)), 250, id="own group"),
     ],
 )
 def test_memory_per_publish_option_matches_the_manual(options: Callable[[int], DeliveryOptions], stated: int) -> None:

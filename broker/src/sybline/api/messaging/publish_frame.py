@@ -9,7 +9,7 @@ from itertools import accumulate
 from operator import attrgetter, mul
 from typing import Any, Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.api.messaging.publish_options import (
@@ -22,7 +22,7 @@ from sybline.api.messaging.publish_options import (
 from sybline.delivery.publish_batch import build_batch
 from sybline.service.errors import CallError, strip_traceback
 from sybline.service.validation import check_body_size, check_known_fields, invalid
-from sybline.state_machine.commands import Caller, EnqueueFrame, EnqueueRun
+from sybline.state_machine.commands import Caller, DeliveryOptions, EnqueueFrame, EnqueueRun
 from sybline.state_machine.metadata.labels import split_destinations
 from sybline.v1 import streams_pb2 as pb
 
@@ -31,7 +31,10 @@ _NO_OPTIONS: Final = RowOptions([], {})
 _FIELDS: Final = pb.PublishRequest.DESCRIPTOR.fields_by_name
 _SINGLE_COLUMNS: Final = ("routing_keys", "destinations", "sizes", "counts", "headers", "header_numbers")
 _KEYS, _DESTINATIONS, _SIZES, _COUNTS, _HEADERS, _NUMBERS = (_FIELDS[name] for name in _SINGLE_COLUMNS)
-_SINGLE_FIELDS: Final = frozenset(_FIELDS[name] for name in (*_SINGLE_COLUMNS, "producer", "sequence", "bodies"))
+_SINGLE_FIELDS: Final = frozenset(
+    _FIELDS[name] for name in (*_SINGLE_COLUMNS, "producer", "sequence", "bodies", "groups")
+)
+_GROUPS: Final = _FIELDS["groups"]
 ROUTING_KEYS_MAX: Final = 1_000  # Per frame. Members keep one rejection per key for the latest frames.
 
 
@@ -122,7 +125,7 @@ def read_frame(
 def _read_single_message(
     request: pb.PublishRequest, bodies: memoryview, first: int, caller: Caller, body_bytes_max: int
 ) -> EnqueueFrame | None:
-    """Fast path: return the command if the frame has a single valid message without options.
+    """Fast path: return the command if the frame has a single valid message with no option but a group.
 
     It needs none of the column checks. Listing the fields that are set is faster than testing each of the others.
     """
@@ -142,7 +145,13 @@ def _read_single_message(
     if stored is None or size + len(stored) > body_bytes_max:
         return None
     rows, numbering = (EnqueueRun(0, 1, size),), (request.producer, first - 1, first)
-    return build_batch(caller, (key,), rows, bodies, exchanges=exchanges, headers=(stored,), numbering=numbering)
+    command = build_batch(caller, (key,), rows, bodies, exchanges=exchanges, headers=(stored,), numbering=numbering)
+    if _GROUPS not in fields:
+        return command
+    groups = fields[_GROUPS]
+    if _DESTINATIONS not in fields or len(groups) != 1 or not 0 < len(groups[0].encode()) <= limits.GROUP_BYTES_MAX:
+        return None
+    return structs.replace(command, delivery_options=(DeliveryOptions(group=groups[0]),))
 
 
 def _read_single_set(fields: Mapping[object, Any]) -> bytes | None:

@@ -86,5 +86,7 @@ def _size_expiry_step(state: State, queue: Queue, key: int, messages: int, budge
         is_costly = queue.has_dead_letter_target or len(queue.moves) > 0
         return (min(messages, budget),) * 2 if is_costly else (messages, 1)
     ranges = sum(1 for _ in islice(queue.ranges(key, key + messages), budget + 1))
+    if queue.turns is not None:  # A range may have many groups, and each takes work.
+        ranges = max(ranges, queue.mark_tables().count_groups(key, key + messages))
     is_costly = ranges > budget or queue.moves.is_moved(key)
     return (min(messages, budget),) * 2 if is_costly else (messages, ranges)

@@ -100,10 +100,14 @@ func (c *syblineClient) publisher(address, queue string) (func([]byte) error, er
 	producer, sequence := []byte(crypto.Text()), uint64(0)
 	return func(body []byte) error {
 		sequence++
-		_ = stream.Send(&sybline.PublishRequest{ // Recv returns the reason of a failure
+		request := &sybline.PublishRequest{
 			Producer: producer, Sequence: sequence, RoutingKeys: []string{queue}, Sizes: []uint32{uint32(len(body))}, Bodies: body,
 			Headers: []*sybline.Headers{{Texts: newHeaders()}}, Groups: randomGroups(),
-		})
+		}
+		if request.Groups != nil {
+			request.RoutingKeys, request.Destinations = nil, []*sybline.Destination{{RoutingKey: queue}}
+		}
+		_ = stream.Send(request) // Recv returns the reason of a failure
 		response, err := stream.Recv()
 		if err == nil && (len(response.Refusals) > 0 || response.Confirmed != sequence) {
 			err = errors.New("not stored: " + response.String())

@@ -6,7 +6,7 @@ It only accepts. Whatever it declines goes to the rules of `publishing.py`, whic
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.state_machine import versions
@@ -63,6 +63,7 @@ class _Route(Struct, frozen=True, gc=False):
     vhost: Vhost
     routing_key: str
     queues: Sequence[Queue]
+    takes_turns: bool  # The groups of all its queues do.
     uncounted_header_bytes: int | None  # The lowest of its queues.
 
 
@@ -75,20 +76,34 @@ def _find_route(state: State, command: Enqueue) -> _Route | None:
     if vhost.exchanges.reads_headers(exchange, key):
         return None
     scope = state.accounts.scope_of(caller)
+    takes_turns = all(queue.turns is not None for queue in queues)
     uncounted = 0 if state.streams and any(map(counts_all_headers, queues)) else uncounted_header_bytes(state, vhost)
-    return _Route(caller.user, scope, vhost, key, queues, uncounted)
+    return _Route(caller.user, scope, vhost, key, queues, takes_turns, uncounted)
 
 
 class Appender:
     """Collects consecutive publishes of an entry with the same route and options, and stores them together."""
 
-    __slots__ = ("_header_bytes", "_options", "_position", "_room", "_route", "_routes", "_runs", "_state")
+    __slots__ = (
+        "_groups",
+        "_header_bytes",
+        "_mixes_groups",
+        "_options",
+        "_position",
+        "_room",
+        "_route",
+        "_routes",
+        "_runs",
+        "_state",
+    )
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._routes: dict[object, _Route | None] = state.permitted
         # The collected publishes: the count and size of each, and what they share.
         self._runs: list[tuple[int, int]] = []
+        self._mixes_groups = False  # Each is one message, whose group is in `_groups` instead of in `_options`.
+        self._groups: list[int] = []
         self._route: _Route | None = None
         self._options = NO_DELIVERY_OPTIONS
         self._position = self._header_bytes = 0
@@ -102,19 +117,26 @@ class Appender:
         route = self._routes.get(key) or self._add_route(key, command)
         if route is None or not has_session(state, caller, route.user):
             return False
-        options, header_bytes = NO_DELIVERY_OPTIONS, 0
+        options, header_bytes, group = NO_DELIVERY_OPTIONS, 0, 0
         if frame is not None:
             if frame.delivery_options:
                 options = frame.delivery_options[0]
+                if route.takes_turns and options.group and run.count == 1:
+                    options, group = structs.replace(options, group=""), group_number(options.group)
             if route.uncounted_header_bytes is not None and (sets := frame.headers.sets):
                 if len(sets) > 1:
                     return False
                 header_bytes = len(sets[0]) if len(sets[0]) > route.uncounted_header_bytes else 0
-        if route is not self._route or options != self._options or header_bytes != self._header_bytes:
+        if (
+            route is not self._route
+            or options != self._options
+            or header_bytes != self._header_bytes
+            or (group > 0) != self._mixes_groups
+        ):
             if self._runs:
                 self.flush()
             self._route, self._options, self._header_bytes = route, options, header_bytes
-            self._position, self._room = position, _find_room(route)
+            self._position, self._room, self._mixes_groups = position, _find_room(route), group > 0
         count, size, (messages, body_bytes, quota_bytes) = run.count, run.size_bytes, self._room
         room = messages - count, body_bytes - count * size, quota_bytes - count * (size + header_bytes)
         if room[0] < 0 or room[1] < 0 or room[2] < 0:
@@ -127,6 +149,8 @@ class Appender:
             return False
         self._room = room
         self._runs.append((count, size))
+        if group:
+            self._groups.append(group)
         state.sessions.use(caller.consumer, state.now_ms)
         return True
 
@@ -143,7 +167,10 @@ class Appender:
         if route is None or not self._runs:
             return
         runs, self._runs = self._runs, []
-        group = group_number(options.group)
+        groups, self._groups = self._groups, []
+        group = groups[0] if groups else group_number(options.group)
+        if groups and groups.count(group) == len(groups):
+            groups = []
         marks = measured = MessageMarks(options.ttl_ms, options.priority, group, route.routing_key, self._header_bytes)
         if self._header_bytes:
             uncounted = uncounted_header_bytes(state, route.vhost)
@@ -152,12 +179,14 @@ class Appender:
         is_unmarked = options is NO_DELIVERY_OPTIONS and not marks.header_bytes
         joins = state.version >= versions.JOINED_PUBLISHES and len(runs) > 1
         for count, size_bytes, own_sizes in join_sizes(runs) if joins else [(*run, None) for run in runs]:
+            own_groups, groups = groups[:count], groups[count:]
             for queue in route.queues:
                 if queue.is_plain and is_unmarked:
                     queue.enter(position, count, size_bytes, state.now_ms, own_sizes)
                 else:
                     kept = measured if measured is marks or counts_all_headers(queue) else marks
-                    storing.store(state, queue, MessageRange(position, count, size_bytes, 0), own_sizes, kept)
+                    span = MessageRange(position, count, size_bytes, 0)
+                    storing.store(state, queue, span, own_sizes, kept, 0, own_groups)
                 queue.counters.published += count
             position += count
 

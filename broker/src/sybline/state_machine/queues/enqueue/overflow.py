@@ -242,6 +242,8 @@ def _drop(state: State, queue: Queue, over: int, over_bytes: int, budget: int) -
             state.timers.surpluses.arm(queue)
             break
         span.count = _count_to_drop(queue, span, over, over_bytes)
+        if queue.turns is not None and queue.marked is not None:  # A range may have many groups, and each takes work.
+            used += max(0, queue.marked.count_groups(span.key, span.end) - 1)
         over, over_bytes, used = over - span.count, over_bytes - _drop_range(state, queue, span), used + 1
     return used
 

@@ -33,8 +33,12 @@ def store(
     own_sizes: "array[int] | None",
     marks: MessageMarks,
     due_ms: int = 0,
+    own_groups: Sequence[int] = (),
 ) -> None:
-    """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled."""
+    """Append messages whose keys are above all others. With `due_ms`, in timer time, they are scheduled.
+
+    Where groups take turns, `own_groups` may give each message its group. They still share a range.
+    """
     if queue.history is not None and not due_ms:
         retention.append(state, queue, span, own_sizes, marks.header_bytes)
         return
@@ -45,7 +49,12 @@ def store(
     priority = marks.priority if keeps_priority else 0
     routing_key = marks.routing_key if marks.routing_key != queue.name and options.keeps_routing_keys else None
     kept_ttl_ms = marks.ttl_ms if due_ms else 0
-    if kept_ttl_ms or priority or marks.group or routing_key is not None:
+    if own_groups:
+        counts, ttls_ms, priorities, routing_keys = ([each] * span.count for each in (1, 0, priority, routing_key))
+        queue.mark_tables().marks.extend(
+            range(span.key, span.end), counts, ttls_ms, priorities, own_groups, routing_keys
+        )
+    elif kept_ttl_ms or priority or marks.group or routing_key is not None:
         queue.mark_tables().marks.append(span.key, span.count, kept_ttl_ms, priority, marks.group, routing_key)
     if marks.header_bytes:
         queue.mark_tables().header_sizes.append(span.key, span.count, marks.header_bytes)
@@ -54,7 +63,10 @@ def store(
         queue.mark_tables().schedule.append(span.key, span.count, due_ms, span.size_bytes, span.entered_s)
         state.timers.schedules.arm(queue, due_ms)
     else:
-        queue.append_ready(span, marks)
+        if own_groups:
+            queue.append_to_groups(span, own_groups)
+        else:
+            queue.append_ready(span, marks)
         if marks.ttl_ms or options.message_ttl_ms:
             ttl_ms = min(marks.ttl_ms or options.message_ttl_ms, options.message_ttl_ms or marks.ttl_ms)
             expires_ms = state.timer_ms + max(ttl_ms, limits.TTL_MS_MIN)

@@ -8,7 +8,7 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from itertools import accumulate
+from itertools import accumulate, islice
 from operator import itemgetter
 from typing import Final
 
@@ -25,6 +25,7 @@ from sybline.state_machine.queues.leases import requeuing, subscriptions
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import Holding
+from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.queues.structures.turns import GroupTurns
 from sybline.state_machine.replies import AnyReply, Delivery, Done, Leased, Reason, Rejected, Reply
@@ -344,36 +345,46 @@ def _take_in_turns(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: i
                 yield span
         # The next message of a group that has had its turn may have a higher priority than this level.
         while not capacity.is_full and ((top := turns.top_priority()) >= priority or fresh.messages):
-            if fresh.messages and (
-                top < priority or (top == priority and turns.ungrouped.get(top, 0) < turns.lines[top].first()[0])
-            ):
+            ungrouped = turns.ungrouped.get(priority, 0) if fresh.messages and top <= priority else END
+            if top < priority or (ungrouped < END and ungrouped < next(iter(turns.lines[top]))[0]):
                 span = next(fresh.iterate())
                 if _fit(queue, span, span.count if top < priority else 1, capacity):
                     fresh.remove(span.key, span.count)
                     turns.end_ungrouped_turn(priority)
                     yield span
-            elif (taken := _take_from_group(queue, turns, top, capacity, has_rival=fresh.messages > 0)) is not None:
+            elif (taken := _take_from_line(queue, turns, top, ungrouped, capacity)) is not None:
                 yield taken
             elif not (skips_left := skips_left - 1):
                 return
 
 
-def _take_from_group(
-    queue: Queue, turns: GroupTurns, priority: int, capacity: _Capacity, *, has_rival: bool
+def _take_from_line(
+    queue: Queue, turns: GroupTurns, priority: int, before: int, capacity: _Capacity
 ) -> MessageRange | None:
-    """Take the next message of the first group in a line, or several if nothing else waits for a turn."""
-    tables, line = queue.mark_tables(), turns.lines[priority]
-    number = line.first()[2]
-    group = tables.groups[number]
-    if (free := (turns.limit or 1) - group.slots) <= 0:  # The sweep after a lowered limit has not reached it yet.
+    """Take the messages of the next turns before a ticket, as far as they are in one range."""
+    tables, line, limit = queue.mark_tables(), turns.lines[priority], turns.limit or 1
+    rows = iter(line)
+    numbers = [next(rows)[2]]
+    group = tables.groups[numbers[0]]
+    if group.slots >= limit:  # The sweep after a lowered limit has not reached it yet.
         turns.remove(group)
         return None
     key = group.key_at(group.slots)
-    span = tables.blocked.part(key, key + free)[1]
+    span = tables.blocked.part(key, key + capacity.messages)[1]
     assert span is not None
-    if not _fit(queue, span, 1 if has_rival or line.messages > 1 else span.count, capacity):
+    if line.messages == 1 and before == END and span.count > 1:  # A lone group has all turns.
+        messages = min(span.count, limit - group.slots, group.count_consecutive())
+    else:
+        # With priorities, a turn may uncover a message that must go before the rest of this line.
+        for ticket, _, number in islice(rows, 0 if queue.max_priority else span.count - 1):
+            group, key = tables.groups[number], key + 1
+            if ticket > before or group.slots >= limit or group.key_at(group.slots) != key:
+                break
+            numbers.append(number)
+        messages = len(numbers)
+    if not _fit(queue, span, messages, capacity):
         return None
-    queue.take_turn(number, group, span)
+    queue.take_turns(numbers[: span.count], span)
     return span
 
 

@@ -38,6 +38,11 @@ class MessageGroup(Struct, gc=False):
         key: int = _KEY.unpack_from(self.keys, index * _KEY_BYTES)[0]
         return key
 
+    def count_consecutive(self) -> int:
+        """Return how many of its blocked messages follow each other in the queue, from the first one on."""
+        first = self.key_at(self.slots)
+        return bisect_left(range(self.blocked), True, key=lambda at: self.key_at(self.slots + at) > first + at)
+
 
 class Groups(dict[int, MessageGroup]):
     """The groups that have messages, by number. Their order differs between members."""
@@ -46,7 +51,7 @@ class Groups(dict[int, MessageGroup]):
 
     def join(self, number: int, key: int, messages: int) -> MessageGroup:
         """Append messages to a group as blocked ones, and return the group."""
-        added = array(KEYS, range(key, key + messages))
+        added = _KEY.pack(key) if messages == 1 else array(KEYS, range(key, key + messages))
         if number in self:
             group = self[number]
             group.keys += added
@@ -59,8 +64,10 @@ class Groups(dict[int, MessageGroup]):
         group = self.get(number)
         if group is None:
             return None
-        with memoryview(group.keys).cast(KEYS) as keys:
-            start, stop = bisect_left(keys, key), bisect_left(keys, key + messages)
+        start, stop = 0, 1
+        if messages > 1 or _KEY.unpack_from(group.keys)[0] != key:
+            with memoryview(group.keys).cast(KEYS) as keys:
+                start, stop = bisect_left(keys, key), bisect_left(keys, key + messages)
         del group.keys[start * _KEY_BYTES : stop * _KEY_BYTES]
         if start < group.slots:
             group.slots -= (stop if stop < group.slots else group.slots) - start

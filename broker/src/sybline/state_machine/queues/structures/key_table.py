@@ -54,6 +54,14 @@ class _Chunk(Paged):
                 del column[at]
             self.is_exact = False
 
+    def drop_rows(self, start: int, stop: int) -> int:
+        """Remove whole rows, and return the number of their messages."""
+        messages: int = sum(self.columns[1][start:stop])
+        for column in self.columns:
+            del column[start:stop]
+        self.is_exact = False
+        return messages
+
     def encode(self, capture: Capture) -> bytes:
         return msgpack.encode([each if isinstance(each, list) else column_bytes(each) for each in self.columns])
 
@@ -119,6 +127,9 @@ class KeyTable:
             start, key = first if first > key else key, last if last < end else end
             self.owner.changes()
             chunk.changes()
+            if last < end and start == first and (stop := bisect_left(keys, end) - 1) > at:
+                self.messages -= chunk.drop_rows(at, stop)  # Only the row at `stop` can reach beyond the end.
+                continue
             chunk.cut_out(at, start, key)
             self.messages -= key - start
             if not keys:
@@ -178,12 +189,9 @@ class KeyTable:
         columns, at = self._chunks[place[0]].columns, place[1]
         return None if columns[0][at] > key else (key, 1, *[column[at] for column in columns[2:]])
 
-    def first(self) -> list[Any]:
-        """Return the first row of a table that is not empty."""
-        return [column[0] for column in self._chunks[0].columns]
-
     def __iter__(self) -> Iterator[Row]:
-        return self.between(0, END)
+        for chunk in self._chunks:
+            yield from zip(*chunk.columns, strict=True)
 
     # --- checkpoints ---
     def dump(self) -> list[Row]:

@@ -56,7 +56,15 @@ class MarkTables:
 
     def grouped(self, key: int, end: int) -> Iterator[tuple[int, int, int]]:
         """Yield group, key and count of the messages in [key, end) that have a group."""
-        return ((group, first, count) for first, count, _, _, group, _ in self.marks.between(key, end) if group)
+        for keys, counts, _, _, groups, _ in self.marks.columns_between(key, end):
+            for first, count, group in zip(keys, counts, groups, strict=True):
+                if group:
+                    start = first if first > key else key
+                    yield group, start, (first + count if first + count < end else end) - start
+
+    def count_groups(self, key: int, end: int) -> int:
+        """Return how many rows `grouped` yields."""
+        return sum(1 for _ in self.grouped(key, end))
 
     def grouped_and_due(self) -> Iterator[tuple[int, int, int]]:
         """Yield key, count and group of all messages that have a group and are not scheduled."""

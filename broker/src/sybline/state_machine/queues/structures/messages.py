@@ -7,7 +7,7 @@ requeued, and the first one of each group. If groups take turns, their messages 
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from heapq import merge
 from operator import attrgetter, mul
 from typing import Final, NamedTuple
@@ -309,6 +309,24 @@ class QueueMessages(Paged):
         if self.turns is not None:
             self.update_turn(marks.group, group)
 
+    def append_to_groups(self, span: MessageRange, numbers: Sequence[int]) -> None:
+        """Like `append_ready` where groups take turns, for messages that each have one of these groups."""
+        tables, turns, priority = self.mark_tables(), self.turns, self.priority_of(span.key)
+        assert turns is not None
+        tables.blocked.add(span)
+        self._index_blocked(tables, span)
+        new: dict[int, MessageGroup] = {}  # While consumers keep up, most are new, and can join the line together.
+        for key, number in enumerate(numbers, span.key):
+            if turns.limit and number not in tables.groups:
+                new[number] = tables.groups.join(number, key, 1)
+                continue
+            if new:
+                turns.line_up_new(new, priority)
+                new = {}
+            self.update_turn(number, tables.groups.join(number, key, 1))
+        if new:
+            turns.line_up_new(new, priority)
+
     # --- blocked ---
     def update_turn(self, number: int, group: MessageGroup) -> None:
         """Put a group into the line of its next message, or take it out, after its messages or its limit changed."""
@@ -322,13 +340,20 @@ class QueueMessages(Paged):
         if group.keys and not group.slots:
             self._unblock_first(self.mark_tables(), group)
 
-    def take_turn(self, number: int, group: MessageGroup, span: MessageRange) -> None:
-        """Give slots to the next messages of a group, which goes to the end of the line. The caller leases them."""
+    def take_turns(self, numbers: Sequence[int], span: MessageRange) -> None:
+        """Give slots to the next messages of the first groups in a line, which go to its end. The caller leases them.
+
+        The range has one message of each group, unless there is only one group.
+        """
+        tables, each = self.mark_tables(), span.count // len(numbers)
         assert self.turns is not None
-        self._unblock(self.mark_tables(), span)
-        group.slots += span.count
-        self.turns.remove(group)
-        self.update_turn(number, group)
+        groups = [tables.groups[number] for number in numbers]
+        self._unblock(tables, span)
+        self.turns.remove(*groups)
+        for number, group in zip(numbers, groups, strict=True):
+            group.slots += each
+            if group.blocked:
+                self.update_turn(number, group)
 
     def has_free_slot(self, key: int) -> bool:
         """Return whether a blocked message waits only for its turn."""
@@ -457,7 +482,7 @@ class QueueMessages(Paged):
         for number, start, count in tables.grouped(key, key + messages):
             if (group := tables.groups.leave(number, start, count)) is None:
                 continue
-            if self.turns is not None:
+            if self.turns is not None and (group.keys or group.ticket):
                 self.update_turn(number, group)
             elif group.keys and not group.slots:
                 self._unblock_first(tables, group)

@@ -61,21 +61,35 @@ class GroupTurns:
             self.remove(group)
         if not group.ticket:
             group.ticket = self._issue(priority)
-            if priority not in self.lines:
-                self.lines[priority] = KeyTable(self._owner, KEYS)
-            self.lines[priority].append(group.ticket, 1, number)
+            self._line(priority).append(group.ticket, 1, number)
         self._count(group)
+
+    def line_up_new(self, groups: dict[int, MessageGroup], priority: int) -> None:
+        """Like `line_up`, for many groups that have one message each, and no ticket yet."""
+        first = self._issue(priority)
+        self._issued += len(groups) - 1
+        tickets = range(first, first + len(groups) * _PRIORITIES, _PRIORITIES)
+        self._line(priority).extend(tickets, [1] * len(groups), list(groups))
+        for ticket, group in zip(tickets, groups.values(), strict=True):
+            group.ticket, group.deliverable = ticket, 1
+        self.deliverable += len(groups)
+
+    def _line(self, priority: int) -> KeyTable:
+        if priority not in self.lines:
+            self.lines[priority] = KeyTable(self._owner, KEYS)
+        return self.lines[priority]
 
     def _count(self, group: MessageGroup) -> None:
         deliverable = max(0, min(group.blocked, (self.limit or 1) - group.slots))
         self.deliverable += deliverable - group.deliverable
         group.deliverable = deliverable
 
-    def remove(self, group: MessageGroup) -> None:
-        """Take a group out of its line."""
-        self.lines[group.ticket % _PRIORITIES].remove(group.ticket, group.ticket + 1)
-        self.deliverable -= group.deliverable
-        group.ticket = group.deliverable = 0
+    def remove(self, *groups: MessageGroup) -> None:
+        """Take neighbouring groups out of their line."""
+        self.lines[groups[0].ticket % _PRIORITIES].remove(groups[0].ticket, groups[-1].ticket + 1)
+        for group in groups:
+            self.deliverable -= group.deliverable
+            group.ticket = group.deliverable = 0
 
     def end_ungrouped_turn(self, priority: int) -> None:
         """Move the messages without a group to the end of their line."""
