@@ -2638,7 +2638,7 @@ spec:
                 - type: string
                 minimum: 0
                 maxLength: 32
-                pattern: ^[0-9]+(/[0-9a-z.]+)?$
+                pattern: ^[0-9]+(([.][0-9]+)?/[0-9a-z.]+)?$
               ratePeriod:
                 description: The period of a rateLimit that is a number. Defaults to 1s.
                 type: string
@@ -2817,7 +2817,7 @@ spec:
                     - type: string
                     minimum: 0
                     maxLength: 32
-                    pattern: ^[0-9]+(/[0-9a-z.]+)?$
+                    pattern: ^[0-9]+(([.][0-9]+)?/[0-9a-z.]+)?$
                   ratePeriod:
                     description: The period of a rateLimit that is a number. Defaults to 1s.
                     type: string

@@ -6,6 +6,7 @@ import time
 import pytest
 
 from sybline import Broker, BrokerError
+from sybline.queue_options import QueueOptions
 from sybline.state_machine.commands import Redrive
 from tests.support.examples import receive, take
 from tests.support.python_client import connect
@@ -141,3 +142,25 @@ async def test_the_strictest_limits_of_the_queue_and_its_policies_apply(amqp) ->
         2,
         True,
     )
+
+
+async def test_the_client_warns_if_a_policy_outlasts_its_resume(amqp, caplog) -> None:
+    put_policy(amqp.api, {"paused": True})
+    async with connect(amqp.api) as broker:
+        await broker.create_queue("q")
+        await broker.update_queue("q", paused=False)
+    assert "queue q is still paused by its policy" in caplog.text
+
+
+async def test_a_stream_keeps_the_retention_of_its_policy_beside_keys_of_flow_control(amqp) -> None:
+    await (await amqp.channel()).call("queue.declare", queue="s", durable=True, arguments={"x-queue-type": "stream"})
+    put_policy(amqp.api, {"max-length-bytes": 100_000, "rate-limit": 5})
+    put_policy(amqp.api, {"paused": True}, name="higher", priority=1)
+    options = amqp.api.log.machine.queue_options("s")
+    assert (options.retention_bytes, options.controls_flow) == (100_000, False)
+
+
+@pytest.mark.parametrize(("text", "rate"), [("20/s", (20, 0)), ("5000/h", (5000, 3_600_000)), ("0.5/s", (1, 2_000))])
+def test_a_rate_is_written_with_its_period(text: str, rate: tuple[int, int]) -> None:
+    options = QueueOptions.read({"rate_limit": text})
+    assert (options.rate_limit, options.rate_period_ms) == rate

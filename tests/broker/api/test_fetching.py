@@ -27,6 +27,7 @@ from tests.support.client import Client
 from tests.support.raw_grpc import raw_unary, unfinished_calls
 from tests.support.refusals import refused
 from tests.support.replicas import batch
+from tests.support.tenants import put_policy
 from tests.support.waiting import HANG_S, wait_for
 
 GET_MESSAGES = "/MQ.MQEndpoints/GetMessages"
@@ -385,6 +386,17 @@ async def test_long_poll_returns_as_soon_as_a_message_is_published(
     assert sorted(got) == [b"0", b"1", b"2"]
     assert len(checkouts(api)) == 3, "only one of them is woken for each message"
     assert api.log.barriers == barriers
+
+
+async def test_long_poll_of_a_paused_queue_leases_only_once_it_is_resumed(api: Api, client: Client, queue: str) -> None:
+    put_policy(api, {"paused": True})
+    await client.publish(queue, b"1")
+    fetch = fetch_later(client, queue)
+    await waiting(api, 1)
+    assert not checkouts(api)
+    put_policy(api, {"paused": False})
+    await client.publish(queue, b"2")
+    assert (await fetch)[0][1] == b"1"
 
 
 async def test_long_poll_returns_empty_at_its_timeout(

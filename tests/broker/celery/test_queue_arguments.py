@@ -1,12 +1,14 @@
 """Priorities, TTLs and topic patterns, also with existing queues and on a cluster that is not upgraded yet."""
 
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
 from kombu import Connection, Consumer, Exchange, Producer, Queue, binding
 from kombu.exceptions import ChannelError, InconsistencyError
 
+from sybline.celery import countdowns
 from sybline.errors import MembersTooOld
 from sybline.state_machine import versions
 from tests.support.api_server import Api, serving_api
@@ -173,3 +175,18 @@ async def test_the_arguments_of_flow_control_and_the_group_header_take_effect(ap
         return info(connection, "tasks").blocked
 
     assert await use(api, program) == 1
+
+
+@pytest.mark.parametrize(
+    ("arguments", "hook", "scheduled"), [({}, {}, 0), ({"x-rate-limit": 1}, {}, 1), ({}, {"x-delay": 1}, 1)]
+)
+async def test_a_short_countdown_is_scheduled_under_flow_control_or_with_the_hook(
+    api: Api, arguments: dict, hook: dict, scheduled: int
+) -> None:
+    def program(connection: Connection) -> int:
+        eta = datetime.fromtimestamp(countdowns.clock.wall_ms() / 1000 + 300, UTC).isoformat()
+        queue, headers = Queue("tasks", queue_arguments=arguments), {"task": "t", "eta": eta, **hook}
+        Producer(connection).publish(1, routing_key="tasks", headers=headers, declare=[queue])
+        return info(connection, "tasks").scheduled
+
+    assert await use(api, program) == scheduled

@@ -13,6 +13,7 @@ from sybline.celery.envelope import MALFORMED
 from sybline.client.consumer import PREFETCH_MAX, RETURN_DELAY_S_MAX
 from sybline.client.queue_info import QueueInfo
 from sybline.clock import Clock, SystemClock
+from sybline.queue_options import FLOW_OPTIONS
 
 HELD_S: Final = 600.0  # A task that is due later waits in its queue.
 HELD_MAX: Final = PREFETCH_MAX // 2  # With more unacked messages, a consumer requeues every task that is not due.
@@ -30,6 +31,11 @@ def seconds_until_due(headers: Mapping[str, Any]) -> float:
 def can_requeue(queue: QueueInfo) -> bool:
     """Return whether a nack with a delay is harmless: it uses up no limited attempts, and the task does not expire."""
     return queue.max_attempts is None and not queue.effective_options.message_ttl_ms
+
+
+def can_hold(queue: QueueInfo) -> bool:
+    """Return whether a task may wait in a worker. There it would count as unacked, and start regardless of a rate."""
+    return can_requeue(queue) and not any(getattr(queue.effective_options, name) for name in FLOW_OPTIONS)
 
 
 def requeue_delay_s(due_in_s: float, queue: QueueInfo, *, unacked: int, failures: int) -> float:

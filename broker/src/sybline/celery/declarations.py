@@ -26,7 +26,7 @@ class KombuDeclaration:
     is_auto_delete: bool = False
     is_durable: bool = True
     options: dict[str, Any] = field(default_factory=dict)  # from its arguments
-    can_requeue: bool | None = None  # as `countdowns.can_requeue` says; None: not looked up yet
+    can_hold: bool | None = None  # as `countdowns.can_hold` says; None: not looked up yet
 
     @property
     def name(self) -> str:
@@ -92,21 +92,21 @@ class Declarations:
             return {"defaults": {"max_messages": QUEUE_SIZE}}
         return {"max_messages": self._queue_size}
 
-    def can_requeue(self, broker: BlockingBroker, exchange: str, routing_key: str) -> bool:
-        """Return whether workers can requeue a task until its eta, in all declared queues that it may reach."""
+    def can_hold(self, broker: BlockingBroker, exchange: str, routing_key: str) -> bool:
+        """Return whether workers may hold a task until its eta, in all declared queues that it may reach."""
         queues = list(self._bound.get(exchange, ())) if exchange else [routing_key]
-        return all(_can_requeue(broker, self[queue]) for queue in queues if queue in self)
+        return all(_can_hold(broker, self[queue]) for queue in queues if queue in self)
 
 
-def _can_requeue(broker: BlockingBroker, declared: KombuDeclaration) -> bool:
-    if declared.can_requeue is None:
+def _can_hold(broker: BlockingBroker, declared: KombuDeclaration) -> bool:
+    if declared.can_hold is None:
         try:
-            declared.can_requeue = countdowns.can_requeue(broker.queue_info(declared.name))
+            declared.can_hold = countdowns.can_hold(broker.queue_info(declared.name))
         except BrokerError as error:
             if error.reason not in ("QUEUE_NOT_FOUND", "FORBIDDEN"):  # publishing may work all the same
                 raise
-            declared.can_requeue = True
-    return declared.can_requeue
+            declared.can_hold = True
+    return declared.can_hold
 
 
 def _create(broker: BlockingBroker, declared: KombuDeclaration, options: dict[str, Any]) -> bool:

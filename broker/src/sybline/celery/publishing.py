@@ -20,6 +20,7 @@ from sybline.client.blocking import BlockingBroker
 from sybline.client.errors import BrokerError, PublishError
 from sybline.client.frame import NO_ROUTE, Skipped
 from sybline.client.publish_options import PublishKeywords
+from sybline.state_machine.declared.arguments import DELAY
 
 TOO_OLD_S: Final = 5.0  # After MEMBERS_TOO_OLD, which ends the publish stream, options are left out for this long.
 # Unlike a unary call's error, a publish stream's rejection has no metadata: only its text names the full queue.
@@ -73,9 +74,10 @@ class Publisher:
         _check_skips(self._send(broker, Destination(routing_key), body, options))
 
     def _delay_s(self, broker: BlockingBroker, message: dict[str, Any], exchange: str, routing_key: str) -> float:
-        """Return how long a task waits in its queue. One that is due soon waits in a worker, if that can requeue it."""
+        """Return how long a task waits in its queue. One that is due soon waits in a worker, if its queues allow it."""
         due_in_s = countdowns.seconds_until_due(message["headers"]) if "task" in message["headers"] else 0.0
-        if 0 < due_in_s <= countdowns.HELD_S and self._declarations.can_requeue(broker, exchange, routing_key):
+        may_hold = 0 < due_in_s <= countdowns.HELD_S and DELAY not in message["headers"]
+        if may_hold and self._declarations.can_hold(broker, exchange, routing_key):
             return 0.0
         return due_in_s
 

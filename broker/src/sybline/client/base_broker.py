@@ -330,7 +330,11 @@ class BaseBroker(ExchangeMethods, compat.BrokerAliases):
         requested = QueueOptions.read(options)
         if not requested.specified():
             raise ValueError("update_queue() needs at least one option to change")
-        await update_queue(self._calls_within(timeout), name, requested)
+        queue = await update_queue(self._calls_within(timeout), name, requested)
+        if requested.paused is False and (source := queue.option_sources.get("paused")):
+            log.warning("queue %s is still paused by its %s; remove the key paused there", name, source)
+        for warning in queue.flow.warnings if requested.paused else ():
+            log.warning("queue %s: %s", name, warning)
 
     def _calls_within(self, timeout: float | None) -> Callable[[str, object], Awaitable[Any]]:
         """Return a function for several calls that share one timeout."""

@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Mapping
+from fractions import Fraction
 from typing import Any, Final, NamedTuple
 
 from sybline import limits
 from sybline.util.durations import parse_duration_ms, write_duration
 
 RATE_OPTIONS: Final = ("rate_limit", "rate_period_ms", "rate_burst")
+_RATE: Final = re.compile(r"([0-9]{1,10}(?:\.[0-9]{1,6})?) ?/ ?([0-9.]{0,20})([a-z][a-z0-9 ]{0,20})")
 _SECOND_MS: Final = 1_000
 _BURST_MIN: Final = 2  # With a default of 1, the time of each commit would be lost from the rate.
 
@@ -30,14 +32,15 @@ class Rate(NamedTuple):
 
 
 def parse_rate(value: object) -> tuple[int, int] | None:
-    """Return the limit and the period of `100/m` or `5/10s`, or None if it is malformed or out of range.
+    """Return the limit and the period of `100/m`, `5/10s` or `0.5/s`, or None if it is malformed or out of range.
 
     A period of one second is returned as the default, 0, so that `5/s` and 5 are the same options.
     """
-    found = re.fullmatch(r"([0-9]{1,10}) ?/ ?([0-9.]*)([a-z0-9 ]+)", value.strip()) if isinstance(value, str) else None
+    found = _RATE.fullmatch(value.strip()) if isinstance(value, str) else None
     if found is None:
         return None
-    limit, period_ms = int(found[1]), parse_duration_ms((found[2] or "1") + found[3]) or 0
+    limit, periods = Fraction(found[1]).as_integer_ratio()
+    period_ms = periods * (parse_duration_ms((found[2] or "1") + found[3]) or 0)
     if not (0 < limit <= limits.RATE_LIMIT_MAX and 0 < period_ms <= limits.RATE_PERIOD_MS_MAX):
         return None
     return limit, 0 if period_ms == _SECOND_MS else period_ms

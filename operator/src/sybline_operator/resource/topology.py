@@ -27,7 +27,7 @@ QUEUE_OPTIONS: Final = {
 Bytes = Annotated[int | str, Schema(minimum=0, max_length=24, pattern="^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$")]
 MessageCount = Annotated[int, Schema(format="int64", minimum=1, maximum=4_294_967_295)]
 UnackedCount = Annotated[int, Schema(format="int64", minimum=0, maximum=4_294_967_295)]
-RateText = Annotated[int | str, Schema(minimum=0, max_length=32, pattern="^[0-9]+(/[0-9a-z.]+)?$")]
+RateText = Annotated[int | str, Schema(minimum=0, max_length=32, pattern="^[0-9]+(([.][0-9]+)?/[0-9a-z.]+)?$")]
 DurationText = Annotated[
     str, Schema(max_length=32, pattern=r"^(0|([0-9]{1,15}(\.[0-9]{1,15})?(ms|s|min|m|h|d|MS|S|MIN|M|H|D))+)$")
 ]

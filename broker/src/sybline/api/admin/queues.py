@@ -198,9 +198,10 @@ class QueueAdministration:
         await self._gate.catch_up(call)
         with naming_invalid_options():
             await self._declarations(call).update(request.name, requested)
-        return pb.ConfigureQueueResponse(
-            queue=self._describe_queue(call, request.name), warnings=self._warn(call, request.name)
-        ).SerializeToString()
+        queue, warnings = self._describe_queue(call, request.name), self._warn(call, request.name)
+        if requested.paused is False and (source := queue.option_sources.get("paused")):
+            warnings.append(f"it is still paused by its {source}; remove the key paused there")
+        return pb.ConfigureQueueResponse(queue=queue, warnings=warnings).SerializeToString()
 
     async def update_queue(self, call: Call, request: pb.UpdateQueueRequest) -> bytes:
         """Change the limits of a queue (Q-9)."""

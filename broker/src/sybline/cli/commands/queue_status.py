@@ -11,8 +11,10 @@ def status_rows(queue: pb.Queue) -> list[tuple[str, str]]:
     """Return the rows, as label and value, about unacked messages, rejected publishes and trouble."""
     counts, rows = queue.counts, []
     if queue.flow.held_by:
-        since = f" for {format_duration(queue.flow.paused_ms)}" if queue.flow.paused_ms else ""
-        rows += [("held back by", describe_hold(queue) + since), *(("warning", each) for each in queue.flow.warnings)]
+        detail = f" for {format_duration(queue.flow.paused_ms)}" if queue.flow.paused_ms else ""
+        if queue.flow.held_by == "group_max_unacked" and counts.delayed:
+            detail = "; a message that awaits its retry counts too"
+        rows += [("held back by", describe_hold(queue) + detail), *(("warning", each) for each in queue.flow.warnings)]
     if counts.oldest_unacked_ms:
         rows.append(("oldest unacked", format_duration(counts.oldest_unacked_ms)))
     if rejected := count_rejected(queue):

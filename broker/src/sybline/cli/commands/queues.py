@@ -156,7 +156,7 @@ async def _pause(client: MemberClient, arguments: Namespace) -> CommandResult:
 
 @QUEUES.command("resume", "end the pause of a queue", _NAME)
 async def _resume(client: MemberClient, arguments: Namespace) -> CommandResult:
-    queue = await update_queue(partial(_call_with_options, client), arguments.name, QueueOptions(paused=False))
+    queue = await update_queue(client.call_newer, arguments.name, QueueOptions(paused=False))
     if source := queue.option_sources.get("paused"):
         name = queue.policy if source == "policy" else queue.operator_policy
         raise CommandFailed(f"queue {queue.name} is still paused by the {source} {name}; remove the key paused there")

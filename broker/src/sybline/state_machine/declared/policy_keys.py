@@ -46,7 +46,7 @@ _INERT_OPERATOR_KEYS: Final = _MIRROR_KEYS | _QUORUM_KEYS | {"queue-version"}
 _FOREIGN_KEYS: Final = {
     EXCHANGE: frozenset[str](),
     "classic": _STREAM_KEYS | _QUORUM_KEYS | {"delivery-limit", "dead-letter-strategy"},
-    "stream": _QUORUM_KEYS | _MIRROR_KEYS | {"queue-mode", *QUEUE_KEYS, *FLOW_KEYS} - {"max-length-bytes"},
+    "stream": _QUORUM_KEYS | _MIRROR_KEYS | {"queue-mode", *QUEUE_KEYS} - {"max-length-bytes"},
     "quorum": _STREAM_KEYS | _MIRROR_KEYS | {"queue-mode", "queue-master-locator"},
 }
 
@@ -97,7 +97,10 @@ def to_arguments(definition: Definition) -> dict[str, Any]:
 
 def list_kinds(apply_to: str, definition: Definition) -> tuple[str, ...]:
     """Return what a policy can match: EXCHANGE, and the types of queues."""
-    return tuple(kind for kind in APPLY_TO.get(apply_to, ()) if _FOREIGN_KEYS[kind].isdisjoint(definition))
+    kinds = [kind for kind in APPLY_TO.get(apply_to, ()) if _FOREIGN_KEYS[kind].isdisjoint(definition)]
+    # Flow control must neither displace the policy that has a stream's retention, nor take that policy off the stream.
+    skips_streams = "max-length-bytes" not in definition and not FLOW_KEYS.keys().isdisjoint(definition)
+    return tuple(kind for kind in kinds if not (skips_streams and kind == arguments.STREAM))
 
 
 def combine(definition: Definition, operators: Definition) -> dict[str, Any]:
