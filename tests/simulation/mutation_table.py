@@ -121,7 +121,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a repair comes before any snapshot",
-        off(Journal, "open_sound_snapshot", "self.damage.allows_snapshots", "True"),
+        off(Journal, "open_intact_snapshot", "self.damage.allows_snapshots", "True"),
         DAMAGE,
     ),
     Mutation(
@@ -142,7 +142,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     # --- damaged logs (ADR-0035)
     Mutation(
         "a damaged member votes only for logs that reach its floor",
-        off(Elections, "_is_complete", " and (asked.last_term, asked.last) >= self.floor", ""),
+        off(Elections, "_is_log_up_to_date", " and (asked.last_term, asked.last) >= self.floor", ""),
         LAST_WRITE,
     ),
     Mutation(
@@ -238,14 +238,14 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "only digests of the same round are compared",
-        off(StateCheck, "_judge", "== (request.term, request.number, request.index)", "!= ()"),
+        off(StateCheck, "_compare_digests", "== (request.term, request.number, request.index)", "!= ()"),
         ("corrupt-state",),
     ),
     Mutation(
         "only a majority fences a member",
         off(
             StateCheck,
-            "_judge",
+            "_compare_digests",
             "self._majority_digest(current) not in (None, current.digests[self._node.member])",
             "not current.is_unanimous",
         ),
@@ -253,7 +253,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a member that differs from the majority is fenced",
-        off(StateCheck, "_judge", "self._fence(current)", "pass"),
+        off(StateCheck, "_compare_digests", "self._fence(current)", "pass"),
         ("corrupt-state",),
     ),
     Mutation(
@@ -354,7 +354,9 @@ MUTATIONS: tuple[Mutation, ...] = (
     Mutation("one vote a term", off(Elections, "on_request_vote", "and core.voted_for in (None, peer)", "")),
     Mutation(
         "no vote for a log that is behind",
-        off(Elections, "on_request_vote", "is_complete = self._is_complete(message, now_s)", "is_complete = True"),
+        off(
+            Elections, "on_request_vote", "is_complete = self._is_log_up_to_date(message, now_s)", "is_complete = True"
+        ),
         ("divergent", "partitions", "elections", "late"),
     ),
     Mutation(
@@ -381,7 +383,7 @@ MUTATIONS: tuple[Mutation, ...] = (
                 "if message.index <= core.commit_index",
                 "if message.index <= core.journal.checkpoint_index",
             ),
-            Edit(Follower, "_take_over", "if installation.index <= core.commit_index", "if False"),
+            Edit(Follower, "_install_snapshot", "if installation.index <= core.commit_index", "if False"),
         ),
         ("image behind the state",),
     ),
@@ -562,7 +564,7 @@ MUTATIONS: tuple[Mutation, ...] = (
         off(
             Elections,
             "may_campaign",
-            "self._core.is_voter or self._is_needed_still or self._is_wanted",
+            "self._core.is_voter or self._is_removal_uncommitted or self._must_campaign_as_learner",
             "bool(self._core.configuration.members)",
         ),
         MEMBERS,
@@ -628,7 +630,7 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "an unhealthy member does not count for a change",
-        off(MemberChanges, "_fit_members", " if not self._health.report_of(member).problems", ""),
+        off(MemberChanges, "_healthy_members", " if not self._health.report_of(member).problems", ""),
         ("all disks slow",),
     ),
     Mutation(
@@ -643,12 +645,12 @@ MUTATIONS: tuple[Mutation, ...] = (
     ),
     Mutation(
         "a removed voter may be needed until its removal is committed",
-        off(Elections, "may_campaign", " or self._is_needed_still", ""),
+        off(Elections, "may_campaign", " or self._is_removal_uncommitted", ""),
         ("removed but needed",),
     ),
     Mutation(
         "a learner may be needed before it knows that it is to vote",
-        off(Elections, "may_campaign", " or self._is_wanted", ""),
+        off(Elections, "may_campaign", " or self._must_campaign_as_learner", ""),
         ("promoted without knowing",),
     ),
     Mutation(

@@ -14,7 +14,7 @@ from sybline.membership.configuration import NO_MEMBERS, MemberInfo, first_confi
 from sybline.membership.configuration import Configuration as Members
 from sybline.replication.calls.machine_state import load_stored_state
 from sybline.replication.raft import node
-from sybline.replication.raft.member_changes import draw_cluster_uid
+from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.replication.raft.messages import Message, SnapshotChunk, decode
 from tests.simulation.administrator import Administrator
 from tests.simulation.ambush import Ambush
@@ -111,7 +111,7 @@ class Simulation:
         members = (
             MemberInfo(number, f"machine-{number}", address_of(number), voter=True) for number in range(1, count + 1)
         )
-        return first_configuration(members, 0 if count > 1 else draw_cluster_uid(self._rng))
+        return first_configuration(members, 0 if count > 1 else generate_cluster_uid(self._rng))
 
     def add_machine(self, member: int, first: Members = NO_MEMBERS) -> Host:
         """Add a machine with an empty disk, which is not started yet."""

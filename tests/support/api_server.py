@@ -153,7 +153,7 @@ class Api:
 
     def waiting(self, queue: str) -> int:
         """Return how many consumers wait for messages of a queue."""
-        return self.server.services.gate.multiplexer.scheduler.count_takers(queue)
+        return self.server.services.gate.multiplexer.scheduler.count_waiting_consumers(queue)
 
     async def start(self, version: int = versions.KNOWN) -> None:
         """Listen, with the first administrator in place."""

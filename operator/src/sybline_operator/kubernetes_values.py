@@ -16,7 +16,7 @@ def bytes_of(quantity: str) -> int:
     return int(parse_quantity(quantity))  # type: ignore[no-untyped-call]  # not annotated
 
 
-def is_more(one: str | int, other: str | int) -> bool:
+def is_greater(one: str | int, other: str | int) -> bool:
     """Return whether one quantity is greater than another, in any unit.
 
     Raises:

@@ -26,7 +26,7 @@ _CACHED_BYTES_MAX: Final = 1024  # Of properties, which an idle channel keeps.
 
 
 class Origin(Protocol):
-    """The channel of a published message."""
+    """The channel that receives the confirm of a published message."""
 
     number: int
     is_open: bool
@@ -42,7 +42,7 @@ class Origin(Protocol):
 
 
 class Target(Struct, frozen=True, gc=False):
-    """Where a message is published."""
+    """The destination of a published message."""
 
     method: BasicPublish
     destination: tuple[str, str]  # The routing key, and the exchange by its name in the log.
@@ -126,7 +126,7 @@ class ContentReader:
         self._intake.add_incomplete(size)
 
     def reset(self) -> None:
-        """Forget the message."""
+        """Discard the partly received message."""
         self._intake.incomplete_bytes -= self._held_bytes
         self._body.clear()
         if self._last_properties is None:

@@ -98,13 +98,13 @@ class AmqpServer:
             log.warning("amqp_drain_timed_out", connections=busy, advice="their jobs run again; raise amqp.drain_s")
 
     def _close_idle(self) -> int:
-        """Return how many connections stay open."""
+        """Close the connections without unacked messages, and return how many stay open."""
         busy = 0
         for connection in self._connections:
             if any(each.consumers.holds_messages for each in connection.channels.values()):
                 busy += 1
             else:
-                _ask_to_leave(connection)
+                _request_reconnect(connection)
         return busy
 
     async def drain(self, within_s: float) -> None:
@@ -118,12 +118,12 @@ class AmqpServer:
         while self._logging_in:
             self._drop_oldest_login()
         for connection in self._connections:
-            _ask_to_leave(connection)
+            _request_reconnect(connection)
         if ended:
             await asyncio.wait(ended, timeout=within_s)
 
     def count(self) -> AmqpCounts:
-        """Return the figures for the metrics."""
+        """Return the counts to export as metrics."""
         channels = sum([len(each.channels) for each in self._connections])
         return AmqpCounts(len(self._connections), channels, self._context.unroutable, self._context.errors)
 
@@ -198,7 +198,7 @@ class AmqpServer:
                     asyncio.get_running_loop().call_soon(watcher)
 
 
-def _ask_to_leave(connection: AmqpConnection) -> None:
+def _request_reconnect(connection: AmqpConnection) -> None:
     connection.fail(AmqpError(ReplyCode.CONNECTION_FORCED, "this member is shutting down; connect again"), NO_METHOD)
 
 

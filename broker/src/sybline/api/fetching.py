@@ -105,7 +105,7 @@ class Fetcher:
         return self._machine().allowance(queue, self._log.now_ms())[0] > 0
 
     def _report_interval_s(self, queue: QueueKey) -> float:
-        """Return how long a long poll may be silent. An expiring queue must learn in time that it is in use (F-10)."""
+        """Return how often a long poll reports to the leader, so that a queue in use does not expire (F-10)."""
         expires_s = self._machine().queue_options(queue).expires_ms / 1000
         return min(expires_s / 2, _POLL_REPORT_S) if expires_s else _POLL_REPORT_S
 
@@ -160,7 +160,10 @@ class Fetcher:
         return response
 
     async def _reserve_and_read(self, call: Call, queue: str, deliveries: Sequence[Delivery]) -> bytes:
-        """A session may leave only a few large responses unread (Z-7). Its next fetch waits."""
+        """Reserve memory and read the bodies.
+
+        A session may leave only a few large responses unread (Z-7). Its next fetch waits.
+        """
         if body_bytes_of(deliveries) > LARGE_BYTES:
             try:
                 call.on_done(

@@ -1,4 +1,4 @@
-"""Runs a member as a process: its signals, its limit of open files, and the one line that explains a failed start."""
+"""Runs a member as a process: signal handling, the open file limit, and reporting of startup errors."""
 
 import asyncio
 import os
@@ -37,7 +37,7 @@ async def run(loaded: Loaded) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, partial(_interrupt, stop))
     _allow_open_files()
-    with _reported():
+    with _as_start_error():
         member = MemberProcess(loaded)
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, member.reload)
         await member.start()
@@ -47,7 +47,7 @@ async def run(loaded: Loaded) -> int:
     stopping = asyncio.create_task(stop.wait())
     await asyncio.wait({becoming_ready, stopping}, return_when=asyncio.FIRST_COMPLETED)
     if becoming_ready.done():
-        with _reported():
+        with _as_start_error():
             becoming_ready.result()
     else:
         becoming_ready.cancel()
@@ -75,7 +75,7 @@ def _allow_open_files() -> None:
 
 
 @contextmanager
-def _reported() -> Iterator[None]:
+def _as_start_error() -> Iterator[None]:
     """Turn every error that a start may raise into a StartError of one line."""
     try:
         yield

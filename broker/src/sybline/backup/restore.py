@@ -36,7 +36,7 @@ from sybline.membership.configuration import (
 )
 from sybline.replication.calls.codec import encode_request
 from sybline.replication.calls.machine_state import check_stored_state
-from sybline.replication.raft.member_changes import draw_cluster_uid
+from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand, RaiseVersion, ResetAccess, SuspendExpiry
 from sybline.storage.errors import BadSnapshot, CorruptData, DirectoryInUse
@@ -76,7 +76,7 @@ class Restoration:
         own = member_settings(settings, None, earlier_secrets=())
         alone = first_configuration(
             [MemberInfo(identity.member, own.name, own.address, voter=True)],
-            draw_cluster_uid(secrets.SystemRandom()),
+            generate_cluster_uid(secrets.SystemRandom()),
             voters_awaited=self.voters,
         )
         if manifest is not None:

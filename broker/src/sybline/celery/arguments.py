@@ -54,11 +54,11 @@ def read_queue_arguments(queue: str, arguments: Mapping[str, Any]) -> dict[str, 
 
 
 def read_properties(message: Mapping[str, Any], *, delay_s: float, expiry_grace_s: float) -> PublishKeywords:
-    """Return the options with which a message of kombu is published.
+    """Return the options with which a kombu message is published.
 
     Args:
         message: The message.
-        delay_s: How long the cluster should keep it back. A worker requeues a task that arrives early.
+        delay_s: How long the cluster should delay it. A worker requeues a task that arrives early.
         expiry_grace_s: How long an expired task stays, so that a worker can store its result as revoked.
     """
     options: PublishKeywords = {}

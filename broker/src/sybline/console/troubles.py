@@ -44,14 +44,14 @@ _RANKS: Final = {kind: rank for rank, kind in enumerate(TroubleKind)}
 
 
 class Trouble(NamedTuple):
-    """One reason, and a sentence with its figures."""
+    """A problem of a queue: its kind, and a description with numbers."""
 
     kind: TroubleKind
     text: str
 
 
 class Trend(NamedTuple):
-    """What only repeated samples of a queue show."""
+    """A queue's trend, derived from several samples."""
 
     ready_before: int  # about a minute ago
     rate_in: float
@@ -81,7 +81,10 @@ def describe_hold(queue: pb.Queue) -> str:
 
 
 def describe_vhost_limits(vhost: vhosts_pb2.Vhost) -> list[str]:
-    """Return the limits that a virtual host has almost reached. At them, it rejects clients whose queues look fine."""
+    """Return the limits that a virtual host has almost reached.
+
+    Reaching one rejects clients even if their queues look healthy.
+    """
     usage = (
         (each.name, getattr(vhost, each.name.removeprefix("max_")), most) for each, most in vhost.limits.ListFields()
     )

@@ -185,7 +185,7 @@ class _Entry:
         return _Entry(self.where, self.document, (*self.path, key), self.value[key])
 
     def wrong_type(self, expected: str) -> InvalidDefinitions:
-        """Return the error for a value that cannot be a secret."""
+        """Return a type error that quotes the value. Do not use it for secrets."""
         if isinstance(self.value, dict | list):
             return self.error(f"must be {expected}")
         shown = quote_key(str(self.value)) if isinstance(self.value, str) else str(self.value).lower()[:20]
@@ -361,7 +361,7 @@ def _named(sections: Mapping[str, _Entry], section: str) -> Iterator[tuple[str, 
 
 
 def _read_contents(sections: Mapping[str, _Entry]) -> Definitions:
-    """Return what the top level and an entry of `vhosts` have in common."""
+    """Read the sections that the top level and an entry of `vhosts` have in common."""
     return Definitions(
         queues={name: _read_queue(queue) for name, queue in _named(sections, "queues")},
         exchanges={name: _read_exchange(exchange) for name, exchange in _named(sections, "exchanges")},

@@ -59,7 +59,7 @@ def change_queues(current: Definitions, wanted: Definitions) -> Iterator[Change]
 
 
 def _define(name: str, given: Definition, has: Definition, defaults: QueueOptions) -> QueueDefinition:
-    """Return the definition that a queue is to have.
+    """Return the desired definition of a queue.
 
     An entry without a type, as every earlier release wrote it, gives all options. The queue keeps its type and
     arguments, because policies and the declarations of programs depend on them.
@@ -96,7 +96,10 @@ def warn_of_arguments(queue: Definition) -> Iterator[str]:
 
 
 def _build_definition(definition: QueueDefinition) -> queues_pb2.QueueDefinition:
-    """A limit that is off is sent as an option, because the member would otherwise fill in the cluster's default."""
+    """Build the definition request.
+
+    A disabled limit is sent as an option, because the member would otherwise fill in the cluster's default.
+    """
     fields, own = show_definition(definition), derive_options(definition, {})
     fields["options"] |= {each.name: own[each.name] for each in LIMITS if own[each.name] == BUILT_IN[each.name]}
     if fields["options"].get("max_messages") == 0:  # It is valid only in this combination.
@@ -193,7 +196,7 @@ def _redefine(name: str, has: Definition, wanted: QueueDefinition, changes: list
 
 
 def _show_origins(definition: QueueDefinition, options: set[str]) -> dict[str, str]:
-    """Return what the values of a queue's options do not show."""
+    """Return the parts of a queue's definition that its option values do not show, for a diff."""
     explicit = dict(definition.options)
     return {
         "type": definition.type or "none",

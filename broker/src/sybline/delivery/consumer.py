@@ -115,7 +115,7 @@ class Consumer:
         self._clock = clock
         self.queue, self.login, self.holder, self._has_session, self.subscription, self.is_poller = identity
         self.key = self.login.key(self.queue)
-        self.priority = 0  # See `Taker`. The adapter sets it before it grants credit.
+        self.priority = 0  # See `LeaseRequester`. The adapter sets it before it grants credit.
         self.is_subscribed = False  # The log has confirmed its subscription.
         self._on_change = on_change
         self.failure: Rejected | SyblineError | None = None  # Once it is set, the adapter must close the consumer.
@@ -234,7 +234,7 @@ class Consumer:
         return self.credit_bytes is None or (self.credit_bytes > 0 and not self._reserved and not self._is_sending)
 
     def ask(self, share: int, available: int) -> LeaseMessages | None:
-        """Reserve credit and return the lease command; see `Taker`."""
+        """Reserve credit and return the lease command; see `LeaseRequester`."""
         if not self.wants_more() or not self.check_access() or self._enter_standby_if_inactive():
             return None
         if not (self.unacked or self._reserved):
@@ -250,7 +250,7 @@ class Consumer:
         return LeaseMessages(self.holder, self.queue, amount, bytes_max, LEASE_MS, login=login)
 
     def on_lease(self, amount: int, outcome: Outcome) -> None:
-        """Handle the outcome of a lease command; see `Taker`."""
+        """Handle the outcome of a lease command; see `LeaseRequester`."""
         self._reserved -= amount
         if type(outcome) is Leased:
             if outcome.deliveries:

@@ -1,6 +1,6 @@
 """One lease for a client that polls: GetMessages, FetchMessages and basic.get.
 
-A `Consumer` leases whenever it has credit. A fetch is a `Taker` too, but one that asks only once.
+A `Consumer` leases whenever it has credit. A fetch is a `LeaseRequester` too, but one that asks only once.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The member as the one client of its log: what all connections bring between two flushes becomes a few entries.
+"""Batches the commands of all connections between two flushes into a few log entries.
 
 A flush proposes the publishes first, then the acks, then the leases. So a lease can take a message that is published in
 the same commit, and the credit of an ack is used at once.

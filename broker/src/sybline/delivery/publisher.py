@@ -18,7 +18,7 @@ from sybline.state_machine.replies import AnyReply
 
 
 class MemberPublisher:
-    """The way of a publish into the log."""
+    """The entry point through which all publishes reach the log."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class MemberPublisher:
         It may overtake one that is still in flight, unless both are frames of one producer (O-5).
 
         Raises:
-            PublishBlocked: it was not admitted. This is no outcome, so that no later publish can overtake it.
+            PublishBlocked: it was not admitted. It is raised inline, so that no later publish can overtake it.
         """
         if (blocker := self.find_blocker()) is not None:
             raise blocker

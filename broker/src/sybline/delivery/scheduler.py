@@ -61,7 +61,7 @@ def ready_runs(command: Enqueue) -> list[tuple[tuple[str, str], int]]:
     ]
 
 
-class Taker(Protocol):
+class LeaseRequester(Protocol):
     """A consumer that waits for messages of one queue."""
 
     priority: int  # It gets messages only while no taker with a higher one waits (T-11).
@@ -73,7 +73,7 @@ class Taker(Protocol):
         """Return whether it can take further messages while its lease commands are in flight."""
 
     def on_lease(self, amount: int, outcome: Outcome) -> None:
-        """Take the outcome of a lease command for `amount` messages. The amount is 0 if the queue was deleted."""
+        """Handle the outcome of a lease command for `amount` messages. The amount is 0 if the queue was deleted."""
 
 
 class _Demand:
@@ -96,8 +96,8 @@ class _Demand:
         self.queue = queue
         self.fair_share = fair_share
         self.consumers = 0  # The open consumers, whether or not they wait. Long polls are only takers.
-        self.takers: OrderedDict[Taker, None] = OrderedDict()  # The one that has waited longest is first.
-        self.standby: dict[bytes, Taker] = {}  # Consumers that wait to become the active one (F-9), by id.
+        self.takers: OrderedDict[LeaseRequester, None] = OrderedDict()  # The one that has waited longest is first.
+        self.standby: dict[bytes, LeaseRequester] = {}  # Consumers that wait to become the active one (F-9), by id.
         self.in_flight = 0  # Lease commands without an outcome.
         self.requested = 0  # Ready messages that they have asked for.
         self.is_yielding = False  # Messages are left to other members, and a timer will check on them.
@@ -105,7 +105,7 @@ class _Demand:
         self.refill: asyncio.TimerHandle | None = None  # It fires when the rate limit allows the next lease.
 
     def top_priority(self) -> int:
-        """Return the highest priority of the takers."""
+        """Return the highest priority of the waiting consumers."""
         return max([each.priority for each in self.takers], default=0) if self.has_priorities else 0
 
 
@@ -138,7 +138,7 @@ class LeaseScheduler:
         """Return whether this member must learn of commits promptly. A consumer without credit may soon get some."""
         return bool(self._demands)
 
-    def count_takers(self, queue: QueueKey) -> int:
+    def count_waiting_consumers(self, queue: QueueKey) -> int:
         """Return how many consumers wait for a queue."""
         demand = self._demands.get(queue)
         return 0 if demand is None else len(demand.takers)
@@ -155,8 +155,8 @@ class LeaseScheduler:
         self.consumers += change
         self._drop_if_idle(demand)
 
-    def offer(self, queue: QueueKey, taker: Taker) -> None:
-        """Ask the taker when messages are available, until it wants no more or is withdrawn."""
+    def offer(self, queue: QueueKey, taker: LeaseRequester) -> None:
+        """Register a consumer for available messages, until it wants no more or is withdrawn."""
         demand = self._demand_for(queue)
         demand.takers[taker] = None
         if taker.priority:
@@ -165,15 +165,15 @@ class LeaseScheduler:
             self._due[queue] = self._due.pop(queue)
         self._check(demand, self._machine())
 
-    def stand_by(self, queue: QueueKey, consumer: bytes, taker: Taker | None) -> None:
-        """Offer an open consumer again once it is the queue's active one. None ends that."""
+    def stand_by(self, queue: QueueKey, consumer: bytes, taker: LeaseRequester | None) -> None:
+        """Register a standby consumer, to be scheduled once it becomes the active one. None unregisters it."""
         if taker is not None:
             self._demands[queue].standby[consumer] = taker
         elif queue in self._demands:
             self._demands[queue].standby.pop(consumer, None)
 
-    def withdraw(self, queue: QueueKey, taker: Taker) -> None:
-        """Stop asking the taker. It still gets the outcomes of its lease commands in flight."""
+    def withdraw(self, queue: QueueKey, taker: LeaseRequester) -> None:
+        """Unregister a consumer. It still gets the outcomes of its lease commands in flight."""
         demand = self._demands.get(queue)
         if demand is not None:
             demand.takers.pop(taker, None)
@@ -322,7 +322,7 @@ class LeaseScheduler:
             self._drop_if_idle(demand)
 
     def _end_yield(self, demand: _Demand, taken: int) -> None:
-        """Lease the messages that were left to other members, unless the queue has counted them as `taken`."""
+        """Lease the messages that were reserved for other members, unless those have `taken` them."""
         demand.is_yielding = False
         machine = self._machine()
         supply = machine.supply(demand.queue)
@@ -332,7 +332,7 @@ class LeaseScheduler:
             self._check(demand, machine)
 
     def _share(self, demand: _Demand, ready: int, messages: int) -> None:
-        """Give the takers of each priority equal shares, and move those that get one to the end of the line."""
+        """Give the consumers of each priority equal shares, round-robin."""
         takers = demand.takers
         sizes = _rank(takers) if demand.has_priorities and messages > 0 else (len(takers),)
         for waiting in chain.from_iterable([range(size, 0, -1) for size in sizes]):
@@ -351,7 +351,7 @@ class LeaseScheduler:
             if taker.wants_more():
                 takers[taker] = None
 
-    def _on_lease(self, demand: _Demand, requested: int, taker: Taker, amount: int, outcome: Outcome) -> None:
+    def _on_lease(self, demand: _Demand, requested: int, taker: LeaseRequester, amount: int, outcome: Outcome) -> None:
         demand.in_flight -= 1
         demand.requested -= requested
         if type(outcome) is Leased:
@@ -362,8 +362,8 @@ class LeaseScheduler:
         taker.on_lease(amount, outcome)
 
 
-def _rank(takers: OrderedDict[Taker, None]) -> list[int]:
-    """Sort takers by falling priority, and return how many have each priority."""
+def _rank(takers: OrderedDict[LeaseRequester, None]) -> list[int]:
+    """Sort consumers by descending priority, and return how many have each priority."""
     ranked = sorted(takers, key=lambda each: -each.priority)
     for each in ranked:
         takers.move_to_end(each)

@@ -34,7 +34,7 @@ class RequestsInFlight:
         with suppress(TimeoutError):
             await asyncio.wait_for(self._none_left.wait(), timeout_s)
 
-    def find_obstacle(self, request: Request) -> CallError | None:
+    def find_rejection(self, request: Request) -> CallError | None:
         """Return why a request cannot be served now, or None if it can."""
         if reason := self.unavailable_because:
             return call_error(

@@ -240,7 +240,7 @@ class _Endpoint:
         return sorted({method for each in matching for method in each.methods or ()})
 
     async def _serve(self, request: Request) -> Response:
-        if (obstacle := self._requests.find_obstacle(request)) is not None:
+        if (obstacle := self._requests.find_rejection(request)) is not None:
             raise obstacle
         if self._context.needs_certificate and not has_certificate(request):
             raise ManagementError(401, "a client certificate is required")

@@ -97,7 +97,7 @@ MemberChange: TypeAlias = AddLearner | Promote | Remove | UpdateAddress | TakeMe
 
 
 class ClusterOrigin(Struct, frozen=True):
-    """The cluster whose data a restored or recovered cluster began with, and the last entry that it took over."""
+    """The source of a restored or recovered cluster, and the last entry inherited from it."""
 
     cluster_uid: int
     index: int
@@ -190,7 +190,7 @@ def with_learner(configuration: Configuration, member: int, name: str, address: 
         raise ChangeRejected(ChangeReason.LIMIT, text)
     _check_address_is_free(configuration, member, address)
     learner = MemberInfo(member, name, address, voter=False)
-    return _next(configuration, (*configuration.members, learner))
+    return _next_version(configuration, (*configuration.members, learner))
 
 
 def with_promoted(configuration: Configuration, member: int) -> Configuration:
@@ -202,7 +202,7 @@ def with_promoted(configuration: Configuration, member: int) -> Configuration:
     found = _find(configuration, member)
     if found.voter:
         raise ChangeRejected(ChangeReason.ALREADY_MEMBER, f"member {member} is already a voter")
-    return _replaced(configuration, structs.replace(found, voter=True))
+    return _with_member_replaced(configuration, structs.replace(found, voter=True))
 
 
 def without(configuration: Configuration, member: int) -> Configuration:
@@ -216,7 +216,7 @@ def without(configuration: Configuration, member: int) -> Configuration:
         text = f"member {member} is the only voter: no other member could lead"
         raise ChangeRejected(ChangeReason.LAST_VOTER, text)
     kept = tuple(each for each in configuration.members if each.id != member)
-    return _next(configuration, kept)
+    return _next_version(configuration, kept)
 
 
 def with_address(configuration: Configuration, member: int, address: str) -> Configuration:
@@ -227,7 +227,7 @@ def with_address(configuration: Configuration, member: int, address: str) -> Con
     """
     found = _find(configuration, member)
     _check_address_is_free(configuration, member, address)
-    return _replaced(configuration, structs.replace(found, address=address))
+    return _with_member_replaced(configuration, structs.replace(found, address=address))
 
 
 def with_cluster_uid(configuration: Configuration, uid: int) -> Configuration:
@@ -249,12 +249,12 @@ def _check_address_is_free(configuration: Configuration, member: int, address: s
             raise ChangeRejected(ChangeReason.ADDRESS_TAKEN, text)
 
 
-def _replaced(configuration: Configuration, member: MemberInfo) -> Configuration:
+def _with_member_replaced(configuration: Configuration, member: MemberInfo) -> Configuration:
     members = (member if each.id == member.id else each for each in configuration.members)
-    return _next(configuration, tuple(members))
+    return _next_version(configuration, tuple(members))
 
 
-def _next(configuration: Configuration, members: tuple[MemberInfo, ...]) -> Configuration:
+def _next_version(configuration: Configuration, members: tuple[MemberInfo, ...]) -> Configuration:
     awaited = _still_awaited(configuration.voters_awaited, members)
     return structs.replace(configuration, version=configuration.version + 1, members=members, voters_awaited=awaited)
 

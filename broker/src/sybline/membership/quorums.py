@@ -14,7 +14,7 @@ def needed(voters: int) -> int:
     return voters // 2 + 1
 
 
-def others_to_meet(voters: int) -> int:
+def required_bootstrap_peers(voters: int) -> int:
     """Return how many peers a bootstrap member must connect to before its empty disk counts as a new one.
 
     This member may have voted before its disk was emptied. Every majority that it could have been part of includes at

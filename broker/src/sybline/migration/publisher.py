@@ -21,14 +21,17 @@ _HEADER_FRAME_OVERHEAD_BYTES: Final = 20
 
 
 class MoveOutcome(NamedTuple):
-    """Messages are stored, or one can never be. One that was nacked or returned has no outcome, and may be retried."""
+    """The result of a publish: stored messages, or a permanently rejected one.
+
+    Nacked or returned ones may be retried.
+    """
 
     messages: list[Message]
     rejection: str = ""
 
 
 class _Content(NamedTuple):
-    """What py-amqp needs of a message to write it."""
+    """The minimal message interface that py-amqp needs for publishing."""
 
     body: bytes
     encoded_properties: bytes
@@ -123,7 +126,10 @@ class _Confirms:
         self._has_return = False
 
     def on_return(self, _: Message) -> None:
-        """The queue is gone, and with it what it has confirmed. A returned message gets an ack too."""
+        """Handle a returned message: the queue was deleted, so its confirms are void.
+
+        A returned message is acked too.
+        """
         self._has_return = True
         self.stored.clear()
 

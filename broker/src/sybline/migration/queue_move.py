@@ -11,7 +11,7 @@ from sybline.migration.connection import BrokerConnection, ChannelClosed, Depth
 from sybline.migration.publisher import QueuePublisher
 from sybline.migration.retry_permissions import RetryPermissions
 from sybline.migration.room import Room
-from sybline.migration.source import BATCH_BYTES, SourceQueue, needs_use
+from sybline.migration.source import BATCH_BYTES, SourceQueue, needs_keepalive
 
 BATCH_MESSAGES_MAX: Final = 256  # A crash duplicates at most one batch of each queue.
 _HELD_MAX: Final = 1_000
@@ -28,7 +28,7 @@ _FULL: Final = "the queue is full at the target"
 
 @dataclass(slots=True)
 class QueueReport:
-    """What has become of a queue. `reasons` say why it is not finished."""
+    """The result of moving a queue. `reasons` say why it is not finished."""
 
     vhost: str
     name: str
@@ -78,7 +78,7 @@ class QueueMove:
         try:
             is_visit = self.source.keep_alive()
             try:
-                self._obstacle = self._find_obstacle()
+                self._obstacle = self._find_blocker()
                 has_progressed = not self._obstacle and self._move_batch()
             finally:
                 if not has_progressed and (is_visit or not self.source.unacked):
@@ -87,18 +87,18 @@ class QueueMove:
             self._obstacle = str(error)
         return has_progressed
 
-    def _find_obstacle(self) -> str:
+    def _find_blocker(self) -> str:
         if self.at_target is None:
             return _MISSING
         depth = self._target.measure(self._name)
-        if not any(depth) and needs_use(self._target, self.at_target, self._target_used_s):
+        if not any(depth) and needs_keepalive(self._target, self.at_target, self._target_used_s):
             self._target_used_s = time.monotonic()
             SourceQueue(self._target, self.at_target).visit()
         if not depth.consumers and (self.source.depth.consumers or not self._moves_idle):
             return "the queue has no consumer at the target"
         if len(self.source.held) >= _HELD_MAX:
             return f"the rest waits behind {_HELD_MAX:,} rejected messages"
-        if denial := self._retries.find_obstacle(self._name, self._replaced):
+        if denial := self._retries.find_rejection(self._name, self._replaced):
             return denial
         self._room.update(self.at_target, depth)
         if self.source.depth.consumers and not self.source.pending:
@@ -116,7 +116,7 @@ class QueueMove:
                 return False
             self._mean_bytes = max(1, sum(each.size for each in queue.pending) // len(queue.pending))
             self._replaced = self._publisher.list_replaced_exchanges(self._name, queue.pending)
-            if denial := self._retries.find_obstacle(self._name, self._replaced):
+            if denial := self._retries.find_rejection(self._name, self._replaced):
                 self._obstacle = "; ".join(filter(None, (denial, self.release())))
                 return False
         before = len(queue.pending)

@@ -20,7 +20,7 @@ class RetryPermissions:
         self._users: list[UserPermissions] = []
         self._due_s = 0.0
 
-    def find_obstacle(self, queue: str, replaced: Iterable[tuple[str, str]]) -> str:
+    def find_rejection(self, queue: str, replaced: Iterable[tuple[str, str]]) -> str:
         """Return why tasks must not move yet, given their old and new exchanges, or "" if they may."""
         for old, new in replaced:
             if denied := [each.user for each in self._list_users() if _loses_retries(each, queue, old, new)]:

@@ -30,8 +30,11 @@ def _is_quorum(connection: BrokerConnection, listed: RunningQueue) -> bool:
     return listed.type == "quorum" and connection.is_rabbitmq
 
 
-def needs_use(connection: BrokerConnection, listed: RunningQueue, used_s: float) -> bool:
-    """Return whether a queue needs a consumer soon. Only that, or an unacked message, renews a quorum queue."""
+def needs_keepalive(connection: BrokerConnection, listed: RunningQueue, used_s: float) -> bool:
+    """Return whether a queue needs a consumer soon to avoid expiry.
+
+    Only that, or an unacked message, renews a quorum queue.
+    """
     expires_s = (listed.limit("expires") or math.inf) / 1000
     return time.monotonic() - used_s > expires_s / _RENEWALS and _is_quorum(connection, listed)
 
@@ -55,7 +58,7 @@ class SourceQueue:
 
     @property
     def delivery_limit(self) -> int | None:
-        """The limit against which closing the channel counts, if any."""
+        """The delivery limit, if closing the channel counts toward one."""
         return self.listed.delivery_limit() if self._is_quorum else None
 
     def _measure(self) -> None:
@@ -67,7 +70,7 @@ class SourceQueue:
         self.depth = Depth(ready, max(0, consumers - own))
 
     def visit(self) -> None:
-        """Like `keep_alive`, for a queue from which nothing is about to move."""
+        """Like `keep_alive`, for a queue that has no batch to move now."""
         if self.keep_alive():
             self.release()
 
@@ -81,7 +84,7 @@ class SourceQueue:
             self._checked_s = time.monotonic()
             for message in filter(self._is_last_attempt, self.unacked):
                 self._renew(message)
-        if self.depth.consumers or self.unacked or not needs_use(self._connection, self.listed, self._taken_s):
+        if self.depth.consumers or self.unacked or not needs_keepalive(self._connection, self.listed, self._taken_s):
             return False
         self.take(1)
         return True
@@ -100,7 +103,7 @@ class SourceQueue:
             self._wait_for_commit()
 
     def _consume(self, count: int) -> int:
-        """Add messages to `pending`, and return how many. A consumer of their own gets no more than are wanted."""
+        """Add messages to `pending`, and return how many. A dedicated consumer avoids prefetching too many."""
         before = len(self.pending)
         with self._connection.using() as client:
             if self._channel is None:
@@ -143,7 +146,7 @@ class SourceQueue:
             self._measure()
 
     def hold(self, message: Message, rejection: str) -> None:
-        """Keep a pending message unacked, so that those behind it can move."""
+        """Keep a pending message unacked, so that later ones can move."""
         if not self._is_last_attempt(message):
             message.body.clear()
         elif self.delivery_limit and self._renew(message):  # The copy comes again, with attempts to spare.

@@ -1,4 +1,4 @@
-"""Moves a share of one virtual host's queues in turns, over one connection to each broker."""
+"""Moves a subset of one virtual host's queues round-robin, over one connection to each broker."""
 
 import contextlib
 import threading
@@ -25,7 +25,7 @@ FAILURES: Final = (ConnectionLost, ChannelClosed, InvalidDefinitions)
 
 
 class Broker(NamedTuple):
-    """One side of a move."""
+    """The source or the target broker of a move."""
 
     api: ManagementApi
     listener: AmqpEndpoint
@@ -33,7 +33,7 @@ class Broker(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class MoveOptions:
-    """What to move, and for how long."""
+    """The options of a move: its queue selection and its time limits."""
 
     timeout_s: float  # without progress, unless it follows
     queues: Collection[str] = ()  # It is empty for all.
@@ -62,7 +62,10 @@ def share_queues(queues: Iterable[RunningQueue], limited: Collection[str]) -> li
 
 
 class VhostMove:
-    """One thread calls `run`. Others may read `reports` and `problem`."""
+    """A worker that moves queues of one virtual host.
+
+    One thread calls `run`; others may read `reports` and `problem`.
+    """
 
     def __init__(self, share: QueueShare, source: Broker, target: Broker, options: MoveOptions) -> None:
         self.vhost, self._target_vhost = share.vhost, options.target_vhost or share.vhost
@@ -81,14 +84,14 @@ class VhostMove:
         with contextlib.closing(self._source), contextlib.closing(self._target):
             try:
                 if self._start(stop):
-                    self._take_turns(stop)
+                    self._run_rounds(stop)
             except FAILURES as error:
                 self.problem = str(error)
             finally:
                 self._release()
 
     def _start(self, stop: threading.Event) -> bool:
-        """Connect, and return whether to go on. Only a command that follows retries an error here."""
+        """Connect, and return whether to continue. Errors are retried only with --follow."""
         while not stop.is_set():
             try:
                 self._list_queues()
@@ -105,7 +108,7 @@ class VhostMove:
                 return not self.problem
         return False
 
-    def _take_turns(self, stop: threading.Event) -> None:
+    def _run_rounds(self, stop: threading.Event) -> None:
         progressed_s = time.monotonic()
         while not stop.is_set():
             try:
@@ -123,7 +126,7 @@ class VhostMove:
             stop.wait(_RETRY_S if self.problem else _POLL_S)
 
     def _keep_source_alive(self) -> None:
-        """The source's queues must outlast a failure of the target. The next round reports these errors."""
+        """Keep the source's queues from expiring while the target is down. The next round reports errors."""
         with contextlib.suppress(ConnectionLost):
             for source in (each.source for each in self._queues.values() if each.source.listed.is_movable):
                 with contextlib.suppress(ChannelClosed):
@@ -133,7 +136,7 @@ class VhostMove:
         return not (self._options.follows or any(each.may_progress for each in self._queues.values()))
 
     def _run_round(self, stop: threading.Event, *, is_last: bool = False) -> bool:
-        """Give a turn to each queue that is due, or at last to all, and return whether any has progressed."""
+        """Step each queue that is due, or all queues in the final round. Return whether any made progress."""
         if is_last or time.monotonic() > self._listed_s + _LISTING_S:
             self._list_queues()
         has_progressed = False

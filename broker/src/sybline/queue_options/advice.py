@@ -19,7 +19,7 @@ def find_warnings(
 ) -> Iterator[str]:
     """Yield the warnings about all options of a queue.
 
-    These are no errors, because the missing part may be created next.
+    These are not errors, because the missing part may be created next.
 
     Args:
         options: The options.

@@ -66,7 +66,7 @@ class QueueField(ABC):
             raise InvalidOption(self.name, f"{self.name} must be {self.allowed}, not {shown}")
 
     def read(self, value: object) -> object:
-        """Return the value that another spelling stands for. Any other value is left to `check`."""
+        """Normalize an alternative spelling of a value. Other values are left to `check`."""
         return value
 
     def show(self, value: Any) -> str:
@@ -80,7 +80,7 @@ def _flag(name: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Number(QueueField):
-    """A whole number."""
+    """An integer option."""
 
     default: int = 0
     minimum: int = 0
@@ -105,7 +105,7 @@ class Number(QueueField):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limit(Number):
-    """A number that release 0.2.0 has too. A cluster setting gives its default, and 0 means no limit."""
+    """A numeric limit, supported since release 0.2.0. A cluster setting gives its default, and 0 means no limit."""
 
     key: str  # in the proto message QueueLimits, in exports and in the setting; also an alias of flag and name
     python_alias: str = ""  # the keyword of release 0.2.0
@@ -194,7 +194,7 @@ def split_rate(options: Mapping[str, Any]) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OneOf(QueueField):
-    """One of a few words."""
+    """An enumerated option."""
 
     default: str
     choices: tuple[str, ...]
@@ -226,7 +226,7 @@ class Name(QueueField):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flag(QueueField):
-    """On or off."""
+    """A boolean option."""
 
     default: bool = False
 

@@ -268,7 +268,7 @@ class QueueOptions:
 
     @property
     def keeps_nothing(self) -> bool:
-        """Whether the length limit is 0. It is valid only in this form, because 0 turns the other limits off."""
+        """Whether the length limit is zero messages, as opposed to a 0 that disables the limit."""
         return type(self.max_messages) is int and not self.max_messages and self.limits_exclude_unacked is True
 
     def specified(self) -> dict[str, Any]:
@@ -293,11 +293,12 @@ class QueueOptions:
 
     def completed(self) -> "QueueOptions":
         """Return these options with the features that a new queue would get. Unspecified limits stay unspecified."""
-        overflow: dict[str, Any] = {"overflow": "skip"} if self.ends_with_consumers else {}  # F-11
+        # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
+        overflow: dict[str, Any] = {"overflow": "skip"} if self.ends_with_consumers else {}
         return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).fit_backoff(self)
 
     def fit_backoff(self, requested: "QueueOptions") -> "QueueOptions":
-        """Return these options with a longest backoff that allows the retry delay, unless the user has chosen one."""
+        """Return these options with the maximum backoff raised to fit the retry delay, unless the user has set it."""
         most_ms = _FEATURE_DEFAULTS["retry_delay_max_ms"]
         if requested.retry_delay_max_ms is None and self.retry_delay_max_ms == most_ms < (self.retry_delay_ms or 0):
             return replace(self, retry_delay_max_ms=self.retry_delay_ms)
@@ -386,7 +387,7 @@ class QueueOptions:
     # --- the log ---
     @classmethod
     def from_stored(cls, stored: object, *, dead_letters: bool) -> "QueueOptions":
-        """Return what the limits in a command, a QueueConfig or QueueStats mean."""
+        """Decode the limits stored in a command, a QueueConfig or QueueStats."""
         values: dict[str, Any] = {each.name: max(0, getattr(stored, each.stored, 0)) for each in LIMITS}
         if dead_letters and getattr(stored, "retry_limit", None) == 0:
             values["max_attempts"] = 1  # the original API's default (N-4)

@@ -68,7 +68,7 @@ async def open_backup_snapshot(engine: Engine) -> BackupSnapshot:
     """
     index, journal = engine.node.applied_index, engine.journal
     engine.node.checkpointing.request(index)
-    while journal.checkpoint_index < index or (snapshot := journal.open_sound_snapshot()) is None:
+    while journal.checkpoint_index < index or (snapshot := journal.open_intact_snapshot()) is None:
         if journal.damage.count:
             raise DataDamaged(_DAMAGED)
         engine.turns.wake()

@@ -114,7 +114,7 @@ class MemberIdentity:
 
 
 class Add(Protocol):
-    """Proposes a command that follows those which are entering the log, and returns its reply as a future."""
+    """Proposes a command after those already entering the log, and returns a future for its reply."""
 
     def __call__(self, command: AnyCommand, *, deadline_s: float) -> "Future[AnyReply]": ...
 
@@ -200,7 +200,7 @@ class ReplicatedLog(Protocol):
         """Report that a needed body of this entry cannot be read, so that it is repaired."""
 
     def lost_data(self) -> LostData:
-        """Return what this member needs, and no member has."""
+        """Return the data that this member needs, and of which no member has a good copy."""
 
     def is_in_memory(self, index: int) -> bool:
         """Return whether `payload` needs no disk for an entry."""
@@ -245,7 +245,7 @@ class ReplicatedLog(Protocol):
         """
 
     async def identify(self, address: str, *, deadline_s: float) -> MemberIdentity:
-        """Return the member that listens at "host:port", once it has proved that it knows the cluster's secret.
+        """Return the member that listens at "host:port", once it has authenticated with the cluster secret.
 
         Raises:
             Unreachable: no member of this cluster responds in time.
@@ -326,7 +326,7 @@ class ReplicatedState(Protocol):
         return []
 
     def forget_pages(self, *, but: Container[int]) -> None:
-        """Make the next capture write all other pages again, as far as they are in memory."""
+        """Make the next capture rewrite all in-memory pages except the given ones."""
 
     def missing_pages(self, stored: Container[int]) -> list[IndexPage]:
         """Return the pages of stream indexes that are neither in memory nor among these."""

@@ -30,7 +30,7 @@ from sybline.replication.interface import (
     ReplicationStatus,
 )
 from sybline.replication.pressure import ResourceAlarm, Watermarks
-from sybline.replication.raft.member_changes import draw_cluster_uid
+from sybline.replication.raft.member_changes import generate_cluster_uid
 from sybline.replication.resource_watch import ResourceUse
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.machine import StateMachine
@@ -137,13 +137,13 @@ class Member(ReplicatedLog):
         index = None if self._engine is None else self._engine.state.applying_index
         return "" if index is None else f"while applying entry {index}"
 
-    def _working(self) -> Engine:
+    def _running_engine(self) -> Engine:
         if self._engine is None:
             raise NoLeader("this member has not started")
         return self._engine
 
-    def _taking_part(self) -> Engine:
-        engine = self._working()
+    def _participating_engine(self) -> Engine:
+        engine = self._running_engine()
         if engine.excluded_because:
             raise NoLeader(engine.excluded_because)
         return engine
@@ -151,7 +151,7 @@ class Member(ReplicatedLog):
     # --- ReplicatedLog ---
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Replicate, apply here, and return the reply; see `ReplicatedLog`."""
-        engine = self._taking_part()
+        engine = self._participating_engine()
         if needed_by(command) > engine.state.machine.version:
             await engine.state_version.wait_for(command, deadline_s=deadline_s)
         return await engine.propose(command, deadline_s=deadline_s)
@@ -165,7 +165,7 @@ class Member(ReplicatedLog):
 
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return once everything acknowledged before this call is applied here; see `ReplicatedLog`."""
-        engine = self._taking_part()
+        engine = self._participating_engine()
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         request = engine.reads.add(note=note, deadline_s=deadline_s, future=future)
         engine.turns.wake()
@@ -177,7 +177,7 @@ class Member(ReplicatedLog):
 
     async def wait_for_leader(self, *, deadline_s: float) -> bool:
         """Return whether a leader is known, waiting up to `deadline_s` seconds for one."""
-        engine = self._working()
+        engine = self._running_engine()
         route, ends_s = engine.route, self._clock.monotonic_s() + deadline_s
         while route.leader is None and not (route.is_stopping or engine.is_removed):
             left_s = ends_s - self._clock.monotonic_s()
@@ -192,12 +192,12 @@ class Member(ReplicatedLog):
         The other members are probably stopping too, so nothing will be committed.
         """
         while await self.wait_for_leader(deadline_s=limits.LEADER_WAIT_S):
-            await self._working().route.wait_for_leader_change(limits.CALLS_END_S_MAX)
-        self._working().proposals.stop()
+            await self._running_engine().route.wait_for_leader_change(limits.CALLS_END_S_MAX)
+        self._running_engine().proposals.stop()
 
     async def transfer_leadership(self, *, deadline_s: float, target: int | None = None) -> bool:
         """Transfer leadership, retrying until the deadline; see `ReplicatedLog`."""
-        administration = self._working().administration
+        administration = self._running_engine().administration
         return await administration.transfer(target=target, deadline_s=deadline_s)
 
     def membership(self) -> Membership:
@@ -217,13 +217,13 @@ class Member(ReplicatedLog):
 
     async def ask_leader_membership(self, *, deadline_s: float) -> Membership:
         """Return the leader's view, confirmed by a quorum after this call; see `ReplicatedLog`."""
-        return await self._working().administration.view(deadline_s=deadline_s)
+        return await self._running_engine().administration.view(deadline_s=deadline_s)
 
     async def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, deadline_s: float
     ) -> Configuration:
         """Make one change of members through the leader; see `ReplicatedLog`."""
-        return await self._working().administration.change(
+        return await self._running_engine().administration.change(
             change, expected_version=expected_version, force=force, deadline_s=deadline_s
         )
 
@@ -231,7 +231,7 @@ class Member(ReplicatedLog):
         """Return the member that listens at "host:port"; see `ReplicatedLog`."""
         try:
             async with asyncio.timeout(deadline_s):
-                found = await self._working().transport.identify(address)
+                found = await self._running_engine().transport.identify(address)
         except TimeoutError as error:
             raise Unreachable("no response in time") from error
         return MemberIdentity(found.member, found.name, found.cluster_uid, found.known_state_version)
@@ -265,7 +265,7 @@ class Member(ReplicatedLog):
         Raises:
             KeyError: the entry is no longer stored, or is damaged.
         """
-        engine = self._working()
+        engine = self._running_engine()
         if index > engine.node.applied_index:
             raise KeyError(index)
         entry: Entry | None = None
@@ -277,11 +277,11 @@ class Member(ReplicatedLog):
 
     def report_missing(self, index: int) -> None:
         """Have a needed body repaired; see `ReplicatedLog`."""
-        self._working().journal.report_hole(index)
+        self._running_engine().journal.report_hole(index)
 
     def lost_data(self) -> LostData:
-        """Return what this member needs, and no member has."""
-        engine = self._working()
+        """Return the data that this member needs, and of which no member has a good copy."""
+        engine = self._running_engine()
         return engine.node.repairs.lost._replace(damaged_files=engine.journal.damage.count)
 
     def is_in_memory(self, index: int) -> bool:
@@ -289,8 +289,8 @@ class Member(ReplicatedLog):
         return self._engine is not None and self._engine.journal.span(index) is None
 
     async def read_ahead(self, indexes: Sequence[int]) -> int:
-        """Have the first of these entries ready for `payload`, and return how many; see `ReplicatedLog`."""
-        return await self._working().storage.read_ahead(indexes)
+        """Prefetch the first of these entries for `payload`, and return how many; see `ReplicatedLog`."""
+        return await self._running_engine().storage.read_ahead(indexes)
 
     def status(self) -> ReplicationStatus:
         """Return this member's local view of Raft."""
@@ -357,19 +357,19 @@ class Member(ReplicatedLog):
     @property
     def peer_port(self) -> int:
         """Return the port that peers connect to."""
-        return self._working().transport.port
+        return self._running_engine().transport.port
 
     async def open_snapshot(self) -> PinnedSnapshot:
         """Return a snapshot with all entries applied so far, for a backup. The caller limits the time."""
-        return await open_backup_snapshot(self._taking_part())
+        return await open_backup_snapshot(self._participating_engine())
 
     def on_fenced(self, call: Callable[[], None]) -> None:
         """Call a function whenever this member's state is found to have diverged. Call this after `start`."""
-        self._working().on_fenced = call
+        self._running_engine().on_fenced = call
 
     def set_watermarks(self, marks: Watermarks) -> None:
         """Change the disk and memory watermarks. Call this after `start`."""
-        self._working().resources.set_watermarks(marks)
+        self._running_engine().resources.set_watermarks(marks)
 
     @property
     def resources(self) -> ResourceUse:
@@ -410,5 +410,5 @@ def _first_members(settings: MemberSettings) -> Configuration:
     names[settings.member] = settings.name
     members = [MemberInfo(m, names[m], address, voter=True) for m, address in addresses.items()]
     # A single member picks the cluster UID immediately, because no peer could reject it after the loss of its disk.
-    uid = 0 if settings.peers else draw_cluster_uid(secrets.SystemRandom())
+    uid = 0 if settings.peers else generate_cluster_uid(secrets.SystemRandom())
     return first_configuration(members, uid, voters_awaited=settings.voters_awaited)

@@ -108,7 +108,7 @@ class StateCheck:
         if isinstance(message, DigestReport):
             self._reports = {each: report for each, report in self._reports.items() if each in self._node.others}
             self._reports[peer] = message
-            self._judge()
+            self._compare_digests()
         elif (message.term, message.number) > self._newest:
             self._end_round()
             self._join(message)
@@ -135,7 +135,7 @@ class StateCheck:
         digest = hashlib.sha256(b"".join(state_slice.parts)).digest()
         self._round = _Round(request, state_slice, {node.member: digest})
         self._broadcast(DigestReport(request.term, request.number, request.index, RELEASE, digest))
-        self._judge()
+        self._compare_digests()
 
     def _read(self, start: Cursor) -> StateSlice | None:
         try:
@@ -168,7 +168,7 @@ class StateCheck:
         self._is_reported = not ended.is_unanimous
 
     # --- the verdict ---
-    def _judge(self) -> None:
+    def _compare_digests(self) -> None:
         current = self._round
         if current is None:
             return

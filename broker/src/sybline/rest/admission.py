@@ -36,4 +36,4 @@ class RestAdmission:
     def _find_obstacle(self, request: Request) -> CallError | None:
         if reason := self._closed_because():
             return call_error("PERMISSION_DENIED", "{}", Word(reason), reason="FORBIDDEN")
-        return self._requests.find_obstacle(request)
+        return self._requests.find_rejection(request)

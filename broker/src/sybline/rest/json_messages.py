@@ -157,7 +157,7 @@ def _list_spellings(names: tuple[str, ...]) -> dict[str, str]:
 def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str]) -> dict[str, Any]:
     """Return a message's object in a form that protobuf's parser reads without guessing."""
     if not isinstance(given, dict):
-        raise _wrong(place, "a JSON object")
+        raise _invalid_value(place, "a JSON object")
     prefix, fields = f"{place}." if place else "", descriptor.fields_by_name
     named = name_fields(given, tuple(fields), prefix)
     if "rate_limit" in named:
@@ -172,19 +172,19 @@ def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str])
     }
     for oneof in descriptor.oneofs if len(checked) > 1 else ():
         if len(chosen := [each.name for each in oneof.fields if each.name in checked]) > 1:
-            raise _wrong(place or "the body", f"an object with only one of {', '.join(chosen)}")
+            raise _invalid_value(place or "the body", f"an object with only one of {', '.join(chosen)}")
     return checked
 
 
 def _check_field(field: Any, value: Any, place: str, warnings: list[str]) -> Any:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         if not isinstance(value, dict):
-            raise _wrong(place, "a JSON object")
+            raise _invalid_value(place, "a JSON object")
         entry = field.message_type.fields_by_name["value"]
         return {key: _check_value(entry, each, f"{place}.{escape(key)}", warnings) for key, each in value.items()}
     if field.is_repeated:
         if not isinstance(value, list):
-            raise _wrong(place, "a list")
+            raise _invalid_value(place, "a list")
         return [_check_value(field, each, f"{place}[{index}]", warnings) for index, each in enumerate(value)]
     return _check_value(field, value, place, warnings)
 
@@ -197,7 +197,7 @@ def _check_value(field: Any, value: Any, place: str, warnings: list[str]) -> Any
     if isinstance(value, str):
         value = _read_spelling(field, value, warnings)
     if not _fits(field, value):
-        raise _wrong(place, _describe_allowed(field))
+        raise _invalid_value(place, _describe_allowed(field))
     return value
 
 
@@ -206,7 +206,7 @@ def _is_duration(field: Any) -> bool:
 
 
 def _read_spelling(field: Any, text: str, warnings: list[str]) -> object:
-    """Return what a text such as `30s` or `topic` stands for, or else the text."""
+    """Convert a text such as `30s` or `topic` to its protobuf value. Return other texts unchanged."""
     if field.enum_type is not None:
         names, prefix = field.enum_type.values_by_name, field.enum_type.name
         return next((each for each in (to_choice(text, names), to_choice(prefix + text, names)) if each in names), text)
@@ -247,7 +247,9 @@ def _check_base64(value: Any, place: str) -> str:
         else:
             if text in (encoded, encoded.rstrip("=")):
                 return text
-    raise _wrong(place, "base64; to publish plain text, use /broker/submit" if place.endswith("data") else "base64")
+    raise _invalid_value(
+        place, "base64; to publish plain text, use /broker/submit" if place.endswith("data") else "base64"
+    )
 
 
 def _unwrap(text: str) -> str:
@@ -257,6 +259,6 @@ def _unwrap(text: str) -> str:
     return "".join((*full, last)) if is_wrapped else text
 
 
-def _wrong(place: str, expected: str) -> CallError:
+def _invalid_value(place: str, expected: str) -> CallError:
     """Return the error for an invalid value. The value is not quoted, because it may be a password."""
     return invalid(place, "{} must be {}", Word(place), Word(expected))

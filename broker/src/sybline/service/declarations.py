@@ -82,7 +82,7 @@ class QueueDeclarations:
 
         Raises:
             InvalidOption: the request is invalid.
-            CallError: its dead-letter target is no valid name.
+            CallError: its dead-letter target is not a valid name.
         """
         if (queue := self._find(name)) is not None:
             return await self._redeclare(queue, key, request)
@@ -113,14 +113,14 @@ class QueueDeclarations:
         return structs.replace(command, declaration=write_legacy_declaration(definition))
 
     async def _redeclare(self, queue: QueueStats, key: str, request: QueueRequest) -> AnyReply:
-        """Propose the whole matching options, because a temporary queue may be gone when the command is applied."""
+        """Propose a redeclaration with all options, because a temporary queue may be gone when it is applied."""
         declared, wanted = queue.declared, request.options.features()
         if request.queue_type and (difference := compare_arguments(queue, request)):
-            return _exists(queue, difference)
+            return _queue_exists_reply(queue, difference)
         candidates = ((declared.own, declared.definition), (declared.first, declared.original))
         matching = [each for each in candidates if not any(_compare(wanted, each[0].by_name()))]
         if not matching:
-            return _exists(queue, next(_compare(wanted, declared.own.by_name())))
+            return _queue_exists_reply(queue, next(_compare(wanted, declared.own.by_name())))
         stored, definition = matching[0]
         config = structs.replace(_resolve_limits(queue, request.options.limits()), dead_letter=request.dead_letters)
         own = StoredOptions(config, stored.features if wanted or request.queue_type else DEFAULT_FEATURES)
@@ -130,7 +130,10 @@ class QueueDeclarations:
         return reply
 
     def _must_record_reject(self, queue: QueueStats, request: QueueRequest) -> bool:
-        """Return whether a program asks for `reject`, which the queue has only by default, so a policy could drop."""
+        """Return whether a requested overflow `reject` must be stored explicitly.
+
+        A policy could override the default.
+        """
         is_default = "overflow" not in dict(queue.declared.definition.options)
         is_reject = request.options.overflow == queue.declared.own.features.overflow == "reject"
         return is_reject and is_default and self._has_definitions and self._machine().queue_owner(queue.key) is None
@@ -220,7 +223,7 @@ def _compare(received: Options, current: Options) -> Iterator[Difference]:
     return (Difference(name, each, current.get(name)) for name, each in received.items() if each != current.get(name))
 
 
-def _exists(queue: QueueStats, difference: Difference) -> Rejected:
+def _queue_exists_reply(queue: QueueStats, difference: Difference) -> Rejected:
     values: tuple[Any, ...] = (difference.current, difference.received)
     shown = (str(value).lower() if isinstance(value, bool | None) else value for value in values)
     return Rejected(Reason.QUEUE_EXISTS, queue.name, (difference.name, *shown))

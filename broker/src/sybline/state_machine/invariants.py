@@ -17,7 +17,7 @@ from sybline.state_machine.vhosts.vhost import Vhost
 
 
 def check_invariants(state: State) -> None:
-    """Raise AssertionError when the state contradicts itself."""
+    """Raise AssertionError if the state is inconsistent."""
     state.accounts.check_invariants()
     state.sessions.check_invariants()
     state.outside.check_invariants()
@@ -32,18 +32,18 @@ def check_invariants(state: State) -> None:
         _check_sums(queue)
         _check_leases(state, queue)
         _check_origins(queue)
-        _check_family(state, queue)
+        _check_dead_letter_links(state, queue)
     for vhost in state.vhosts.values():
         _check_vhost(state, vhost)
         _check_routing(vhost)
-    _check_people(state)
+    _check_accounts(state)
     _check_computed(state)
     assert all(name in state.queues for name in state.ownership.queues), "no owner outlives its queue"
     assert all(map(state.accounts.user, state.ownership.users)), "no owner outlives its user"
 
 
 def _check_lists(queue: Queue) -> None:
-    """Each list is sorted, and no message is in two of them (L-3, P-6)."""
+    """Check that each list is sorted, and no message is in two of them (L-3, P-6)."""
     for spans in queue.range_sets:
         found = _ranges(spans)
         assert found == sorted(found), "ranges are sorted"
@@ -114,7 +114,7 @@ def _key(span: MessageRange) -> int:
 
 
 def _check_sums(queue: Queue) -> None:
-    """Counters and bytes equal what they count (B-3)."""
+    """Check that the counters and byte totals match the messages (B-3)."""
     body_bytes = sum(queue.body_bytes(span.key, span.count, span.size_bytes) for span in queue.ranges())
     assert body_bytes + queue.retained_bytes == queue.bytes, "bytes are exact"
     assert queue.parked_bytes == sum(queue.body_bytes(s.key, s.count, s.size_bytes) for s in queue.parked.spans)
@@ -167,7 +167,7 @@ def _check_origins(queue: Queue) -> None:
     assert dead_letters == queue.moves.dead_letters
 
 
-def _check_family(state: State, queue: Queue) -> None:
+def _check_dead_letter_links(state: State, queue: Queue) -> None:
     if queue.source is not None:
         assert queue.source.dead_letters is queue
         assert queue.dead_letter_of == queue.source.name
@@ -216,7 +216,7 @@ def _check_routing(vhost: Vhost) -> None:
     assert bindings == sum(len(queue.keys) for queue in vhost.queues.values())
 
 
-def _check_people(state: State) -> None:
+def _check_accounts(state: State) -> None:
     owners = {each.user for each in state.sessions if each.login is not None and each.login.permissions is not None}
     assert owners == set(state.accounts.token_user_names()), "a token user lasts as long as its session (J-2)"
     for session in state.sessions:

@@ -295,5 +295,5 @@ class StateMachine(StateReads, AccountReads, SubscriptionReads, StreamReads, sus
         return machine
 
     def check_invariants(self) -> None:
-        """Raise AssertionError if the state contradicts itself. For tests and diagnosis."""
+        """Raise AssertionError if the state is inconsistent. For tests and diagnosis."""
         check_invariants(self._state)

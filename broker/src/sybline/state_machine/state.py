@@ -37,7 +37,7 @@ _STALE_DUES: Final = 1024
 _PERMITTED_MAX: Final = 1024
 
 
-class Dues:
+class LeaseDeadlines:
     """Schedules lease expiry: a heap with the `due_ms` of each holding, plus stale entries.
 
     An entry counts only if its holding has the same `due_ms`, so the heap is not part of a checkpoint.
@@ -163,7 +163,7 @@ class State:
         self.streams: dict[int, Queue] = {}  # The queues that are streams, by number.
         self.holders: dict[bytes, dict[int, Queue]] = {}  # consumer -> queues with a holding of it
         self.holdings = 0
-        self.dues = Dues()
+        self.dues = LeaseDeadlines()
         self.timers = QueueTimers.of(self.numbers)
         self.subscribed: dict[bytes, Queue] = {}  # The queue of each consumer that has a subscription.
         self.subscribed_at: dict[bytes, set[bytes]] = {}  # These consumers by their member process.
@@ -198,7 +198,7 @@ class State:
         return self.vhosts[caller.vhost]
 
     def find_queue(self, caller: Caller, name: str) -> Queue | None:
-        """Return the queue that an authenticated caller means by a name."""
+        """Return the queue with this name in an authenticated caller's virtual host."""
         return self.vhosts[split_principal(caller.principal)[1]].queues.get(name)
 
     def remember_permitted(self, key: object, value: object) -> None:

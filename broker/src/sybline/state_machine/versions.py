@@ -25,7 +25,7 @@ SESSION_EVICTION: Final = 2  # A login at the session limit evicts the session t
 FETCH_RETURNS_NEW: Final = 2  # A fetch does not redeliver its session's leases first (L-1).
 SHARED_FAILURES: Final = 2  # Several unacked messages of one response count no failed attempt (N-5).
 ZERO_ATTEMPTS_IS_UNLIMITED: Final = 2  # This holds for a queue without a dead-letter queue (N-4).
-REJECT_RECORDS_TIME: Final = 2  # D-2
+REJECT_RECORDS_TIME: Final = 2  # A rejected message's dead letter records the time of the reject (D-2).
 
 # --- release 0.3.0 ---
 DELIVERY_FEATURES: Final = 3  # The state has exchanges, timers, subscriptions, connections and owners.
@@ -140,7 +140,7 @@ def needed_by(value: Stored) -> int:
 
 
 def trimmed(value: Stored) -> Stored | list[object]:
-    """Return what to encode for a value: the value itself, or its fields without those at the end that are not used."""
+    """Return a value ready for encoding, without the trailing fields that have their defaults."""
     unused = 0
     for field in reversed(_later_fields(type(value))):
         if getattr(value, field.name) != field.default:

@@ -28,7 +28,7 @@ _BTRFS: Final = 0x9123683E
 _ALWAYS_COPY: Final = {0x2FC12FC1: "ZFS", 0xCA451A4E: "bcachefs"}
 
 
-def overwrite_new_files(directory: Path) -> None:
+def disable_copy_on_write(directory: Path) -> None:
     """Have btrfs overwrite the files that are created in a directory from now on, at any depth.
 
     The flag does not change files that exist already. On other file systems this does nothing.

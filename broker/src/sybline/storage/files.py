@@ -112,7 +112,7 @@ class Files(ReadableFiles, Protocol):
         """
 
     def uncached(self) -> ReadableFiles:
-        """Return these files as the device has them, because the page cache would hide damage."""
+        """Return a view of the files that bypasses the page cache, which would hide damage."""
 
     def random32(self) -> int:
         """Return 32 random bits, for checksum seeds and snapshot ids."""
@@ -137,7 +137,7 @@ class RealFile:
                 data = os.pread(self._descriptor, missing, offset + size - missing)
                 parts.append(data)
         except OSError as error:
-            raise self._named(error) from error
+            raise self._with_filename(error) from error
         return b"".join(parts)
 
     def write_at(self, offset: int, parts: Sequence[bytes]) -> None:
@@ -150,7 +150,7 @@ class RealFile:
                     self._write_rest(offset + written, memoryview(b"".join(group))[written:])
                 offset += total
         except OSError as error:
-            raise self._named(error) from error
+            raise self._with_filename(error) from error
 
     def _write_rest(self, offset: int, rest: memoryview) -> None:
         while rest:
@@ -164,13 +164,13 @@ class RealFile:
         try:
             allocate(self._descriptor, size)
         except OSError as error:
-            raise self._named(error) from error
+            raise self._with_filename(error) from error
 
     def sync(self) -> None:
         try:
             sync_data(self._descriptor)
         except OSError as error:
-            raise self._named(error) from error
+            raise self._with_filename(error) from error
 
     def close(self) -> None:
         """Close the file. A second call does nothing, because the descriptor may belong to another file by then."""
@@ -178,7 +178,7 @@ class RealFile:
         if descriptor >= 0:
             os.close(descriptor)
 
-    def _named(self, error: OSError) -> OSError:
+    def _with_filename(self, error: OSError) -> OSError:
         """Return the error with the file's name added. For an open file the system gives none."""
         try:
             name = str(Path(f"/proc/self/fd/{self._descriptor}").readlink())
@@ -205,7 +205,7 @@ class RealFiles:
 
     def make_directory(self, path: Path) -> None:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        copy_on_write.overwrite_new_files(path)
+        copy_on_write.disable_copy_on_write(path)
 
     def rename(self, source: Path, target: Path) -> None:
         source.rename(target)

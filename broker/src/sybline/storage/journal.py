@@ -205,7 +205,7 @@ class Journal(CheckpointedLog):
         self._snapshots.add(snapshot)
         return snapshot
 
-    def open_sound_snapshot(self, base: EntryId = NO_ENTRY) -> Snapshot | None:
+    def open_intact_snapshot(self, base: EntryId = NO_ENTRY) -> Snapshot | None:
         """Like `open_snapshot`, but return None while the files may be damaged or lack entries."""
         try:
             return self.open_snapshot(base) if self.damage.allows_snapshots else None

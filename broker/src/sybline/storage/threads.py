@@ -1,7 +1,7 @@
 """The threads that access a member's files, so that a slow disk never blocks the event loop.
 
 One thread syncs the log; another writes checkpoints, snapshots and cold files. The Raft node decides what they write,
-and when. An error in a thread is re-raised on the loop, inside the fail-stop edge. The journal is closed only while
+and when. An error in a thread is re-raised on the loop, under the fail-stop guard. The journal is closed only while
 neither thread is writing. Message bodies are read by separate threads, because a hanging disk blocks them.
 
 Only a vote, a term and the switch to a received snapshot are synced on the loop, because nothing may happen before they

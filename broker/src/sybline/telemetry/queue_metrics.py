@@ -159,7 +159,7 @@ class QueueTable:
             deleted: The final counters of the queues that were deleted since the last call, by number.
             vhosts: The stored name of each virtual host, by number.
         """
-        shown, others = _capped(queues, vhosts)
+        shown, others = _split_by_series_limit(queues, vhosts)
         rows = [(queue_labels(queue.name, vhosts[queue.vhost]), queue) for queue in shown]
         counters = self._others.count(shown, others, self._keep_deleted(rows, deleted, now_ms))
         removed = {labels: _expected_removals(each) | each.counters.removed for labels, each in rows}
@@ -274,7 +274,9 @@ def _fill_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[s
 
 
 # --- the cap ---
-def _capped(queues: Iterable[QueueStats], vhosts: Collection[int]) -> tuple[list[QueueStats], list[QueueStats]]:
+def _split_by_series_limit(
+    queues: Iterable[QueueStats], vhosts: Collection[int]
+) -> tuple[list[QueueStats], list[QueueStats]]:
     """Return the queues with series of their own, at most QUEUE_METRIC_SERIES_MAX, and the others.
 
     Virtual hosts take turns, so one with very many queues leaves the others their series.
@@ -331,10 +333,12 @@ class _OtherCounters:
         """Return the totals as of now. `others` and `deleted` are all queues without series of their own."""
         now = {queue.number: queue.counters for queue in others}
         if self._seen is None:
-            self._correction = _negative(_sum_counters(now.values()))
+            self._correction = _negate_counters(_sum_counters(now.values()))
         else:
             gone = [counters for number, counters in (self._seen | dict(deleted)).items() if number not in now]
-            moved_in = [_negative(each) for number, each in self._shown.items() if number in now or number in deleted]
+            moved_in = [
+                _negate_counters(each) for number, each in self._shown.items() if number in now or number in deleted
+            ]
             self._correction = _sum_counters([self._correction, *gone, *moved_in])
         self._seen, self._shown = now, {queue.number: queue.counters for queue in shown}
         return _sum_counters([self._correction, *now.values()])
@@ -364,7 +368,7 @@ def _sum_reasons(reasons: Iterable[Mapping[str, int]]) -> dict[str, int]:
     return total
 
 
-def _negative(counters: QueueCounters) -> QueueCounters:
+def _negate_counters(counters: QueueCounters) -> QueueCounters:
     fields: dict[str, Any] = {}
     for name, value in structs.asdict(counters).items():
         fields[name] = {reason: -count for reason, count in value.items()} if isinstance(value, dict) else -value

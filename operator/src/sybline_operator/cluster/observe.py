@@ -25,7 +25,7 @@ from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at
 from sybline_operator.cluster.recovery_record import read_recovery
 from sybline_operator.cluster.services import read_services
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import condition_age_s, is_more, seconds_between
+from sybline_operator.kubernetes_values import condition_age_s, is_greater, seconds_between
 from sybline_operator.manifests.common import is_being_deleted, is_ours
 from sybline_operator.manifests.configuration import CONFIG_KEY
 from sybline_operator.manifests.made_of import MADE_OF_ANNOTATION
@@ -87,7 +87,7 @@ def observe(
         found = _workload(workload, owner_uid)
         if workload is not None and found is not None:
             is_old = not is_claim_metadata_current(found.claim_metadata, spec.common_metadata)
-            if is_old or is_more(storage_size, found.storage_size):
+            if is_old or is_greater(storage_size, found.storage_size):
                 found = replace(found, has_old_claim_metadata=is_old, refused=_dry_run_recreation(api, workload))
         if found is not None and len(pods) < found.replicas:
             found = replace(found, create_error=_create_error(api, namespace, found.uid))

@@ -4,7 +4,7 @@ from datetime import timedelta
 from typing import Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import is_more
+from sybline_operator.kubernetes_values import is_greater
 from sybline_operator.manifests.common import DEFAULT_CONTAINER_ANNOTATION, Wanted, digest, metadata, pod_metadata
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
@@ -141,7 +141,7 @@ def _hold_state_version(template: Json, version: int) -> None:
 
 
 def _source_cluster(wanted: Wanted, source: RestoreSource) -> str:
-    """Return whose backups a restore may take: its own, unless the spec names a backup, cluster or location."""
+    """Return the cluster to restore from: this one, unless the spec names a backup, cluster or location."""
     if source.cluster_id or source.backup != "latest":
         return source.cluster_id
     own = wanted.spec.backup and wanted.spec.backup.s3
@@ -188,7 +188,7 @@ def _backup_spec(wanted: Wanted, backup: Backup, flags: list[str]) -> Json:
     return _job_spec(_pod(wanted, BACKUP, backup.s3, arguments, volumes), backup.timeout)
 
 
-def _reach_store(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
+def _store_access(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
     """Return the arguments, variables and volumes for a store. Options that are not set need no newer image."""
     arguments = [f"--endpoint={s3.endpoint}"] if s3.endpoint else []
     variables: list[Json] = []
@@ -211,13 +211,13 @@ def _reach_store(s3: S3) -> tuple[list[str], list[Json], list[Json]]:
 
 
 def _resources(wanted: Wanted) -> Json:
-    """Return a Job's own resources, or else those that a quota which admits the members demands of it too."""
+    """Return a Job's configured resources, or else the defaults that it needs under the same quota as the members."""
     spec = wanted.spec
     if own := spec.job_template.resources or (spec.backup and spec.backup.resources):
         return own
     most = spec.resources.get("limits") or {}
     requests = {**(spec.resources.get("requests") or {}), **_DEFAULT_REQUESTS}
-    fitting = {name: amount for name, amount in requests.items() if not is_more(amount, most.get(name, amount))}
+    fitting = {name: amount for name, amount in requests.items() if not is_greater(amount, most.get(name, amount))}
     return {**wanted.default_resources(fitting), **({"limits": most} if most else {})}
 
 
@@ -234,7 +234,7 @@ def _pod_metadata(wanted: Wanted, component: str) -> Json:
 
 def _pod(wanted: Wanted, component: str, s3: S3, arguments: list[str], volumes: list[Json]) -> Json:
     spec, names = wanted.spec, wanted.names
-    store_arguments, variables, store_volumes = _reach_store(s3)
+    store_arguments, variables, store_volumes = _store_access(s3)
     volumes = [*volumes, *store_volumes]
     if component != VERIFY:
         volumes.insert(0, _secret_volume("admin", names.admin_secret))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import is_more
+from sybline_operator.kubernetes_values import is_greater
 from sybline_operator.manifests.user_metadata import with_user_metadata
 from sybline_operator.names import FIELD_MANAGER, GROUP, KIND, VERSION, Names
 from sybline_operator.resource.metadata import Metadata
@@ -64,7 +64,9 @@ class Wanted:
 def _allows(item: Json, name: str, request: str) -> bool:
     """Return whether a LimitRange item admits a request in a container that has the default limit."""
     least, limit = item.get("min", {}).get(name, 0), item.get("default", {}).get(name, request)
-    return not (is_more(least, request) or is_more(request, limit) or name in item.get("maxLimitRequestRatio", {}))
+    return not (
+        is_greater(least, request) or is_greater(request, limit) or name in item.get("maxLimitRequestRatio", {})
+    )
 
 
 def metadata(

@@ -1,7 +1,7 @@
 """Reports members that were killed for lack of memory, and memory limits that make this likely. Pure."""
 
 from sybline_operator import limits
-from sybline_operator.kubernetes_values import is_more
+from sybline_operator.kubernetes_values import is_greater
 from sybline_operator.planning.observation import Observed
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.troubles import Trouble
@@ -25,7 +25,7 @@ def memory_trouble(seen: Observed, spec_limit: str) -> Trouble | None:
         names = ", ".join(pod.name for pod in killed)
         return Trouble(Refusal.OOM_KILLED, f"{names}: OOMKilled, last at {last.oom_killed_at}; {advice}")
     for limit in (spec_limit, *(pod.memory_limit for pod in seen.pods)):
-        if limit and is_more(limits.MEMORY_LIMIT_MIN, limit):
+        if limit and is_greater(limits.MEMORY_LIMIT_MIN, limit):
             text = (
                 f"the memory limit of {limit} is too low, so members may reject publishes or be OOMKilled: {_RAISE} "
                 f"to at least {limits.MEMORY_LIMIT_MIN}"

@@ -14,7 +14,7 @@ from pydantic.alias_generators import to_camel
 from sybline.config import ConfigError, check_tree
 from sybline.identities import RESERVED_PARAMETERS
 from sybline_operator.json_object import Json
-from sybline_operator.kubernetes_values import bytes_of, is_more
+from sybline_operator.kubernetes_values import bytes_of, is_greater
 from sybline_operator.names import Names
 from sybline_operator.resource import pod_rules
 from sybline_operator.resource.logins import LOGIN_VOLUME
@@ -225,10 +225,10 @@ def _check_resources(spec: ClusterSpec) -> Iterator[str]:
     for where, resources in (("spec.resources", spec.resources), *beside):
         requests, most = resources.get("requests") or {}, resources.get("limits") or {}
         for name in sorted(requests.keys() & most.keys()):
-            if is_more(requests[name], most[name]):
+            if is_greater(requests[name], most[name]):
                 yield f"{where}.requests.{name}: {requests[name]} is more than the limit of {most[name]}"
         memory = most.get("memory", 0)
-        if is_more(memory, 0) and is_more("1Mi", memory):
+        if is_greater(memory, 0) and is_greater("1Mi", memory):
             yield (
                 f"{where}.limits.memory: {memory} is too little for any program: a number alone is in bytes, and m is "
                 "a thousandth of a byte; write, for example, 512Mi"

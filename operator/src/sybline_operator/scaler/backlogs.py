@@ -40,7 +40,7 @@ class _Cluster:
 
 
 class Backlogs:
-    """Use it from one event loop. The blocking calls run in its own threads."""
+    """Reads queue backlogs. Use it from one event loop; blocking calls run in its own threads."""
 
     def __init__(self, brokers: Brokers, *, now_s: Callable[[], float] = time.monotonic) -> None:
         self._brokers = brokers

@@ -31,7 +31,7 @@ def check_queue_scope(resource: Resource, scope: Scope) -> Iterator[str]:
     field = "deadLetterExchange" if resource.spec.get("deadLetterExchange") else "deadLetterRoutingKey"
     yield from scope.check(f"spec.{field}", filter(None, [resource.spec.get(field)]))
     try:
-        named = read_queue_request(_keep(resource.spec, "type", "arguments")).read_arguments()
+        named = read_queue_request(_pick_keys(resource.spec, "type", "arguments")).read_arguments()
     except ValueError:
         return  # `_plan` rejects the resource with the cause.
     exchange = resource.spec.get("deadLetterExchange", named.dead_letter_exchange)  # A field overrides its argument.
@@ -143,7 +143,7 @@ def _warn(vhost: Vhost, resource: Resource, outcome: Outcome) -> None:
     def has_route(exchange: str, key: str) -> bool:  # Only a member can route through exchanges.
         return bool(exchange) or key in vhost.queues or any(key in each.routing_keys for each in vhost.queues.values())
 
-    fields, typed = read_options(resource.spec, "spec"), _keep(resource.spec, "type", "arguments")
+    fields, typed = read_options(resource.spec, "spec"), _pick_keys(resource.spec, "type", "arguments")
     options = QueueOptions(**read_queue_request(typed).read_arguments().specified() | fields.specified())
     misread: list[str] = []
     for key, option in QUEUE_OPTIONS.items():
@@ -185,15 +185,15 @@ def _plan(current: Definitions, resource: Resource) -> list[Change]:
         text = f"spec.deadLetters must be {str(not spec.dead_letters).lower()}, as for the existing queue {name}"
         raise NotReady(Reason.INVALID_SPEC, text)
     lists = {side: entries for side in SIDES if (entries := getattr(spec, side)) is not None}
-    queue = {**_keep(has, *SIDES), **lists, **options.to_keys(), **options.features()}
-    queue |= _keep(resource.spec, "type", "arguments", "durable")
+    queue = {**_pick_keys(has, *SIDES), **lists, **options.to_keys(), **options.features()}
+    queue |= _pick_keys(resource.spec, "type", "arguments", "durable")
     wanted = {name: {**queue, "routing_keys": spec.routing_keys, "dead_letters": spec.dead_letters}}
     if spec.dead_letters:
         letters = name + limits.DEAD_LETTER_SUFFIX
-        kept = _keep(current.queues.get(letters, {}), "routing_keys", *SIDES)
+        kept = _pick_keys(current.queues.get(letters, {}), "routing_keys", *SIDES)
         wanted[letters] = {
             **kept,
-            **_keep(lists, "consumers"),
+            **_pick_keys(lists, "consumers"),
             **letters_options.to_keys(),
             **letters_options.features(),
         }
@@ -203,7 +203,7 @@ def _plan(current: Definitions, resource: Resource) -> list[Change]:
         raise NotReady(Reason.INVALID_SPEC, in_spec_terms(error)) from error
 
 
-def _keep(definition: Definition, *keys: str) -> Definition:
+def _pick_keys(definition: Definition, *keys: str) -> Definition:
     return {key: definition[key] for key in keys if key in definition}
 
 

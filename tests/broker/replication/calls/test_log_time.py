@@ -140,7 +140,7 @@ def test_only_one_tick_is_in_flight_and_a_lost_one_is_retried() -> None:
     assert ticker.proposed == 1
     ticker.poll(1.0 + TICK_LOST_S, 3_000)
     assert ticker.proposed == 2
-    ticker.source.end_flight(3.1)
+    ticker.source.on_tick_done(3.1)
     ticker.poll(3.1 + TICK_INTERVAL_S, 3_200)  # more was due than one Tick carries out
     assert ticker.proposed == 3
 

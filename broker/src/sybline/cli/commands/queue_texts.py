@@ -120,7 +120,10 @@ def _describe_limits(options: QueueOptions) -> str:
 
 
 def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str, str]]:
-    """Yield the policies that match a queue, each with the options that it has changed. The others are the queue's."""
+    """Yield the policies that match a queue, each with the options that it has changed.
+
+    The remaining options are the queue's own.
+    """
     own = QueueOptions.from_queue(queue)
     for source, name in (("policy", queue.policy), ("operator policy", queue.operator_policy)):
         changed = [each for each in FIELDS if queue.option_sources.get(each.name) == source]

@@ -174,7 +174,7 @@ class ManagementApi:
         self._tls = self._load_tls() if self.has_tls else None
 
     def _reload_tls(self) -> ssl.SSLContext | None:
-        """Read the files again, because a move may outlast them."""
+        """Reload the TLS files, because certificates may be rotated during a long move."""
         with suppress(InvalidDefinitions):  # They are being replaced. If the former ones fail too, that is reported.
             self._tls = self._load_tls()
         return self._tls
@@ -188,12 +188,12 @@ class ManagementApi:
         return self._get("/api/definitions")
 
     def fetch_traffic(self) -> Traffic:
-        """Like `fetch_export`, for the queues and connections."""
+        """Fetch the queues and connections."""
         queues = self.fetch_queues()
         return Traffic(queues, self._list(f"/api/connections?columns={_CONNECTION_COLUMNS}", list[RunningConnection]))
 
     def fetch_queues(self, vhost: str = "") -> list[RunningQueue]:
-        """Like `fetch_export`, for the queues of one virtual host or of all."""
+        """Fetch the queues of one virtual host, or of all."""
         path = f"/api/queues/{quote(vhost, safe='')}".rstrip("/")
         path += f"?columns={','.join(RunningQueue.__struct_fields__)}"
         queues = self._list(path, list[RunningQueue])
@@ -214,7 +214,7 @@ class ManagementApi:
         return [*queues.values()]
 
     def fetch_limited_vhosts(self) -> set[str]:
-        """Like `fetch_export`, for the virtual hosts that limit their connections."""
+        """Fetch the virtual hosts that have a connection limit."""
         listed = self._list("/api/vhost-limits", list[_VhostLimits])
         return {each.vhost for each in listed if each.value.get("max-connections", -1) >= 0}
 
@@ -223,7 +223,7 @@ class ManagementApi:
         return self._list(f"/api/vhosts/{quote(vhost, safe='')}/permissions", list[UserPermissions])
 
     def fetch_amqp_port(self) -> int | None:
-        """Like `fetch_export`, for the AMQP port of the responding node. It has TLS if this API has."""
+        """Fetch the AMQP port of the responding node: the TLS port if this API uses TLS."""
         overview = self._list("/api/overview", _Overview)
         wanted = overview.node, "amqp/ssl" if self.has_tls else "amqp"
         return next((each.port for each in overview.listeners if (each.node, each.protocol) == wanted), None)

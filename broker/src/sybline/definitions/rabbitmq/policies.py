@@ -117,7 +117,10 @@ class RabbitPolicies:
     def _narrow(
         self, section: str, exported: _Exported, policy: Definition, foreign: list[str]
     ) -> CompiledPolicy | None:
-        """Exclude some queues. If they are too many for a pattern, name what the policy matches in the export."""
+        """Narrow a pattern to exclude some queues.
+
+        If there are too many, list the names that it matches in the export instead.
+        """
         excluding = f"^(?!(?:{_list_names(foreign)})$).*(?:{policy['pattern']})"
         for pattern in (excluding, f"^(?:{_list_names(filter(exported.pattern.matches, self._names))})$"):
             with suppress(InvalidDefinitions):
@@ -132,16 +135,16 @@ class RabbitPolicies:
         except ValueError as error:
             raise InvalidDefinitions(f"{error}; upgrade all members, and import again") from error
 
-    def find_here(self, name: str, kind: str) -> dict[str, Any]:
+    def find_effective(self, name: str, kind: str) -> dict[str, Any]:
         """Return the effective definition that a queue of this type, or an EXCHANGE, has after the import."""
         return self._afterwards.match(name, kind).definition()
 
     def find_imported(self, name: str, kind: str) -> dict[str, Any]:
-        """Like `find_here`, with the export's values of the policies that the cluster has changed."""
+        """Like `find_effective`, with the export's values of the policies that the cluster has changed."""
         return self._imported.match(name, kind).definition()
 
     def find_in_rabbitmq(self, name: str, kind: str) -> dict[str, Any]:
-        """Like `find_here`, for a queue in RabbitMQ.
+        """Like `find_effective`, for a queue in RabbitMQ.
 
         Raises:
             ValueError: a policy that matches has a value which Sybline does not support.

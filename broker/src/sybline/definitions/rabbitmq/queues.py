@@ -87,14 +87,14 @@ class ConvertedQueue:
             raise ValueError(str(error)) from error
 
     def without_type(self) -> Definition:
-        """Return the entry for members that store only options: those with which it behaves as in RabbitMQ for now."""
+        """Return the entry for older members that store only options, chosen to match RabbitMQ's current behaviour."""
         if "type" not in self.entry:
             return self.entry
         self.notes.append(_UPGRADE)
         expected = _derive(self.entry, self._exported_policy)
         declared = queue_options(self.entry["arguments"]).specified()  # Programs repeat these.
         own = self.options | {name: expected[name] for name in _TYPE_OPTIONS}
-        applied = _derive(_to_entry(own), self._policies.find_here(self._queue.name, TYPES[""].kind))
+        applied = _derive(_to_entry(own), self._policies.find_effective(self._queue.name, TYPES[""].kind))
         own |= {name: value for name, value in expected.items() if value != applied[name] and name not in declared}
         return QueueOptions(**own).to_keys()
 
@@ -110,8 +110,8 @@ class ConvertedQueue:
             return self._restore_arguments(has)
         if (repaired := self._restore_type(has)) is None:
             return None
-        before = _derive(has, self._policies.find_here(self._queue.name, TYPES[""].kind))
-        after = _derive(repaired, self._policies.find_here(self._queue.name, self.kind))
+        before = _derive(has, self._policies.find_effective(self._queue.name, TYPES[""].kind))
+        after = _derive(repaired, self._policies.find_effective(self._queue.name, self.kind))
         if risky := [name for name in before if _may_lose_more(name, before[name], after[name])]:
             changes = "; ".join(f"{name}: {before[name] or 'none'} -> {after[name] or 'none'}" for name in risky)
             raise ValueError(
@@ -121,19 +121,22 @@ class ConvertedQueue:
         return repaired
 
     def _restore_arguments(self, has: Definition) -> Definition | None:
-        """Release 0.4.0 stored only the arguments that have an effect."""
+        """Restore the arguments that release 0.4.0 dropped: it stored only those with an effect."""
         old, new = (_list_arguments(each) for each in (has, self.entry))
         effective = {name: value for name, value in new.items() if name in EFFECTIVE_ARGUMENTS}
         is_incomplete = has["type"] == self.kind and old == effective != new
         return has | {"arguments": self.entry["arguments"]} if is_incomplete else None
 
     def _restore_type(self, has: Definition) -> Definition | None:
-        """Its command turned arguments, defaults and policies into options. Any other option is an administrator's."""
+        """Restore the type of a queue whose import turned arguments, defaults and policies into options.
+
+        Keep other options.
+        """
         entry, options, name = self.entry | {"defaults": {}}, _derive(has), self._queue.name
         if self.kind == "quorum" and options.items() >= _QUORUM_DEFAULTS.items():
             entry["defaults"] = _QUORUM_DEFAULTS
         # The values of a policy that the cluster lacks must stay.
-        policies = self._policies.find_here(name, self.kind), self._policies.find_imported(name, self.kind)
+        policies = self._policies.find_effective(name, self.kind), self._policies.find_imported(name, self.kind)
         implied = [_derive(entry | {"defaults": {}}), *(_derive(entry, each) for each in ({}, *policies))]
         kept = {name: value for name, value in options.items() if all(value != each[name] for each in implied)}
         # It gave no queue a length limit with `reject`. With a type, such a queue could begin to drop messages.
@@ -166,7 +169,7 @@ def _list_arguments(queue: Definition) -> dict[str, Any]:
 
 
 def _describe(queue: Definition) -> dict[str, Any]:
-    """Return what was declared. The default delivery limit is left out, because only the command adds it."""
+    """Return the declared values, without the default delivery limit, which only the import command adds."""
     options = _derive(queue) | ({"max_attempts": 0} if queue.get("defaults") == _QUORUM_DEFAULTS else {})
     return {"type": queue.get("type"), **options, **_list_arguments(queue)}
 
@@ -177,7 +180,10 @@ def _show_differences(has: Mapping[str, Any], wanted: Mapping[str, Any]) -> str:
 
 
 def _explain_arguments(arguments: Mapping[str, Any], kind: str) -> Iterator[str]:
-    """Those that tune RabbitMQ's storage need no note, because every queue is on disk on all members."""
+    """Explain arguments that have no effect.
+
+    RabbitMQ's storage tuning is skipped, because every queue is on disk here.
+    """
     for key in arguments:
         if (
             key not in (*EFFECTIVE_ARGUMENTS, *FLOW_ARGUMENTS)
@@ -185,9 +191,9 @@ def _explain_arguments(arguments: Mapping[str, Any], kind: str) -> Iterator[str]
             and (key, kind) != (MAX_AGE, STREAM)
             and not key.startswith("x-quorum-")
         ):
-            yield explain_inert(key)
+            yield explain_ignored_argument(key)
 
 
-def explain_inert(argument: str) -> str:
+def explain_ignored_argument(argument: str) -> str:
     """Return the note on an argument that Sybline does not know."""
     return f"{argument} is stored, but has no effect in Sybline; check whether your programs rely on it"

@@ -20,7 +20,7 @@ from sybline.definitions.model import (
 from sybline.definitions.rabbitmq.export import RabbitBinding, RabbitExchange, RabbitQueue, RabbitVhost
 from sybline.definitions.rabbitmq.omissions import Omission
 from sybline.definitions.rabbitmq.policies import RabbitPolicies
-from sybline.definitions.rabbitmq.queues import ConvertedQueue, explain_inert
+from sybline.definitions.rabbitmq.queues import ConvertedQueue, explain_ignored_argument
 from sybline.definitions.rules import check_rules
 from sybline.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, PREDECLARED, ROUTING_KEYS_ALIAS
 from sybline.service.exchange_records import ExchangeRecord
@@ -134,7 +134,7 @@ class RabbitTopology:
         self.queue_names.add(name)
         if has is None:
             self.queues[name] = converted.entry if self._declares else converted.without_type()
-            of_policy = self.policies.find_here(name, converted.kind).get("dead-letter-exchange", "")
+            of_policy = self.policies.find_effective(name, converted.kind).get("dead-letter-exchange", "")
             self._dead_letter_exchanges[name] = options["dead_letter_exchange"] or of_policy
         elif self._lists_types and (repaired := converted.repair(has)):
             self.queues[name] = repaired
@@ -169,7 +169,7 @@ class RabbitTopology:
         if not (exchange.durable or exchange.auto_delete):
             self._note(item, _DURABLE)
         for key in record.others if self._declares else ():
-            self._note(item, explain_inert(key))
+            self._note(item, explain_ignored_argument(key))
 
     def _define_exchange(self, name: str, kind: str, fields: Mapping[str, Any]) -> None:
         if kind not in FIRST_KINDS and self._current.state_version < VHOSTS_SINCE:
@@ -191,7 +191,7 @@ class RabbitTopology:
         """Yield the dead-letter and alternate exchanges that the cluster will not have."""
         targets = [(f"queue {name}", "dead-letter", each) for name, each in self._dead_letter_exchanges.items()]
         for name, each in self.exchanges.items():
-            alternate = each.get("alternate") or self.policies.find_here(name, EXCHANGE).get(ALTERNATE, "")
+            alternate = each.get("alternate") or self.policies.find_effective(name, EXCHANGE).get(ALTERNATE, "")
             targets.append((f"exchange {name}", "alternate", alternate))
         known = {"", BY_QUEUE_NAME, *PREDECLARED, *self.exchanges, *self._current.exchanges}
         for item, role, target in targets:

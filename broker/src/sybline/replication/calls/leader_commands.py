@@ -131,12 +131,12 @@ class LeaderCommands:
             log.info("clock_corrected", by_ms=by_ms)
 
     def _forget_proposed(self, _obstacle: Obstacle | None = None) -> None:
-        """Rely on the applied state again, because what was proposed may not reach the log."""
+        """Forget the pending proposals, which may never reach the log, and rely on the applied state again."""
         self._version, self._offset_ms = 0, None
 
     def _tick_rejected(self, obstacle: Obstacle) -> None:
         if obstacle is Obstacle.NOT_LEADING:  # This passes quickly, unlike a full disk.
-            self.ticks.end_flight(self._clock.monotonic_s())
+            self.ticks.on_tick_done(self._clock.monotonic_s())
 
     def _propose(self, command: AnyCommand, rejected: Callable[[Obstacle], None]) -> None:
         self._node.propose(encode_request(LEADER_ORIGIN, 0, 0, command, self._log_time.stamp_ms()), rejected)

@@ -59,13 +59,19 @@ class TickSource:
         self._is_in_flight = False
         self.next_check_s = 0.0  # when to ask `is_due` again (monotonic seconds)
 
-    def end_flight(self, now_s: float) -> None:
-        """A Tick was applied or rejected. Check again soon, because more may be due than one Tick handles."""
+    def on_tick_done(self, now_s: float) -> None:
+        """Record that a Tick was applied or rejected.
+
+        Check again soon, because one Tick may not handle everything due.
+        """
         self._is_in_flight = False
         self.next_check_s = now_s + TICK_INTERVAL_S
 
     def on_applied(self, now_s: float) -> None:
-        """Entries were applied, and may have brought an earlier due time. One check serves all of an interval."""
+        """Schedule a check, because applied entries may have added an earlier deadline.
+
+        Checks are coalesced per interval.
+        """
         if not self._is_in_flight and self.next_check_s > now_s + TICK_INTERVAL_S:
             self.next_check_s = now_s + TICK_INTERVAL_S
 

@@ -149,7 +149,7 @@ class PeerCalls:
             self._wake()
 
     def _take(self, peer: int, message: Message) -> bool:
-        """Act on a message and return whether a turn must follow."""
+        """Handle a peer's message, and return whether the engine must run afterwards."""
         match message:
             case Append() | AppendReply():  # the most frequent by far
                 return self._node.receive(peer, message)

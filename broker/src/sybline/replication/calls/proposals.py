@@ -143,7 +143,7 @@ class Proposals:
             self._submit(sequence, waiter)
         else:
             waiter.retry_s = None  # `route_changed` submits it
-        self._expect(waiter)
+        self._schedule_poll(waiter)
         return sequence
 
     def drop(self, sequence: int) -> None:
@@ -175,7 +175,7 @@ class Proposals:
                 self._submit(sequence, waiter)
             else:
                 waiter.retry_s = None
-            self._expect(waiter)
+            self._schedule_poll(waiter)
 
     def rejected(self, sequence: int, overload: Overloaded | None) -> None:
         """Record that a leader definitely did not append a command. `overload` is set if a retry would fail too."""
@@ -190,7 +190,7 @@ class Proposals:
         if waiter.rejections == 1:
             waiter.wait_for_leader(now_s)
         waiter.retry_s = self._retry_at_s()
-        self._expect(waiter)
+        self._schedule_poll(waiter)
 
     def poll(self, now_s: float) -> float:
         """Fail overdue commands and retry rejected ones. Return when to call again (monotonic seconds)."""
@@ -245,7 +245,7 @@ class Proposals:
     def _retry_at_s(self) -> float | None:
         return self._clock.monotonic_s() + limits.REJECTED_RETRY_S if self._route_open else None
 
-    def _expect(self, waiter: _Waiter) -> None:
+    def _schedule_poll(self, waiter: _Waiter) -> None:
         event_s = waiter.next_event_s()
         if event_s < self.next_event_s:
             self.next_event_s = event_s
@@ -260,7 +260,7 @@ class Proposals:
         if waiter.retry_s is not None and now_s >= waiter.retry_s and self._route_open:
             self._submit(sequence, waiter)
         if sequence in self._waiters:
-            self._expect(waiter)
+            self._schedule_poll(waiter)
 
     def _fail(self, sequence: int, error: SyblineError) -> None:
         waiter = self._remove(sequence)

@@ -201,7 +201,7 @@ class Reads:
         kept = []
         for barrier in request.barriers:
             if now_s >= barrier.ends_s:
-                _fail(barrier, _lateness(request))
+                _fail(barrier, _timeout_error(request))
                 self._waiting -= 1
             else:
                 kept.append(barrier)
@@ -220,7 +220,7 @@ class Reads:
             self._collecting = None
 
 
-def _lateness(request: _Request) -> SyblineError:
+def _timeout_error(request: _Request) -> SyblineError:
     if request.index is None:
         return NoLeader("no leader confirmed a read in time")
     return Behind(f"entry {request.index} was not applied in time")

@@ -121,7 +121,7 @@ class PeerConnection(asyncio.BufferedProtocol):
                 transport.write(part)
 
     def count_silence(self) -> int:
-        """Return the number of consecutive calls, including this one, between which nothing has arrived."""
+        """Return for how many consecutive checks, including this one, nothing has arrived."""
         self._silent_checks = 0 if self._received_something else self._silent_checks + 1
         self._received_something = False
         return self._silent_checks

@@ -79,7 +79,7 @@ class Admission(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """How to reach a peer."""
+    """The connection parameters of a peer."""
 
     addresses: tuple[str, ...]  # "host:port"; they are tried in turn
     dials: bool  # whether this side dials
@@ -158,7 +158,7 @@ class PeerTransport:
         listener = await loop.run_in_executor(
             None, partial(listen, self._settings.listen_host, self._settings.listen_port, purpose="members")
         )
-        self._acceptor = Acceptor(listener, accepted=self._accepted, failed=self._accept_failed)
+        self._acceptor = Acceptor(listener, accepted=self._on_accepted, failed=self._accept_failed)
         self._tasks.append(self._edge.spawn(self._check_all()))
 
     def set_links(self, links: Mapping[int, Link]) -> None:
@@ -182,7 +182,7 @@ class PeerTransport:
             Unreachable: no member of this cluster listens there.
         """
         probe = Probe()
-        handshake = Handshake(self._side(), dials=True, is_probe=True)
+        handshake = Handshake(self._handshake_side(), dials=True, is_probe=True)
         connection = PeerConnection(probe, handshake, self._settings.tls)
         try:
             await self._open_connection(address, connection)
@@ -299,16 +299,16 @@ class PeerTransport:
             self._receiver.disconnected(peer)
 
     # --- listening ---
-    def _accepted(self, accepted: socket.socket) -> None:
+    def _on_accepted(self, accepted: socket.socket) -> None:
         with self._edge:
             if len(self._openings) >= OPENINGS_MAX:
-                self._cut_off_oldest()
-            connection = self._new_connection(Handshake(self._side(), dials=False))
+                self._close_oldest_handshake()
+            connection = self._new_connection(Handshake(self._handshake_side(), dials=False))
             task = self._edge.spawn(self._open(accepted, connection))
             self._accepting[connection] = task
-            task.add_done_callback(partial(self._opened_or_not, accepted, connection))
+            task.add_done_callback(partial(self._on_open_done, accepted, connection))
 
-    def _cut_off_oldest(self) -> None:
+    def _close_oldest_handshake(self) -> None:
         """Close the oldest unauthenticated connection. The newest is more likely to be from a member."""
         oldest = next((each for each in self._openings if not each.handshake.is_dialer), None)
         if oldest is None:
@@ -332,7 +332,7 @@ class PeerTransport:
             accepted.close()
             self._note_tls_failure(address, error)
 
-    def _opened_or_not(self, accepted: socket.socket, connection: PeerConnection, task: asyncio.Task[None]) -> None:
+    def _on_open_done(self, accepted: socket.socket, connection: PeerConnection, task: asyncio.Task[None]) -> None:
         del self._accepting[connection]
         self._forget_unopened(connection)
         if task.cancelled():  # perhaps before its first step
@@ -351,7 +351,7 @@ class PeerTransport:
             if live is not None:
                 await live.closed.wait()
                 delay_s = REDIAL_S_FIRST
-            elif self._links[peer].dials or await self._is_missed(peer):
+            elif self._links[peer].dials or await self._is_dial_overdue(peer):
                 connection = await self._connect(peer, attempts)
                 if connection is not None:
                     await connection.closed.wait()
@@ -362,7 +362,7 @@ class PeerTransport:
             await asyncio.sleep(delay_s * self._rng.uniform(0.5, 1.5))
             delay_s = min(delay_s * REDIAL_FACTOR, REDIAL_S_MAX)
 
-    async def _is_missed(self, peer: int) -> bool:
+    async def _is_dial_overdue(self, peer: int) -> bool:
         """Return whether the peer should have dialled but did not. It may not know this member yet."""
         await asyncio.sleep(STAND_IN_S * self._rng.uniform(0.7, 1.3))
         return peer not in self._live
@@ -373,7 +373,7 @@ class PeerTransport:
         if not addresses:
             return None
         address = addresses[attempt % len(addresses)]
-        connection = self._new_connection(Handshake(self._side(), dials=True, expected=peer))
+        connection = self._new_connection(Handshake(self._handshake_side(), dials=True, expected=peer))
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await self._open_connection(address, connection)
@@ -403,7 +403,7 @@ class PeerTransport:
         )
 
     # --- connections ---
-    def _side(self) -> Side:
+    def _handshake_side(self) -> Side:
         return Side(
             self._settings.identity,
             self._admission.introduction(),

@@ -138,7 +138,10 @@ class RaftCore(LibraryNode):
 
     @property
     def known_members(self) -> dict[int, MemberInfo]:
-        """Return the members of the newest committed configuration and of all later ones. Any of these may stay."""
+        """Return the members of the newest committed configuration and of all later ones.
+
+        Any of them may end up effective.
+        """
         since = self.configurations.since(self.commit_index)
         return {info.id: info for configuration in since for info in configuration.members}
 

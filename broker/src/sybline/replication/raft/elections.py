@@ -33,21 +33,24 @@ class Elections:
         self._leader_heard_s = -math.inf
         self._fast_retry_until_s = -math.inf  # after the leader's connection closed, skip the election timeout
         self._is_reported_removed = False
-        self._wanted_until_s = -math.inf  # see `_is_wanted`
+        self._wanted_until_s = -math.inf  # see `_must_campaign_as_learner`
         # Until this member becomes leader or hears from one, its disk may be a restored one that has forgotten terms.
         self._may_have_forgotten = not core.journal.is_blank
         self._met: set[int] = set()  # bootstrap members that have accepted this one since it started
         self._must_meet = 0
         first = core.journal.first_configuration
         if core.journal.is_blank and core.member in first.voters:
-            self._must_meet = quorums.others_to_meet(len(first.voters))
+            self._must_meet = quorums.required_bootstrap_peers(len(first.voters))
         self._timeout_s = core.election_timeout_s()
         self.deadline_s = core.now_s() + (self._timeout_s if core.others else 0.0)
 
     # --- whether this member may ask for votes ---
     @property
     def takes_part(self) -> bool:
-        """Return whether this member participates in Raft. It does not while its empty disk may be a lost one."""
+        """Return whether this member participates in Raft.
+
+        It does not while its disk is empty and may have been wiped.
+        """
         return len(self._met) >= self._must_meet
 
     def meet(self, peer: int) -> None:
@@ -62,10 +65,10 @@ class Elections:
             return False
         if not self.takes_part or self._is_reported_removed:
             return False
-        return self._core.is_voter or self._is_needed_still or self._is_wanted
+        return self._core.is_voter or self._is_removal_uncommitted or self._must_campaign_as_learner
 
     @property
-    def _is_needed_still(self) -> bool:
+    def _is_removal_uncommitted(self) -> bool:
         """Return whether this voter is being removed, but does not know that this is committed (thesis 4.2.2).
 
         Until then the other members may need its vote, because it may be the only one with the entry that removes it.
@@ -77,7 +80,7 @@ class Elections:
         return core.member in core.configurations.at(core.configuration_index - 1).voters
 
     @property
-    def _is_wanted(self) -> bool:
+    def _must_campaign_as_learner(self) -> bool:
         """Return whether a candidate whose log is behind this learner's has recently requested its vote.
 
         That candidate knows of a promotion that this member has not seen, and cannot win. This member can win with the
@@ -112,7 +115,7 @@ class Elections:
         committed = core.configurations.at(core.commit_index)
         if committed.cluster_uid and committed.get(core.member) is not None:
             core.store_cluster(committed.cluster_uid)
-            self._allow_for_disk()
+            self._extend_for_slow_disk()
 
     # --- timers ---
     def _postpone(self, now_s: float) -> None:
@@ -126,7 +129,7 @@ class Elections:
         else:
             self._postpone(now_s)
 
-    def _allow_for_disk(self) -> None:
+    def _extend_for_slow_disk(self) -> None:
         """Extend the election deadline, so that the other members have time to persist their votes.
 
         Otherwise slow disks elect no leader: each campaign would be cut off by the next one while votes are written.
@@ -214,7 +217,7 @@ class Elections:
         core.set_leader(None)
         core.store_term(self._next_term(), core.member)
         self._plan_retry(core.now_s())
-        self._allow_for_disk()
+        self._extend_for_slow_disk()
         core.set_role(CANDIDATE)
         self._votes = {core.member}
         last, last_term = core.last_entry()
@@ -241,7 +244,7 @@ class Elections:
     def on_pre_vote(self, peer: int, message: PreVote, now_s: float) -> None:
         """Respond whether this member would vote for a candidate."""
         core = self._core
-        is_complete = self._is_complete(message, now_s)
+        is_complete = self._is_log_up_to_date(message, now_s)
         granted = message.term > core.term and not self.hears_leader(now_s) and is_complete
         core.post(peer, PreVoteReply(message.term, granted, core.term))
 
@@ -265,7 +268,7 @@ class Elections:
         core = self._core
         if self.hears_leader(now_s) and not message.transfer:
             return  # leader stickiness: do not even adopt the term
-        is_complete = self._is_complete(message, now_s)
+        is_complete = self._is_log_up_to_date(message, now_s)
         if message.term > core.term:  # one write for the term and the vote
             self.follow(message.term, None, vote=peer if is_complete else None)
         granted = (
@@ -278,7 +281,7 @@ class Elections:
             if core.voted_for is None:
                 core.store_term(core.term, peer)
             self._postpone(core.now_s())
-            self._allow_for_disk()
+            self._extend_for_slow_disk()
         core.post(peer, VoteReply(core.term, granted))
 
     def on_vote_reply(self, peer: int, message: VoteReply, now_s: float) -> None:
@@ -297,8 +300,8 @@ class Elections:
         if is_from_leader and self.may_campaign:
             self.campaign(now_s, transfer=True)
 
-    def _is_complete(self, asked: PreVote | RequestVote, now_s: float) -> bool:
-        """Return whether a candidate's log is at least as up to date as ours. If not, see `_is_wanted`."""
+    def _is_log_up_to_date(self, asked: PreVote | RequestVote, now_s: float) -> bool:
+        """Return whether a candidate's log is as up to date as ours. If not, see `_must_campaign_as_learner`."""
         own_last, own_last_term = self._core.last_entry()
         is_complete = rules.is_up_to_date(
             last=asked.last, last_term=asked.last_term, own_last=own_last, own_last_term=own_last_term

@@ -142,7 +142,7 @@ class Follower:
 
     # --- snapshots ---
     def on_base_request(self, peer: int, message: BaseRequest, now_s: float) -> None:
-        """Report which entry the leader's snapshot may build on."""
+        """Report the entry on which the leader may base an incremental snapshot."""
         if message.term < self._core.term:
             self._reject_old_term(peer, message.round)
             return
@@ -183,7 +183,7 @@ class Follower:
         return ReceivedSnapshot(peer, installation, message)
 
     def _meets_demand(self, index: int) -> bool:
-        """Return whether this member wants a snapshot, and one of this index has all that it has acknowledged."""
+        """Return whether this member wants a snapshot, and one at this index covers all acknowledged entries."""
         return self._core.wants_snapshot and index >= self._core.journal.last
 
     def end_snapshot(self, snapshot: ReceivedSnapshot) -> bool:
@@ -197,14 +197,17 @@ class Follower:
         if snapshot.error is not None or self._installation is not snapshot.installation:
             self._drop_installation()
             return False
-        has_replaced = self._take_over(snapshot.installation)
+        has_replaced = self._install_snapshot(snapshot.installation)
         # The round may be one of an earlier leadership by now. Round 0 confirms no leadership.
         chunk = structs.replace(snapshot.last_chunk, round=0)
         self._core.send_when_synced(snapshot.peer, self._chunk_reply(chunk, chunk.total, chunk.index))
         return has_replaced
 
     def _reject_snapshot(self, snapshot: ReceivedSnapshot) -> None:
-        """Withdraw the base if it may be the cause. After damage, the leader first gets the chance to repair it."""
+        """Reject a snapshot, and stop offering the incremental base if that may be the cause.
+
+        The leader may first repair damage.
+        """
         base, error = snapshot.installation.base, snapshot.error
         log.warning("snapshot_failed" if base == NO_ENTRY else "incremental_snapshot_failed", error=str(error))
         if error is not None and isinstance(error.__cause__, CorruptData) and base != self._retried_base:
@@ -277,7 +280,7 @@ class Follower:
                 self._core.start_file_work(work.run, work.done)
         return installation.received
 
-    def _take_over(self, installation: Installation) -> bool:
+    def _install_snapshot(self, installation: Installation) -> bool:
         """Replace the state by a verified snapshot, and return True.
 
         Return False if the log has caught up meanwhile.

@@ -29,7 +29,7 @@ from sybline.replication.raft.replicator import Replicator
 CLUSTER_UID_BITS = 63
 
 
-def draw_cluster_uid(rng: Random) -> int:
+def generate_cluster_uid(rng: Random) -> int:
     """Return a random UID for a new cluster. It is never 0."""
     return rng.getrandbits(CLUSTER_UID_BITS) | 1
 
@@ -89,7 +89,7 @@ class MemberChanges:
                 text = f"member {change.id} may have the last good copy: all other voters are repairing damaged files"
                 raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)
         if after.voters != core.voters and not force:
-            quorums.check_quorum(after, self._fit_members())
+            quorums.check_quorum(after, self._healthy_members())
 
     def _may_have_last_copy(self, member: int, after: Configuration) -> bool:
         """Return whether a member may have the last good copy.
@@ -110,7 +110,7 @@ class MemberChanges:
         heard_age_s = progress.heard_age_s(self._core.now_s()) if progress.match else math.inf
         return self._core.journal.last - progress.match, heard_age_s
 
-    def _fit_members(self) -> set[int]:
+    def _healthy_members(self) -> set[int]:
         """Return the healthy members: those that respond to this leader, have little lag and report no problem."""
         core, heard_s = self._core, self._core.timing.election_s
         fit = {core.member} if core.own_lag_entries <= limits.CAUGHT_UP_LAG_ENTRIES_MAX else set()
@@ -129,5 +129,5 @@ class MemberChanges:
         if core.configuration.cluster_uid or not self._may_begin:
             return
         if all(self._replicator.progress[peer].match for peer in core.voting_peers):
-            named = with_cluster_uid(core.configuration, draw_cluster_uid(core.rng))
+            named = with_cluster_uid(core.configuration, generate_cluster_uid(core.rng))
             self._leadership.append_configuration(named, lambda _configuration: None)

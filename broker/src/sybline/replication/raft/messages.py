@@ -421,14 +421,14 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
         if kind == _CHUNK_KIND:
             return _decode_chunk(body)
         if kind == _READ_KIND:
-            return ReadIndexRequest(_READ.unpack_from(body)[0], _note(body, _READ.size))
+            return ReadIndexRequest(_READ.unpack_from(body)[0], _decode_note(body, _READ.size))
         if kind in _LEADER_KINDS:
             if len(body) > limits.LEADER_CALL_BYTES_MAX:
                 raise BadFrame(f"a request to the leader, or its response, has an invalid size of {len(body)} bytes")
             return _LEADER_KINDS[kind](_READ.unpack_from(body)[0], bytes(body[_READ.size :]))
         if kind == _READ_REPLY_KIND:
             request, index = _READ_REPLY.unpack_from(body)
-            return ReadIndexReply(request, index, _note(body, _READ_REPLY.size))
+            return ReadIndexReply(request, index, _decode_note(body, _READ_REPLY.size))
         if kind in _PACKED:
             return msgpack.decode(body, type=_PACKED[kind])
     except (struct.error, DecodeError, UnicodeDecodeError) as error:
@@ -505,7 +505,7 @@ def _decode_chunk(body: bytes | memoryview) -> SnapshotChunk:
     return SnapshotChunk(term, index, index_term, snapshot_id, total, offset, round_, data)
 
 
-def _note(body: bytes | memoryview, at: int) -> bytes:
+def _decode_note(body: bytes | memoryview, at: int) -> bytes:
     if len(body) - at > NOTE_BYTES_MAX:
         raise BadFrame(f"a read note of {len(body) - at} bytes is too large")
     return bytes(body[at:])

@@ -441,7 +441,7 @@ class RaftNode(RaftCore):
         self._listener.applied(self.applied_index)
 
     def call_at_index(self, index: int, call: Callable[[], None]) -> None:
-        """Call a function when exactly `index` is applied, if that moment is not over. It replaces the last one."""
+        """Call a function when exactly `index` is applied, unless that has passed. It replaces any earlier callback."""
         self._watched_index, self._on_watched_index = index, call
         if index == self.applied_index and not self.state.is_mid_entry:
             call()
@@ -564,5 +564,5 @@ class RaftNode(RaftCore):
 
 
 def _obstacle_of(error: int) -> Obstacle:
-    """Return the obstacle behind an error of the library's queue of proposals."""
+    """Convert an error of pysyncobj's proposal queue to a rejection reason."""
     return Obstacle.TOO_MANY if error == QUEUE_FULL else Obstacle.NOT_LEADING

@@ -13,7 +13,7 @@ log = structlog.get_logger(__name__)
 
 
 class Mode(Enum):
-    """How the leader sends to a follower (rule 8)."""
+    """The replication mode for a follower: probe, replicate or snapshot (rule 8)."""
 
     PROBE = "probe"  # one message in flight, and only its response counts
     REPLICATE = "replicate"  # a window of messages in flight
@@ -130,7 +130,7 @@ class Progress:
         self.in_flight_bytes = 0
 
     def abort_demand(self, now_s: float, reason: str) -> None:
-        """Send entries again, because the snapshot that it has demanded cannot be installed now."""
+        """Resume sending entries, because the snapshot that the follower requested cannot be installed now."""
         log.warning("demanded_snapshot_failed", reason=reason)
         self.demand_served_s = now_s
         self.probe(now_s)

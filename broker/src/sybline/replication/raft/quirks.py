@@ -1,4 +1,4 @@
-"""Every private name of pysyncobj that we use or replace, and a check that the installed release is the one we read.
+"""Every private name of pysyncobj that we use or replace, and a check that the installed release is the reviewed one.
 
 `LibraryNode` is `pysyncobj.SyncObj` with its private names translated to ours. The library keeps term, vote, role,
 leader, commit index and the queue of proposals; its Node and Journal seams are used. The unsafe parts of
@@ -62,21 +62,21 @@ class MemberNode(Node):
         return int(self.id)
 
 
-class _Port(Transport):
+class _TransportAdapter(Transport):
     """The library's transport seam. Messages bypass it, because the library handles none of them."""
 
     def addNode(self, node: Node) -> None:
-        """Members change through the log, never through here."""
+        """Do nothing: membership changes go through the log."""
 
     def dropNode(self, node: Node) -> None:
         """Do nothing; see `addNode`."""
 
     def destroy(self) -> None:
-        """Connections are the transport's, not the library's."""
+        """Do nothing: our transport owns the connections."""
 
 
 class _LogView:
-    """Our journal behind the few names of the library's journal that are still called."""
+    """Adapts our journal to the few journal methods that pysyncobj still calls."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
@@ -101,10 +101,10 @@ class _LogView:
         return self._journal.checkpoint_index
 
     def setRaftCommitIndex(self, index: int) -> None:
-        """Not stored, because a start finds out again what is committed."""
+        """Do nothing: the commit index is rediscovered after a restart."""
 
 
-def _named(private_name: str) -> Any:
+def _alias_property(private_name: str) -> Any:
     """Return a property that has the value of an attribute."""
     return property(attrgetter(private_name))
 
@@ -121,7 +121,7 @@ class LibraryNode(SyncObj):
         proposals_max: int,
     ) -> None:
         self._log_view = _LogView(journal)
-        self._port = _Port(None, None, None)
+        self._port = _TransportAdapter(None, None, None)
         self.leader: int | None = None  # as far as this member knows; `set_leader` changes it
         conf = SyncObjConf(
             autoTick=False,  # its thread would start inside the constructor
@@ -160,10 +160,10 @@ class LibraryNode(SyncObj):
 
     # --- the library's state under plain names ---
     # A tick reads these dozens of times, and such a property runs no Python code.
-    term: int = _named("_SyncObj__raftCurrentTerm")
-    role_number: int = _named("_SyncObj__raftState")
-    commit_index: int = _named("_SyncObj__raftCommitIndex")
-    applied_index: int = _named("_SyncObj__raftLastApplied")
+    term: int = _alias_property("_SyncObj__raftCurrentTerm")
+    role_number: int = _alias_property("_SyncObj__raftState")
+    commit_index: int = _alias_property("_SyncObj__raftCommitIndex")
+    applied_index: int = _alias_property("_SyncObj__raftLastApplied")
 
     @property
     def voted_for(self) -> int | None:

@@ -39,7 +39,7 @@ ROUNDS_REMEMBERED = 4 * ROUNDS_PER_TIMEOUT
 
 @dataclass(slots=True)
 class _Removal:
-    """A removed member that does not know it yet. It still gets the entry that removes it, and the commit of that."""
+    """A removed member that does not know it yet. It still gets the removal entry and its commit index."""
 
     index: int  # of the entry that removes it
     until_s: float
@@ -261,8 +261,8 @@ class Replicator:
         core.post(peer, Append(core.term, prev, prev_term, commit, self.round, entries, is_silent))
 
     def _open_transfer(self, base: EntryId) -> SnapshotTransfer | None:
-        """Return None while this member's files may be damaged. Each heartbeat leads to another try."""
-        snapshot = self._core.journal.open_sound_snapshot(base)
+        """Open a snapshot transfer, or return None while this member's files may be damaged. Each heartbeat retries."""
+        snapshot = self._core.journal.open_intact_snapshot(base)
         return None if snapshot is None else SnapshotTransfer(snapshot, self._window_bytes)
 
     def _send_snapshot(self, peer: int, progress: Progress, now_s: float, *, is_round: bool) -> None:
@@ -332,7 +332,7 @@ class Replicator:
         return message.ok
 
     def on_base_reply(self, peer: int, message: BaseReply, now_s: float) -> None:
-        """Begin a snapshot on the follower's base, or replace one whose base it has withdrawn."""
+        """Start an incremental snapshot from the follower's base, or restart one whose base was withdrawn."""
         progress = self._progress_of(peer, message.term, message.round, 0)
         if progress is None or progress.mode is not Mode.INSTALL:
             return

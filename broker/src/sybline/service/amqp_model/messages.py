@@ -1,4 +1,4 @@
-"""The properties of a message: what a publish asks for with them, and what a delivery adds to them."""
+"""AMQP message properties: reads publish options from them, and amends them on delivery."""
 
 import re
 from contextlib import suppress
@@ -166,7 +166,7 @@ def amend_properties(
     published: Route,
     to_wall: ToWall,
 ) -> bytes:
-    """Add what the state knows of a message. Its own headers keep their encoding."""
+    """Add the broker's metadata to a message's properties. Its own headers keep their encoding."""
     values = split_properties(properties)
     if priority:
         values["priority"] = bytes((priority,))

@@ -247,12 +247,12 @@ def _revoke(state: State, session: Session) -> None:
             state.sessions.revoke(each)
 
 
-def end_lapsed_connections(state: State) -> None:
+def end_expired_connections(state: State) -> None:
     """End some connections of the member processes that have not renewed theirs (S-13).
 
     Each consumer and exclusive queue counts against the budget.
     """
-    lapsed = (state.sessions.connections_of(process) for process in subscriptions.lapsed_processes(state))
+    lapsed = (state.sessions.connections_of(process) for process in subscriptions.expired_processes(state))
     ended, left = [], subscriptions.ENDED_PER_TICK_MAX
     for session in chain.from_iterable(lapsed):
         if left <= 0:

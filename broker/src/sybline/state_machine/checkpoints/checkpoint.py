@@ -148,7 +148,7 @@ def load_checkpoint(data: bytes, reader: PageReader) -> State:
 
 
 def check_readable(data: bytes) -> None:
-    """Check by its root whether this program can read a state.
+    """Check the root of a checkpoint, to see whether this program can read it.
 
     Raises:
         UnknownCheckpoint: the state is of a later version or of an unknown format.
@@ -189,7 +189,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.waits.load(root.waits)
     for timers, served in zip(state.timers, root.turns, strict=False):
         timers.served = dict(served)
-    _compute(state)
+    _rebuild_derived(state)
     return state
 
 
@@ -216,8 +216,8 @@ def _load_vhosts(state: State, root: Root, reader: PageReader) -> None:
             state.busy_vhosts.add(saved.number)
 
 
-def _compute(state: State) -> None:
-    """Compute what a checkpoint leaves out."""
+def _rebuild_derived(state: State) -> None:
+    """Rebuild the derived values that a checkpoint omits."""
     for queue in state.queues.values():
         state.holdings += len(queue.holdings)
         for consumer in queue.holdings:

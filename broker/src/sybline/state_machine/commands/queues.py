@@ -27,7 +27,7 @@ class DeclareQueue(Command, frozen=True, tag=16):
     caller: Caller
     name: str
     routing_key: str
-    size: int  # messages (Q-2)
+    size: int  # the length limit, in messages (Q-2)
     retry_limit: int
     dead_letter: bool
     max_bytes: int = 0  # 0 means no limit
@@ -38,7 +38,7 @@ class DeclareQueue(Command, frozen=True, tag=16):
 
     @property
     def declared(self) -> Declared:
-        """Return what a new queue keeps."""
+        """Return the declaration to store for a new queue."""
         if self.definition is not None:
             return Declared.of(self.definition)
         config = QueueConfig(self.size, self.retry_limit, self.dead_letter, self.max_bytes)
@@ -130,7 +130,7 @@ class ConfigureQueue(Command, frozen=True, tag=23):
 
 
 class SetQueueOwner(Command, frozen=True, tag=24):
-    """Set the owner of a queue, or remove it by one without a name (M-1)."""
+    """Set the owner of a queue. An owner with an empty name removes it (M-1)."""
 
     caller: Caller
     queue: str

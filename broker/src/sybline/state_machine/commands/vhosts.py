@@ -11,7 +11,7 @@ from sybline.state_machine.versions import FIRST, FLOW_CONTROL, SHARES, Stored
 
 
 class VhostSettings(Stored, frozen=True):
-    """What an administrator sets for a virtual host. A limit of None means no limit."""
+    """The settings of a virtual host. A limit of None means no limit."""
 
     description: str = ""
     tags: tuple[str, ...] = ()
@@ -66,7 +66,7 @@ class DeletePolicy(Command, frozen=True, tag=115):
 
 
 class SetClaim(Command, frozen=True, tag=116):
-    """Set the controller that owns a name in a virtual host, or remove it by one without a name (M-7)."""
+    """Set the controller that owns a name in a virtual host. An owner with an empty name removes the claim (M-7)."""
 
     caller: Caller
     name: str

@@ -269,7 +269,7 @@ def alternate_exchange(arguments: Mapping[str, object]) -> str:
 
 
 def list_misspellings(names: Iterable[str]) -> Iterator[tuple[str, str]]:
-    """Yield each argument of a queue that differs from a known one in case, separators or the prefix, with that one."""
+    """Yield (argument, known name) for arguments that differ from a known one in case, separators or prefix."""
     known = (*COMPARED_ARGUMENTS, *FLOW_ARGUMENTS)
     for name in names:
         for meant in {to_choice(name, known), to_choice(f"x-{name}", known)}:

@@ -58,7 +58,10 @@ _DEPENDENT: Final = ("overflow", "limits_exclude_unacked", "drop_unroutable_dead
 
 
 class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """It is stored as a map without defaults, so it can grow. Set `options` and `defaults` with their methods."""
+    """A queue's declaration, stored as a map without defaults so that it can grow.
+
+    Set `options` and `defaults` by method.
+    """
 
     type: str = ""  # A key of TYPES.
     durable: bool = True  # It is only compared and read back, because every queue is durable.
@@ -76,7 +79,7 @@ class QueueDefinition(Struct, frozen=True, kw_only=True, omit_defaults=True, for
 
     @property
     def translated(self) -> Options:
-        """Return the options that the arguments stand for."""
+        """Translate the arguments to options."""
         options = translate(self.arguments, self.type)
         return {**options, **read_flow_keys(self.table, "x-")} if self.has_flow_arguments else options
 
@@ -167,7 +170,7 @@ def derive_own(definition: QueueDefinition) -> StoredOptions:
 
 @lru_cache(maxsize=256)
 def translate(stored: bytes, queue_type: str) -> Options:
-    """Return the options that stored arguments stand for.
+    """Translate stored arguments to options.
 
     Raises:
         ValueError: one is invalid.
@@ -177,7 +180,10 @@ def translate(stored: bytes, queue_type: str) -> Options:
 
 # --- the sources, in the order of the table ---
 def _policy_retention(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """As in RabbitMQ, this overrides a stream's own retention. Release 0.4.0 may have stored an invalid age."""
+    """Read a policy's retention, which overrides the stream's as in RabbitMQ.
+
+    Release 0.4.0 may have stored an invalid age.
+    """
     age_ms, body_bytes = arguments.parse_age_ms(policy.get(policy_keys.MAX_AGE)), policy.get("max-length-bytes")
     found = {"retention_ms": age_ms, "retention_bytes": None if body_bytes is None else max(1, body_bytes)}
     return {name: value for name, value in found.items() if value}

@@ -42,7 +42,7 @@ class QueueRequest:
         return self.type or self.arguments.get(QUEUE_TYPE) or ""
 
     def read_arguments(self) -> QueueOptions:
-        """Return the options that the arguments stand for.
+        """Translate the arguments to options.
 
         Raises:
             InvalidOption: the type or an argument is invalid.
@@ -96,7 +96,10 @@ class QueueRequest:
 
 
 def _write_arguments(arguments: Mapping[str, Any]) -> bytes:
-    """Released programs may send any unknown arguments, so those beyond the limit give way to a digest."""
+    """Encode the arguments.
+
+    Existing programs may send any unknown ones, so those above the size limit become a digest.
+    """
     encoded = write_json(arguments)
     if len(encoded) <= limits.QUEUE_ARGUMENTS_BYTES_MAX:
         return encoded

@@ -19,7 +19,7 @@ NO_RETRY_LIMIT: Final = -1
 class QueueConfig(Stored, frozen=True):
     """The limits of a queue."""
 
-    size: int  # messages (Q-2)
+    size: int  # the length limit, in messages (Q-2)
     retry_limit: int  # -1 means no limit and 0 means unset; see `requeuing.py`
     dead_letter: bool
     max_bytes: int  # 0 means no limit

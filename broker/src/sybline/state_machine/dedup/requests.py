@@ -24,7 +24,7 @@ _FORGOTTEN = Rejected(Reason.REPLY_FORGOTTEN)
 
 
 class ProcessRow(Stored, frozen=True):
-    """One process, with its replies in the order in which they were given."""
+    """The stored replies of one proposing process, in log order."""
 
     origin: int
     floor: int
@@ -148,7 +148,7 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
         return super().dump() if expand is in_full else len(self.rows)
 
     def check_invariants(self) -> None:
-        """Raise AssertionError when the table contradicts itself."""
+        """Raise AssertionError if the table is inconsistent."""
         assert len(self.rows) <= limits.REQUEST_ORIGINS_MAX
         for known in self.rows.values():
             assert known.weight == sum(map(_weight, known.replies.values()))

@@ -96,7 +96,7 @@ def _compare_features(existing: Queue, features: QueueFeatures | None) -> Reject
         return None
     pairs = ((field, getattr(own, field), getattr(features, field)) for field in features.__struct_fields__)
     field, old, new = next(each for each in pairs if each[1] != each[2])
-    return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _shown(old), _shown(new)))
+    return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _format_value(old), _format_value(new)))
 
 
 def _compare(existing: Queue, has: QueueConfig, config: QueueConfig, routing_key: str) -> Rejected | None:
@@ -113,14 +113,14 @@ def _compare(existing: Queue, has: QueueConfig, config: QueueConfig, routing_key
     )
     for field, old, new in fields:
         if old != new:
-            return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _shown(old), _shown(new)))
+            return Rejected(Reason.QUEUE_EXISTS, existing.name, (field, _format_value(old), _format_value(new)))
     if routing_key not in existing.keys:
         bound = min(existing.keys, default="")
         return Rejected(Reason.QUEUE_EXISTS, existing.name, ("routingKey", bound, routing_key))
     return None
 
 
-def _shown(value: int | str) -> str | int:
+def _format_value(value: int | str) -> str | int:
     return str(value).lower() if isinstance(value, bool) else value
 
 
@@ -198,7 +198,7 @@ def _read_options(queue: Queue, command: ConfigureQueue) -> StoredOptions:
 
 
 def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared:
-    """Return what a queue is declared with after a command."""
+    """Return a queue's declaration after a ConfigureQueue command."""
     has, own = options.upgrade(state, queue.declared), _read_options(queue, command)
     if command.definition is not None:
         has = Declared.of(command.definition, has.original)

@@ -42,7 +42,7 @@ class LiveRuns(NamedTuple):
 
 
 class _Found:
-    """The runs found so far: all up to the position `end`, which falls when too many are found."""
+    """The live runs found so far, complete up to the position `end`, which is lowered if there are too many."""
 
     __slots__ = ("budget", "end", "left", "parts")
 
@@ -53,7 +53,10 @@ class _Found:
 
     @property
     def runs_max(self) -> int:
-        """Return how many runs the next list may add. With less than its share, it would waste the others' work."""
+        """Return how many runs the next list may add.
+
+        Less than its share would cut the range short, wasting the other scans.
+        """
         return max(self.left, self.budget // (len(self.parts) + 1), _RUNS_EACH_MIN)
 
     def add(self, rows: list[_Row]) -> None:
@@ -102,17 +105,17 @@ def needs_body(state: State, start: int, end: int) -> bool:
 
 
 def _scan_queue(queue: Queue, start: int, found: _Found) -> None:
-    """Add the messages of each list of a queue. The key of a moved message is no position, so its record counts."""
+    """Add the messages of each list of a queue. A moved message's position comes from its move record."""
     is_moved = queue.moves.is_moved if len(queue.moves) else None
     if len(queue.moves) < queue.total:  # else all were moved in, as to most dead-letter queues
         for fresh, _ in queue.levels:
             if (first := fresh.first_key()) is not None and first < found.end:
-                found.add(_fresh(fresh, start, found, is_moved))
+                found.add(_fresh_rows(fresh, start, found, is_moved))
         for spans in queue.range_sets:
             if spans.messages:
                 found.add(_span_rows(spans.overlapping(start, found.end), found, is_moved))
         if queue.marked is not None:
-            found.add(_scheduled(queue.marked.schedule, start, found))
+            found.add(_scheduled_rows(queue.marked.schedule, start, found))
     if is_moved is not None:
         moves = queue.moves
         positions = islice(moves.positions_between(start, found.end), found.runs_max + 1)
@@ -128,7 +131,7 @@ def _merge_streams(streams: list[tuple[StreamHistory, list[IndexSegment]]], star
     A heap is slow with many streams, so it only chooses the parts, and one sort orders their runs. They
     stay in columns, because so many tuples would not fit in the CPU's cache.
     """
-    sources = [_retained(history, each, start) for history, segments in streams for each in segments]
+    sources = [_retained_rows(history, each, start) for history, segments in streams for each in segments]
     most = max(found.runs_max, _STREAM_RUNS_MIN * len(streams))
     positions, counts, sizes = array(KEYS), array(NUMBERS), array(NUMBERS)
     for part in merge(*sources, key=itemgetter(0)):
@@ -143,12 +146,12 @@ def _merge_streams(streams: list[tuple[StreamHistory, list[IndexSegment]]], star
         found.parts.append((positions[at], counts[at], sizes[at]) for at in order)
 
 
-def _retained(history: StreamHistory, segment: IndexSegment, start: int) -> Iterator[BodyPart]:
+def _retained_rows(history: StreamHistory, segment: IndexSegment, start: int) -> Iterator[BodyPart]:
     parts = segment.bodies_from(start, history.read_ahead)
-    return (_without(history.discarded, part, start) for part in parts) if history.discarded else parts
+    return (_without_discarded(history.discarded, part, start) for part in parts) if history.discarded else parts
 
 
-def _without(discarded: Sequence[tuple[int, int]], part: BodyPart, start: int) -> BodyPart:
+def _without_discarded(discarded: Sequence[tuple[int, int]], part: BodyPart, start: int) -> BodyPart:
     rows = [
         (first, stop - first, size)
         for at, count, size in zip(*part[1:], strict=True)
@@ -167,7 +170,7 @@ def _estimate_retained(segments: list[IndexSegment], start: int, end: int) -> tu
     return runs, body_bytes
 
 
-def _fresh(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
+def _fresh_rows(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> list[_Row]:
     rows: list[_Row] = []
     for columns in runs.columns_between(start, found.end):
         rows += zip(*columns, strict=True)
@@ -178,7 +181,7 @@ def _fresh(runs: Runs, start: int, found: _Found, is_moved: _IsMoved | None) -> 
     return rows
 
 
-def _scheduled(schedule: Timetable, start: int, found: _Found) -> list[_Row]:
+def _scheduled_rows(schedule: Timetable, start: int, found: _Found) -> list[_Row]:
     rows: list[_Row] = []
     for keys, counts, _, sizes, _ in schedule.columns_between(start, found.end):
         rows += zip(keys, counts, sizes, strict=True)

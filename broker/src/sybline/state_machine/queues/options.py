@@ -24,7 +24,7 @@ _CHANGE_STEPS: Final = 300
 
 
 def upgrade(state: State, declared: Declared) -> Declared:
-    """Return what a queue was declared with, in the form of the state's version."""
+    """Return a queue's declaration in the format of the current state version."""
     if not declared.definitions and state.version >= versions.QUEUE_DEFINITIONS:
         return declared.upgrade({**state.settings.adopted, **state.settings.chosen})
     return declared
@@ -102,7 +102,7 @@ def _set(
             and not queue.options.keeps_routing_keys
         ):
             queue.keys_kept_from = state.first_free_key
-        retention.spare_messages(state, queue, features)
+        retention.update_grace_period(state, queue, features)
         before = queue.options
         queue.set_options(features)
         flow_control.follow_options(state, queue, before)

@@ -65,7 +65,7 @@ def count(counters: dict[str, int], reason: str, messages: int) -> None:
 
 
 class Surplus(Stored, frozen=True):
-    """What a full queue has yet to drop, because a log entry had used its budget (F-7)."""
+    """The excess messages that a full queue must still drop, because a log entry's work budget ran out (F-7)."""
 
     since_ms: int
     messages: int

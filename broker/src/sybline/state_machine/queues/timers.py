@@ -1,4 +1,4 @@
-"""Finds the queues that have work of one kind, and lets them take turns. A checkpoint has only the turns."""
+"""Schedules the queues that have due work of one kind, round-robin. Only the round-robin order is checkpointed."""
 
 from collections.abc import Callable, Mapping
 from heapq import heapify, heappop, heappush
@@ -10,7 +10,7 @@ _STALE_ENTRIES: Final = 1024
 
 
 class Timers:
-    """A heap of queues. An entry may be earlier than its queue's work, so only new work needs `arm`."""
+    """A heap of queues by due time. Entries may fire early, so only new work needs `arm`."""
 
     __slots__ = ("_armed", "_due_of", "_heap", "_numbers", "served")
 
@@ -85,7 +85,7 @@ class Timers:
         return budget - left
 
     def forget_turns(self) -> None:
-        """Order the queues by their work alone, because the clock has been set."""
+        """Reset the round-robin order after the clock was set, so that only due times count."""
         served, self.served = self.served, {}
         for number in served:
             self.arm(self._numbers[number])

@@ -41,7 +41,7 @@ from sybline.state_machine.vhosts.policies import NO_MATCH, PolicyMatch
 
 
 class StreamStats(Struct, frozen=True):
-    """What only a stream has. Retention has deleted `first_offset` messages."""
+    """Stream-specific statistics. Retention has deleted `first_offset` messages."""
 
     first_offset: int
     next_offset: int
@@ -179,10 +179,10 @@ class StateReads:
         renews = can_renew and holding is not None and holding.messages > 0
         at_ms, throttle = self._state.now_ms if now_ms is None else now_ms, found.throttle
         if throttle is not None and not throttle.allowance(found.options, found.leased.messages, at_ms):
-            return renews or subscriptions.is_fetch_unnoted(found, at_ms)
+            return renews or subscriptions.must_log_fetch(found, at_ms)
         if renews or found.fresh.messages > 0 or (found.turns is not None and found.turns.deliverable):
             return True
-        if subscriptions.is_fetch_unnoted(found, at_ms):
+        if subscriptions.must_log_fetch(found, at_ms):
             return True
         if now_ms is None or not found.ready:
             return found.ready > 0
@@ -287,7 +287,7 @@ class StateReads:
         return found is not None and redrive.is_behind_exchange(self._state, found)
 
     def moved_before(self, command: Redrive) -> Moved | Rejected:
-        """Return what earlier commands with the idempotency key of this one have moved (D-7)."""
+        """Return how many messages earlier commands with the same idempotency key have moved (D-7)."""
         return redrive.moved_before(self._state, command)
 
     def vhost(self, number: int) -> VhostReads:
@@ -383,7 +383,7 @@ class StateReads:
         return found is not None and consumer in found.holdings and found.holdings[consumer].messages > 0
 
     def unacked(self, queue: QueueKey) -> Iterator[Unacked]:
-        """Yield what each consumer leases in a queue; nothing for an unknown queue."""
+        """Yield each consumer's unacked messages in a queue; nothing for an unknown queue."""
         found = self._state.queues.get(queue)
         if found is None:
             return

@@ -54,7 +54,7 @@ class SubscriptionReads:
     def has_sole_consumer(self, queue: QueueKey) -> bool:
         """Return whether a queue has an exclusive consumer (F-13)."""
         found = self._state.queues.get(queue)
-        return found is not None and found.subscribers is not None and found.subscribers.has_sole
+        return found is not None and found.subscribers is not None and found.subscribers.has_exclusive
 
     def owning_connection(self, queue: QueueKey) -> bytes:
         """Return the session of the connection to which a queue is exclusive, or b"" if there is none (F-11)."""

@@ -61,7 +61,7 @@ def may_grow(state: State, stream: Queue) -> bool:
 
 
 # --- grace periods ---
-def spare_messages(state: State, stream: Queue, options: QueueFeatures) -> None:
+def update_grace_period(state: State, stream: Queue, options: QueueFeatures) -> None:
     """Begin, restart or cancel the grace period of a stream that is about to get these effective options."""
     history = stream.history
     if history is None or not history.segments or state.version < versions.RETENTION_GRACE:

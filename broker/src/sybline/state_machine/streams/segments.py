@@ -46,7 +46,7 @@ class Run(Struct, gc=False):
 
 
 class Summary(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
-    """What stays in memory of a segment. Times are in timer time, and never decrease."""
+    """The in-memory summary of a segment. Times are in timer time, and never decrease."""
 
     offset: int  # Of its first message.
     first_ms: int
@@ -83,7 +83,7 @@ class _Runs(NamedTuple):
 
 
 class ReadAhead:
-    """The next runs of a page on disk. With many streams, each slice of a survey takes only a few runs of a page."""
+    """A read-ahead buffer for an index page on disk, because each scan step may use only a few of its runs."""
 
     __slots__ = ("columns", "end", "page", "start")
 
@@ -92,7 +92,7 @@ class ReadAhead:
         self.columns: _Columns = ()
 
 
-def _first_behind(columns: _Columns, position: int) -> int:
+def _first_after(columns: _Columns, position: int) -> int:
     at = bisect_right(columns[0], position)
     return at - 1 if at and columns[0][at - 1] + columns[1][at - 1] > position else at
 
@@ -178,7 +178,7 @@ class IndexSegment(Paged):
         return self.summary.offset + (runs.firsts[bisect_left(runs.times_ms, time_ms)] if runs.firsts else 0)
 
     def bodies_from(self, start: int, ahead: "ReadAhead") -> Iterator[BodyPart]:
-        """Yield the runs that end behind a position, sorted, in parts. Nothing is loaded before it is asked for."""
+        """Yield the runs that end after a position, sorted, in parts. Nothing is loaded before it is asked for."""
         if self.summary.lowest > start:
             yield self.summary.lowest, (), (), ()  # A merge may end before it gets here.
         if not self.summary.is_ordered:  # A message that was dead-lettered again and again is there many times.
@@ -186,11 +186,11 @@ class IndexSegment(Paged):
             yield from ((at, (at,), (count,), (size,)) for at, count, size in rows)
             return
         if self._runs is None and ahead.page == self.page and ahead.start <= start < (end := ahead.end):
-            yield from _parts_from(ahead.columns, _first_behind(ahead.columns, start))
+            yield from _parts_from(ahead.columns, _first_after(ahead.columns, start))
             start = end
         if start < self.summary.ceiling:
             columns = self._load()[1:4]
-            at = _first_behind(columns, start)
+            at = _first_after(columns, start)
             if self._runs is None and at < len(columns[0]):
                 ahead.columns = kept = tuple([each[at : at + _AHEAD_RUNS] for each in columns])
                 ahead.page, ahead.start, ahead.end = self.page, start, kept[0][-1] + kept[1][-1]

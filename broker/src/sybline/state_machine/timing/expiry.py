@@ -43,7 +43,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
             lambda now_ms, budget: unparking.poll(state, budget),
         )
         if state.version >= versions.DELIVERY_FEATURES:
-            login.end_lapsed_connections(state)
+            login.end_expired_connections(state)
             if state.version >= versions.QUEUE_EXPIRY_WAITS:  # Messages expire before their queue does.
                 ttl.expire_due(state)
                 subscriptions.expire(state)
@@ -70,10 +70,10 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
 
 def next_due_ms(state: State) -> int | None:
     """Return the log time at which a tick has work, or None if nothing is scheduled. This is cheap."""
-    return min(_dues(state), default=None)
+    return min(_due_times(state), default=None)
 
 
-def _dues(state: State) -> Iterator[int]:
+def _due_times(state: State) -> Iterator[int]:
     lease = state.dues.first(state.numbers)
     if lease is not None:
         yield lease[0]

@@ -100,7 +100,7 @@ class Policies:
         return PolicyMatch(*(next((p.stored for p in level if p.pattern.matches(name)), None) for level in levels))
 
     def match_steps(self, name: str, kind: str) -> int:
-        """Return the most work that `match` can take, in the steps of a route."""
+        """Return the worst-case cost of `match`, in routing steps."""
         return self._costs.get(kind, SearchCost()).steps(name)
 
     def find_alternate(self, exchange: str) -> str:
@@ -132,7 +132,7 @@ class Policies:
 
     @classmethod
     def of(cls, policies: Iterable[CompiledPolicy]) -> "Policies":
-        """Return a table outside the state."""
+        """Build a standalone table that is not part of the state."""
         table = cls()
         for each in policies:
             table.rows.put((each.stored.is_operator, each.stored.name), each)

@@ -111,11 +111,11 @@ class SegmentedLog(ABC):
 
     @abstractmethod
     def _announce_segment(self, sequence: int) -> None:
-        """Prepare to store the number of the next segment, so that storing it needs no disk space. Writing thread."""
+        """Prepare to store the next segment's number, so that this needs no disk space. Runs in the writer thread."""
 
     @abstractmethod
     def _segment_named(self) -> None:
-        """Store durably that the announced segment exists. Writing thread."""
+        """Store durably that the announced segment exists. Runs in the writer thread."""
 
     def _check_usable(self) -> None:
         if self._failed:

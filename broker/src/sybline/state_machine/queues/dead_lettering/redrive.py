@@ -73,7 +73,7 @@ def is_behind_exchange(state: State, queue: Queue) -> bool:
 
 
 def moved_before(state: State, command: Redrive) -> Moved | Rejected:
-    """Return what earlier commands with the idempotency key of this one have moved."""
+    """Return how many messages earlier commands with the same idempotency key have moved."""
     if not command.idempotency_key:
         return Moved(0)
     scope = state.accounts.scope_of(command.caller)

@@ -35,7 +35,7 @@ from sybline.util.binary import NUMBERS, column_from
 
 
 class Part(NamedTuple):
-    """A run of a publish, with what a frame says about it."""
+    """Consecutive messages with one routing key, and their options."""
 
     run: EnqueueRun
     own_sizes: "array[int] | None" = None  # The size of each message, unless all are equal.
@@ -44,7 +44,7 @@ class Part(NamedTuple):
     header_bytes: int = 0  # See `MessageMarks`.
 
     def head(self, messages: int) -> "Part":
-        """Return its first messages."""
+        """Return a part with only the first messages of this one."""
         run = EnqueueRun(self.run.key_number, messages, self.run.size_bytes)
         return self._replace(run=run, own_sizes=self.own_sizes and self.own_sizes[:messages])
 
@@ -57,7 +57,7 @@ class Part(NamedTuple):
 
 
 def load_of(parts: Iterable[Part]) -> Load:
-    """Return what these runs add to each of their queues."""
+    """Return the load that these runs add to each of their queues."""
     messages = body_bytes = largest_bytes = scheduled = scheduled_bytes = 0
     for run, own_sizes, _, due_ms, _ in parts:
         run_bytes = run.count * run.size_bytes if own_sizes is None else sum(own_sizes)
@@ -77,7 +77,9 @@ def frame_parts(state: State, command: EnqueueFrame) -> list[Part]:
     own_sizes = _read_own_sizes(command)
     if not command.delivery_options:
         return list(map(Part, command.runs, own_sizes))
-    return list(map(Part, command.runs, own_sizes, command.delivery_options, _dues_ms(state, command.delivery_options)))
+    return list(
+        map(Part, command.runs, own_sizes, command.delivery_options, _due_times_ms(state, command.delivery_options))
+    )
 
 
 def uncounted_header_bytes(state: State, vhost: Vhost) -> int | None:
@@ -105,7 +107,7 @@ def count_headers(parts: list[Part], headers: HeaderColumns, uncounted_bytes: in
     return counted
 
 
-def _dues_ms(state: State, delivery_options: Iterable[DeliveryOptions]) -> Iterator[int]:
+def _due_times_ms(state: State, delivery_options: Iterable[DeliveryOptions]) -> Iterator[int]:
     now_ms, to_timer = state.timer_ms, state.calendar.wall_to_timer
     for each in delivery_options:
         due_ms = now_ms + each.delay_ms if each.delay_ms else each.deliver_at_ms and to_timer(each.deliver_at_ms)
@@ -146,7 +148,7 @@ def are_options_valid(options: DeliveryOptions) -> bool:
 
 
 def check_runs(command: Enqueue) -> None:
-    """Raise ValueError unless the runs of a publish that is no frame describe the bodies exactly."""
+    """Raise ValueError unless the runs of a publish that is not a frame describe the bodies exactly."""
     messages = total = 0
     for run in command.runs:
         if run.count <= 0 or not 0 <= run.size_bytes <= limits.BODY_BYTES_MAX:
@@ -197,7 +199,9 @@ def store_parts(
         for queue in routes[number] if messages else ():
             taken = messages
             if queue.options.overflow == "skip" or is_moved:
-                taken = 0 if (number, queue) in skips else min(messages, _room(queue, run.size_bytes, own_sizes))
+                taken = (
+                    0 if (number, queue) in skips else min(messages, _count_fitting(queue, run.size_bytes, own_sizes))
+                )
                 if taken < messages:
                     skips.setdefault((number, queue), before + taken)
                     _count_skips(state, destinations.command, queue, messages - taken, taken)
@@ -217,7 +221,7 @@ def store_parts(
                 if counts_all_headers(queue) and isinstance(command := destinations.command, EnqueueFrame):
                     measured = measured or count_headers([*parts], command.headers, 0)
                     kept = kept._replace(header_bytes=measured[at].header_bytes)
-                if number in destinations.headers and _leaves_keys_to_log(state, queue, destinations.headers[number]):
+                if number in destinations.headers and _needs_keys_from_log(state, queue, destinations.headers[number]):
                     queue.changes()
                     queue.keys_kept_from, kept = position + taken, kept._replace(routing_key=None)
                 overflow.store(state, queue, MessageRange(position, taken, run.size_bytes, 0), sizes, kept, due_ms)
@@ -227,7 +231,7 @@ def store_parts(
 
 
 def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, taken: int) -> None:
-    """Count what a full queue misses after it has taken some. AMQP can report that only as a nack, for any queue."""
+    """Count the messages that a full queue skips after accepting some. AMQP can report that only as a nack."""
     session = state.sessions.get(command.caller.consumer)
     is_nacked = session is not None and session.connection is not None
     if state.version >= versions.NACKS_ARE_REJECTIONS and (is_nacked or queue.declared.type.skips_are_rejections):
@@ -237,8 +241,8 @@ def _count_skips(state: State, command: Enqueue, queue: Queue, messages: int, ta
         count(queue.counters.refused, overflow.SKIPPED, messages)
 
 
-def _leaves_keys_to_log(state: State, queue: Queue, headers: bytes) -> bool:
-    """Return whether a dead letter would need its CC and BCC. Up to 100 keys are too many to keep for each message."""
+def _needs_keys_from_log(state: State, queue: Queue, headers: bytes) -> bool:
+    """Return whether a message's CC and BCC keys stay only in the log. Up to 100 keys are too many for the state."""
     return has_copies(headers) and queue.options.keeps_routing_keys and state.version >= versions.COPIES_TRAVEL_TOGETHER
 
 
@@ -268,7 +272,7 @@ def _schedule_all(state: State, destinations: Destinations, parts: Sequence[Part
     return True
 
 
-def _room(queue: Queue, size_bytes: int, own_sizes: "array[int] | None") -> int:
+def _count_fitting(queue: Queue, size_bytes: int, own_sizes: "array[int] | None") -> int:
     """Return how many leading messages of a run fit."""
     if own_sizes is None:
         return queue.room(size_bytes)

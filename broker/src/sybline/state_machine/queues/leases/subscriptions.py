@@ -39,7 +39,7 @@ def decide_subscribe(state: State, meta: Meta, command: Subscribe) -> Decision:
     subscribers = queue.subscribers or Subscribers(caller.account)
     subscription = Subscriber(caller.account, command.name, command.consumer, is_sole=command.is_sole)
     others = len(subscribers.line) - (subscription.identity in subscribers.line)
-    allows_one = command.is_sole or subscribers.has_sole or _has_one_subscription(queue)
+    allows_one = command.is_sole or subscribers.has_exclusive or _has_one_subscription(queue)
     if is_locked_for(queue, caller) or (allows_one and others):
         return Rejected(Reason.QUEUE_LOCKED, queue.name)
     if others >= limits.CONSUMERS_PER_QUEUE_MAX:
@@ -97,7 +97,7 @@ def renew_process(state: State, process: bytes) -> None:
     state.subscribing[process] = state.now_ms + limits.SUBSCRIPTION_MS
 
 
-def lapsed_processes(state: State) -> list[bytes]:
+def expired_processes(state: State) -> list[bytes]:
     """Return the member processes that have not renewed in time, sorted."""
     return sorted(process for process, until_ms in state.subscribing.items() if until_ms <= state.now_ms)
 
@@ -159,7 +159,7 @@ def check_fetch(queue: Queue, login: bytes = b"") -> Rejected | None:
         return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("exclusive",))
     if queue.options.single_active_consumer:
         return Rejected(Reason.FETCH_NOT_ALLOWED, queue.name, ("single_active_consumer",))
-    return Rejected(Reason.QUEUE_LOCKED, queue.name) if queue.subscribers.has_sole else None
+    return Rejected(Reason.QUEUE_LOCKED, queue.name) if queue.subscribers.has_exclusive else None
 
 
 # --- unused queues ---
@@ -189,11 +189,11 @@ def note_use(state: State, queue: Queue, *, grace_ms: int = 0) -> None:
 
 
 def note_fetch(state: State, queue: Queue) -> None:
-    """Count a fetch as a use, and also the empty ones that follow it without reaching the log."""
+    """Record a fetch as a use of the queue, which also covers the unlogged empty fetches after it."""
     note_use(state, queue, grace_ms=queue.options.expires_ms // _UNNOTED_SHARE)
 
 
-def is_fetch_unnoted(queue: Queue, now_ms: int) -> bool:
+def must_log_fetch(queue: Queue, now_ms: int) -> bool:
     """Return whether even an empty fetch must enter the log now, to keep an expiring queue alive."""
     if not queue.options.expires_ms or queue.options.paused:
         return False
@@ -209,7 +209,7 @@ def next_due_ms(state: State) -> int | None:
 def expire(state: State) -> None:
     """End the subscriptions that were neither renewed nor taken over, and delete unused queues."""
     left, now_ms = ENDED_PER_TICK_MAX, state.now_ms
-    for process in lapsed_processes(state):
+    for process in expired_processes(state):
         consumers = sorted(state.subscribed_at.get(process, ()))
         if len(consumers) <= left and not state.sessions.connections_of(process):
             del state.subscribing[process]
@@ -228,7 +228,7 @@ def expire(state: State) -> None:
 
 
 def _is_in_use(state: State, queue: Queue) -> bool:
-    """Return whether a queue whose idle time has passed is still at work, so that the time starts again (F-10)."""
+    """Return whether a queue whose idle time has passed is still in use, so that its idle timer restarts (F-10)."""
     if state.version < versions.QUEUE_EXPIRY_WAITS:
         return queue.leased.messages > 0
     if not queue.options.expires_ms:

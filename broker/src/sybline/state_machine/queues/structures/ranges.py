@@ -142,7 +142,7 @@ class RangeChunk(Paged):
         self.rows, self.histories = rows, list(numbers)
 
     def remove(self, at: int, key: int, end: int) -> bool:
-        """Remove the messages in [key, end) from the range at `at`. Return whether messages behind them are left."""
+        """Remove the messages in [key, end) from the range at `at`. Return whether messages after them are left."""
         first = self.keys[at]
         last = first + self.counts[at]
         row = slice(at * _ROW.size, (at + 1) * _ROW.size)
@@ -262,7 +262,7 @@ class RangeSet:
         self._chunks.insert(number, chunk)
 
     def remove(self, part: MessageRange) -> bool:
-        """Remove messages of one stored range. Return whether messages behind them are left in that range."""
+        """Remove messages of one stored range. Return whether messages after them are left in that range."""
         self.owner.changes()
         number, at = self._find(part.key)
         chunk = self._chunks[number]

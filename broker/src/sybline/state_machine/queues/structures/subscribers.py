@@ -45,7 +45,7 @@ class Subscribers:
         self._ending: dict[bytes, int] = {}
 
     @property
-    def has_sole(self) -> bool:
+    def has_exclusive(self) -> bool:
         """Return whether the queue has an exclusive consumer (F-13)."""
         return len(self.line) == 1 and next(iter(self.line.values())).is_sole
 
