@@ -162,7 +162,8 @@ class Fetcher:
     async def _reserve_and_read(self, call: Call, queue: str, deliveries: Sequence[Delivery]) -> bytes:
         """Reserve memory and read the bodies.
 
-        A session may leave only a few large responses unread (Z-7). Its next fetch waits.
+        Reserve memory and read the bodies. A session may leave only a few large responses unread (Z-7). Its next fetch
+        waits.
         """
         if body_bytes_of(deliveries) > LARGE_BYTES:
             try:

@@ -20,7 +20,7 @@ _FIXED: Final = {each.name for each in FEATURE_FIELDS if each.is_fixed}
 
 @dataclass(slots=True)
 class KombuDeclaration:
-    """What kombu has declared for one queue."""
+    """A queue as declared through kombu."""
 
     queue: str
     is_auto_delete: bool = False
@@ -85,7 +85,7 @@ class Declarations:
             results.delete_at_exit(declared.name, broker)
 
     def _size_of(self, broker: BlockingBroker, declared: KombuDeclaration) -> dict[str, Any]:
-        """Return the keyword of `create_queue` for the length limit. Only `queue_size` is the user's own choice."""
+        """Return the `create_queue` keyword for the length limit. Only `queue_size` counts as set by the user."""
         if declared.is_auto_delete and not declared.holds_results:
             return {"defaults": {"max_messages": TEMPORARY_QUEUE_SIZE}}
         if self._queue_size is None and broker.queue_defaults().max_messages == limits.QUEUE_MESSAGES_DEFAULT:

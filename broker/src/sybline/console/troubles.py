@@ -71,7 +71,7 @@ def find_troubles(queue: pb.Queue, trend: Trend | None = None) -> list[Trouble]:
 
 
 def describe_hold(queue: pb.Queue) -> str:
-    """Return the limit that holds messages back, such as `rate-limit 100/m`, or "". That alone is no trouble."""
+    """Return the limit that holds messages back, such as `rate-limit 100/m`, or "". That alone is not a problem."""
     name = queue.flow.held_by
     if name in ("", "paused"):
         return name

@@ -45,7 +45,7 @@ def is_batchable(method: str, request: Message) -> bool:
 
 
 def needs_batch(changes: Sequence[Change], queues: int) -> bool:
-    """Return whether single calls would pass through mixed states. Queues follow even one policy a few at a time."""
+    """Return whether separate calls would expose a half-applied state. Even one policy is applied incrementally."""
     return len(changes) > 1 or (queues > 1 and any(each.method.startswith("Vhosts.") for each in changes))
 
 

@@ -69,7 +69,7 @@ async def fetch_definitions(call: VhostCalling, *, password_hashes: bool = False
 
 @contextmanager
 def _unless_denied() -> Iterator[None]:
-    """Leave a block once the member denies a call. Members of every release give their verdicts this way."""
+    """Exit the block quietly if the member denies a call. This permission check works with every release."""
     try:
         yield
     except Exception as error:  # Each way of calling has its own error type.

@@ -276,6 +276,6 @@ class State:
         del self.vhosts[queue.vhost].queues[queue.name], self.queues[queue.key], self.numbers[queue.number]
         queue.shared.bytes -= queue.bytes  # Before version 4, what it has just dropped may still be in it.
         queue.shared = ByteCount()
-        queue.disown_lists()
+        queue.break_reference_cycles()
         self.streams.pop(queue.number, None)
         self.unparking.pop(queue.number, None)

@@ -130,7 +130,7 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
 
 
 def _hold_state_version(template: Json, version: int) -> None:
-    """Pass the hold in an optional configuration file, because a rolled-back image would reject it as an argument."""
+    """Pass the state version cap in an optional file, because a rolled-back image would reject it as an argument."""
     files = {CONFIG_KEY: "{}", OPTIONAL_CONFIG_KEY: f"member: {{max_state_version: {version}}}"}
     template["metadata"]["annotations"] |= {f"{GROUP}/{name}": text for name, text in files.items()}
     items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['{GROUP}/{name}']"}} for name in files]

@@ -55,13 +55,13 @@ class ClusterRef(Part):
 
 
 class Declared(Part):
-    """What the specs of all objects in the broker have."""
+    """The fields shared by the specs of all broker objects."""
 
     cluster: ClusterRef = field("The SyblineCluster. It cannot be changed.")
 
 
 class InVhost(Declared):
-    """What the specs of objects in a virtual host have."""
+    """The fields shared by the specs of objects in a virtual host."""
 
     vhost: Name = field("Name of the virtual host. Defaults to the cluster's default one. It cannot be changed.", "")
 

@@ -17,7 +17,7 @@ from sybline.v1 import queues_pb2 as pb
 
 
 @contextmanager
-def naming_invalid_options() -> Iterator[None]:
+def translate_option_errors() -> Iterator[None]:
     """Turn an InvalidOption into the API's error for its field."""
     try:
         yield
@@ -31,7 +31,7 @@ def read_requested(message: pb.QueueOptions | pb.PartialLimits) -> QueueOptions:
     unknown = UnknownFieldSet(message)
     if len(unknown):  # an option of a later release must not be ignored
         raise invalid("options", "this member does not know the option with field number {}", unknown[0].field_number)
-    with naming_invalid_options():
+    with translate_option_errors():
         options = QueueOptions.read(QueueOptions.from_proto(message).specified())
     check_dead_letter_target(options.dead_letter_exchange, options.dead_letter_routing_key)
     return options

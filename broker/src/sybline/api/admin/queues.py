@@ -7,11 +7,11 @@ from typing import Any
 from google.protobuf.message import Message
 
 from sybline.api.admin.option_requests import (
-    naming_invalid_options,
     read_creation,
     read_definition,
     read_limits,
     read_requested,
+    translate_option_errors,
 )
 from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_removal
@@ -98,7 +98,7 @@ class QueueAdministration:
             )
             shown.stream.first_offset, shown.stream.next_offset = stream.first_offset, stream.next_offset
             shown.stream.first_ms = 0 if stream.first_ms is None else machine.calendar.timer_to_wall(stream.first_ms)
-        shown.expiry_suspended = machine.is_spared(stats.number)
+        shown.expiry_suspended = machine.is_affected_by_suspension(stats.number)
         if (view := machine.stream(stats.number)) is not None:
             shown.stream.MergeFrom(show_risks(view, self._log.now_ms(), self._settings.retention_grace_ms()))
         if (owner := machine.queue_owner(key)) is not None:
@@ -160,7 +160,7 @@ class QueueAdministration:
         await self._gate.catch_up(call)
         if (queue := self._machine().queue(call.caller.key(request.name))) is None:
             raise queue_not_found(request.name)
-        with naming_invalid_options():
+        with translate_option_errors():
             reply = await self._declarations(call).redefine(queue, requested)
         if isinstance(reply, Rejected):
             raise rejection_error(reply)
@@ -181,7 +181,7 @@ class QueueAdministration:
         if len(keys) > 1:
             await self._gate.admit(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))
         await self._gate.catch_up(call)
-        with naming_invalid_options():
+        with translate_option_errors():
             reply = await self._declarations(call).declare(request.name, keys[0], requested)
         if isinstance(reply, Rejected):
             raise rejection_error(reply)
@@ -196,7 +196,7 @@ class QueueAdministration:
             raise invalid("options", "options must specify at least one option to change")
         await self._gate.admit(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
-        with naming_invalid_options():
+        with translate_option_errors():
             await self._declarations(call).update(request.name, requested)
         queue, warnings = self._describe_queue(call, request.name), self._warn(call, request.name)
         if requested.paused is False and (source := queue.option_sources.get("paused")):

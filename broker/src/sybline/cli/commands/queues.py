@@ -253,7 +253,7 @@ async def _peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     if response.next:
         session = f" --session {arguments.session}" if arguments.session else ""
         lines.append(
-            f"more: sybline queues peek {_name_again(arguments, arguments.name)}{session} --after {response.next}"
+            f"more: sybline queues peek {_queue_arguments(arguments, arguments.name)}{session} --after {response.next}"
         )
     return CommandResult(response, "\n".join(lines))
 
@@ -352,7 +352,7 @@ QUEUES.command(
 
 
 # --- access ---
-def _users(text: str) -> list[AddArguments]:
+def _user_flags(text: str) -> list[AddArguments]:
     return [
         repeatable(f"--{name}", metavar="USER", help=f"{text} {name}; role:NAME for a whole role")
         for name in ("publish", "consume")
@@ -363,7 +363,7 @@ def _users(text: str) -> list[AddArguments]:
     "allow",
     "restrict publishing or consuming to the listed users",
     _NAME,
-    *_users("user to allow to"),
+    *_user_flags("user to allow to"),
     argument("--anyone", action="store_true", help="clear the access lists first, so that roles alone decide"),
 )
 async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -381,14 +381,16 @@ async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
         and (letters := queue.dead_letter_queue)
         and not (await _get_queue(client, letters)).access.consumers
     ):
-        advice = f"`sybline queues allow {_name_again(arguments, letters)} --consume USER` restricts it"
+        advice = f"`sybline queues allow {_queue_arguments(arguments, letters)} --consume USER` restricts it"
         print(
             escape_controls(f"sybline: the dead-letter queue {letters} has no access list; {advice}"), file=sys.stderr
         )
     return shown
 
 
-@QUEUES.command("disallow", "remove users from the access lists of a queue", _NAME, *_users("user who may no longer"))
+@QUEUES.command(
+    "disallow", "remove users from the access lists of a queue", _NAME, *_user_flags("user who may no longer")
+)
 async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Remove users from an access list. The last one cannot be removed, because an empty list restricts nobody."""
     if not (arguments.publish or arguments.consume):
@@ -411,8 +413,8 @@ async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult
     return await _set_access(client, arguments.name, *sides)
 
 
-def _name_again(arguments: Namespace, queue: str) -> str:
-    """Return the words that name a queue in a suggested command."""
+def _queue_arguments(arguments: Namespace, queue: str) -> str:
+    """Return the arguments that name a queue in a suggested command."""
     return quote(queue) + (f" --vhost {quote(arguments.in_vhost)}" if arguments.in_vhost else "")
 
 

@@ -219,7 +219,7 @@ class ManagementApi:
         return {each.vhost for each in listed if each.value.get("max-connections", -1) >= 0}
 
     def fetch_permissions(self, vhost: str) -> list[UserPermissions]:
-        """Like `fetch_export`, for the permissions in a virtual host."""
+        """Fetch the permissions in a virtual host."""
         return self._list(f"/api/vhosts/{quote(vhost, safe='')}/permissions", list[UserPermissions])
 
     def fetch_amqp_port(self) -> int | None:

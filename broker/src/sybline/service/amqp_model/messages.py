@@ -108,7 +108,7 @@ def read_delivery_options(properties: dict[str, bytes], headers: FieldTable) -> 
 
 
 def _read_group(value: object) -> str:
-    """Many tenants are known by a number, and some clients send every text as bytes."""
+    """Read the group header. Integers and bytes are accepted, for numeric tenant ids and clients that send bytes."""
     if value is None:
         return ""
     with suppress(UnicodeError):

@@ -16,7 +16,7 @@ from sybline.state_machine.accounts.grants import Grants
 from sybline.state_machine.accounts.roles import Role
 from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Caller, ClientIdentity, PasswordHash, Permission
 from sybline.state_machine.dedup.operations import Operations
 from sybline.state_machine.permissions.actions import Action
@@ -334,7 +334,7 @@ class Accounts:
         user.grants.clear()
 
     # --- checkpoints ---
-    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
+    def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
         """Return everything, in order."""
         return (self.is_bootstrapped, expand(self._users), expand(self._created), self.operations.dump(expand))
 

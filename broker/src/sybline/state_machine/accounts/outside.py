@@ -20,7 +20,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Caller
 
 RANDOM_BYTES: Final = 9
@@ -138,7 +138,7 @@ class Revocations:
         return used
 
     # --- checkpoints ---
-    def dump(self, expand: Expand = in_full) -> bytes:
+    def dump(self, expand: Expand = expand_rows) -> bytes:
         """Return everything, in order."""
         return msgpack.encode((self._newest_cut_ms, expand(self._cuts), expand(self._ended)))
 

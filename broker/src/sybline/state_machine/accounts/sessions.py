@@ -15,7 +15,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import ClientIdentity, ConnectionInfo, VerifiedLogin
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.versions import IDENTITY_LOGINS, Stored, trimmed
@@ -267,7 +267,7 @@ class Sessions:
         heapify(self._dues)
 
     # --- checkpoints ---
-    def dump(self, expand: Expand = in_full) -> object:
+    def dump(self, expand: Expand = expand_rows) -> object:
         """Return all sessions, in order."""
         return expand(self._rows)
 

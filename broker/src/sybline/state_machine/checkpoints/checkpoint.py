@@ -14,7 +14,7 @@ from sybline.state_machine.accounts import identity_login, sessions
 from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.settings.common_settings import CommonSettings
@@ -237,7 +237,7 @@ def _rebuild_derived(state: State) -> None:
 def dump(state: State) -> bytes:
     """Return the state as bytes to compare."""
     queues, vhosts = [each.dump() for each in state.queues.values()], [each.dump() for each in state.vhosts.values()]
-    return _encoder.encode(_dump(state, in_full, queues, vhosts))
+    return _encoder.encode(_dump(state, expand_rows, queues, vhosts))
 
 
 def dump_without_owners(state: State, expand: Expand) -> tuple[object, ...]:

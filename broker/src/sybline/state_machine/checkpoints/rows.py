@@ -28,7 +28,7 @@ class LongList(Protocol):
 Expand: TypeAlias = Callable[[LongList], Any]  # Returns what stands for a list in the dump of its owner.
 
 
-def in_full(rows: LongList) -> Any:
+def expand_rows(rows: LongList) -> Any:
     """Expand a list to all its rows."""
     return rows.dump()
 

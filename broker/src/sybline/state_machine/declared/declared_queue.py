@@ -1,4 +1,4 @@
-"""What a queue keeps of its declaration: its own options now, and those that it was created with."""
+"""A queue's stored declaration: its current options, and those that it was created with."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -44,12 +44,15 @@ class Declared:
 
     @property
     def is_stream(self) -> bool:
-        """Unlike `type`, this reads no `declaration`, which may be opaque before state version 4."""
+        """Whether the queue is a stream.
+
+        Unlike `type`, this avoids `declaration`, which may be opaque before version 4.
+        """
         return self.definitions is not None and self.definition.type == arguments.STREAM
 
     @property
     def first(self) -> StoredOptions:
-        """Return what `own` was when the queue was created."""
+        """Return the options that the queue had at its creation, without policies."""
         if self.definitions:
             return derive_own(self.original)
         return StoredOptions(self.first_config or self.own.config, self.first_features or self.own.features)
@@ -61,7 +64,7 @@ class Declared:
         return legacy_options.apply_policy(self.own, self.declaration, policy)
 
     def with_own(self, own: StoredOptions) -> "Declared":
-        """Return the declaration with other own options. Those that differ become explicit."""
+        """Return a copy with these option values. Those that differ become explicit."""
         if self.definitions:
             return Declared.of(self.definition.matching(own.by_name()), self.original)
         config = self.first_config if own.config == self.own.config else self.first.config

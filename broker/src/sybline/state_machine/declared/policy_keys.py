@@ -55,7 +55,7 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
     """Parse and validate the definition of a policy.
 
     Raises:
-        ValueError: it is no JSON object, is empty, or has an unknown key or an invalid value. The text names it.
+        ValueError: it is not a JSON object, is empty, or has an unknown key or an invalid value. The text names it.
     """
     try:
         definition = json.loads(text)

@@ -220,7 +220,7 @@ def _policy_target(definition: QueueDefinition, policy: PolicyKeys, above: Optio
 
 
 def _rejecting_policy(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """Release 0.4.0 lets this policy override this option on a queue with a type, and an upgrade must not drop more."""
+    """Let a rejecting policy override a typed queue's overflow, as in 0.4.0, so that an upgrade drops no more."""
     is_conflict = policy.get("overflow") == "reject-publish" and ("overflow", "drop_oldest") in definition.options
     if is_conflict and _rabbitmq_overflow(definition, policy, above).get("overflow") == "skip":
         return {"overflow": "skip"}
@@ -265,7 +265,7 @@ def _arguments(definition: QueueDefinition, policy: PolicyKeys, above: Options) 
 
 
 def _unlimited_lengths(definition: QueueDefinition, policy: PolicyKeys, above: Options) -> Options:
-    """A default limit may reject publishes, but must not drop what the stated limits have room for."""
+    """Lift default length limits that would drop messages for which the stated limits have room."""
     drops = _has_length_limit(above) and above.get("overflow", "reject") != "reject"
     return {name: NO_LIMITS[name] for name in _LENGTHS} if drops and not _LENGTH_KEYS.isdisjoint(policy) else {}
 

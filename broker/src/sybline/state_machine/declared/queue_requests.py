@@ -67,7 +67,7 @@ class QueueRequest:
 
     @property
     def states_pause(self) -> bool:
-        """Return whether it says if the queue is paused. Otherwise an existing queue stays as it is (F-14)."""
+        """Return whether the request specifies `paused`. If not, an existing queue keeps its value (F-14)."""
         return self.options.paused is not None or self.arguments.get("x-paused") is not None
 
     def define(self, cluster_defaults: QueueOptions) -> QueueDefinition:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -45,7 +45,7 @@ class ExpiringTable(Generic[K, V]):
         return used
 
     # --- checkpoints ---
-    def dump(self, expand: Expand = in_full) -> object:
+    def dump(self, expand: Expand = expand_rows) -> object:
         """Return all rows, in order."""
         return expand(self.rows)
 

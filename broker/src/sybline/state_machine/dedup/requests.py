@@ -12,7 +12,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.replies import AckResult, AnyReply, Leased, Reason, Rejected, Replies
@@ -143,9 +143,9 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
         known.last_ms = now_ms
         known.keep(meta.sequence, reply)
 
-    def dump(self, expand: Expand = in_full) -> object:
+    def dump(self, expand: Expand = expand_rows) -> object:
         """Return all rows, but only their number for a digest: error texts may differ between Python versions."""
-        return super().dump() if expand is in_full else len(self.rows)
+        return super().dump() if expand is expand_rows else len(self.rows)
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the table is inconsistent."""

@@ -8,7 +8,7 @@ from typing import ClassVar, Final
 from msgspec import msgpack, structs
 
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Owner, PasswordHash
 from sybline.state_machine.versions import Stored, trimmed
 from sybline.state_machine.vhosts.names import QueueKey
@@ -66,7 +66,7 @@ class Ownership:
         self.users.put(name, structs.replace(self.users[name], is_held=False))
 
     # --- checkpoints ---
-    def dump(self, expand: Expand = in_full) -> bytes:
+    def dump(self, expand: Expand = expand_rows) -> bytes:
         """Return everything, in order."""
         return msgpack.encode((expand(self.queues), expand(self.users)))
 

@@ -250,7 +250,7 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
         removed = queue.total - stay
         removal.remove(state, queue, "all" if command.include_leased else "unleased", removal.PURGED)
         dead_letters.watch(state, queue)
-        dead_letters.room_made(state, queue)
+        dead_letters.on_space_freed(state, queue)
         return Moved(removed)
 
     return change
@@ -265,7 +265,7 @@ def _purge_by_ids(state: State, queue: Queue, command: Purge) -> AnyReply:
             removed += 1
     if queue.parked.messages < parked:
         dead_letters.retry_parked(state, queue)
-    dead_letters.room_made(state, queue)
+    dead_letters.on_space_freed(state, queue)
     return Moved(removed)
 
 
@@ -278,7 +278,7 @@ def _purge_some(state: State, queue: Queue, positions: Sequence[PositionRange]) 
     if state.version >= versions.PURGE_OF_PARKED:
         named = {each.position + number for each in positions for number in range(each.count)}
         removed += dead_letters.purge_first(state, queue, named)
-    dead_letters.room_made(state, queue)
+    dead_letters.on_space_freed(state, queue)
     return Moved(removed)
 
 

@@ -1,4 +1,4 @@
-"""Keeps the throttle and the turns of a queue in step with its options (F-14 to F-18). `leasing.py` enforces them.
+"""Updates a queue's throttle and group scheduling from its options (F-14 to F-18). `leasing.py` enforces them.
 
 These functions are parts of an effect and cannot fail.
 """

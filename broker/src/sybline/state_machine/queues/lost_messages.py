@@ -71,7 +71,7 @@ def _discard(state: State, queue: Queue, command: DiscardLost) -> AnyReply:
     if batch:
         queue.parked.wake(ROUTES)
         dead_letters.watch(state, queue)
-        dead_letters.room_made(state, queue)
+        dead_letters.on_space_freed(state, queue)
     return Moved(len(batch) + (0 if queue.history is None else _discard_retained(state, queue, queue.history, command)))
 
 

@@ -110,4 +110,4 @@ def _set(
         dead_letters.reroute(state, queue)
     state.timers.trims.arm(queue)
     state.waits.wake(queue.number)
-    dead_letters.room_made(state, queue)
+    dead_letters.on_space_freed(state, queue)

@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Policy
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
@@ -354,11 +354,11 @@ class Queue(QueueMessages):
         first = {"declared": declared.first_config, "declared_features": declared.first_features}
         return fields | first | {"declaration": declared.declaration}
 
-    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
+    def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
         """Return everything as values to compare."""
         saved = self._encode_options().get
         options = self.options, saved("declared_features")
-        policies = map(_dump_features, options) if expand is in_full else options
+        policies = map(_dump_features, options) if expand is expand_rows else options
         return (
             (self.number, self.name, self.config, self.dead_letter_of, self.last_key, self.bytes),
             self.source.name if self.source is not None else "",

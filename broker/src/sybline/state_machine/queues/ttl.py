@@ -71,7 +71,7 @@ def _expire_first(state: State, queue: Queue, budget: int) -> int:
         queue.take(span)
     for span in expired:
         dead_letters.discard(state, queue, span, EXPIRED)
-    dead_letters.room_made(state, queue)
+    dead_letters.on_space_freed(state, queue)
     return units
 
 

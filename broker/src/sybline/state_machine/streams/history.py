@@ -12,7 +12,7 @@ from msgspec import msgpack, structs
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, Part, in_full
+from sybline.state_machine.checkpoints.rows import Expand, Part, expand_rows
 from sybline.state_machine.declared.stored_options import QueueConfig, QueueFeatures
 from sybline.state_machine.streams.segments import IndexPage, IndexSegment, ReadAhead, Retained, Run, Summary
 from sybline.state_machine.versions import Stored
@@ -237,7 +237,7 @@ class StreamHistory:
             self.segments.append(segment)
         self.header_bytes = self.count_header_bytes()
 
-    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
+    def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
         """Return everything as values to compare."""
         segments = expand(_SegmentRows(self.segments))
         grace = filter(None, (self.grace,))

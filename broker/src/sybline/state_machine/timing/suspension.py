@@ -49,7 +49,7 @@ class ExpiryReads:
     def is_expiry_suspended(self) -> bool:
         return self._state.is_expiry_suspended
 
-    def is_spared(self, number: int) -> bool:
+    def is_affected_by_suspension(self, number: int) -> bool:
         """Return whether the suspension affects a queue."""
         if not self._state.is_expiry_suspended:
             return False

@@ -7,7 +7,7 @@ from msgspec import msgpack
 from sybline import limits
 from sybline.exchange_kinds import BY_QUEUE_NAME
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.commands import Owner, VhostSettings
 from sybline.state_machine.metadata import header_values
 from sybline.state_machine.queues.queue import Queue
@@ -139,7 +139,7 @@ class Vhost:
         self.routing = Routing.load_pages(routing, reader, self.queues)
         self.exchanges.load(exchanges, reader)
 
-    def dump(self, expand: Expand = in_full) -> tuple[object, ...]:
+    def dump(self, expand: Expand = expand_rows) -> tuple[object, ...]:
         """Return everything but the queues as values to compare."""
         tables = [
             expand(self.policies.rows),

@@ -43,7 +43,7 @@ def dead_letter(state: State, queue: Queue, span: MessageRange, reason: str) -> 
 
 
 # --- parked messages ---
-def room_made(state: State, queue: Queue) -> None:
+def on_space_freed(state: State, queue: Queue) -> None:
     """Move parked messages into a dead-letter queue that has room again (D-4)."""
     source = queue.source
     if source is not None and source.parked.messages:

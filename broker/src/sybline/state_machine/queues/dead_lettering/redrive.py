@@ -10,7 +10,7 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import peeking, removal
-from sybline.state_machine.queues.dead_lettering.dead_letters import room_made
+from sybline.state_machine.queues.dead_lettering.dead_letters import on_space_freed
 from sybline.state_machine.queues.dead_lettering.moving import move_in
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -52,7 +52,7 @@ def decide_redrive(state: State, meta: Meta, command: Redrive) -> Decision:
             moved = _redrive_some(state, source, command, amount)
         else:
             moved = _redrive(state, source, command.target, amount)
-        room_made(state, source)
+        on_space_freed(state, source)
         total = before.count + moved
         if command.idempotency_key and moved:
             user, key = state.accounts.scope_of(command.caller), command.idempotency_key

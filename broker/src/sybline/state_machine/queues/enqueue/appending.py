@@ -1,4 +1,4 @@
-"""The fast path of publishes: those of one run, which all their queues have room for (ADR-0031).
+"""The fast path for single-run publishes that fit into all their queues (ADR-0031).
 
 It only accepts. Whatever it declines goes to the rules of `publishing.py`, which decide every rejection, skip and drop.
 """
@@ -68,7 +68,7 @@ class _Route(Struct, frozen=True, gc=False):
 
 
 def _find_route(state: State, command: Enqueue) -> _Route | None:
-    """Return None if the publish is rejected, or if its route depends on its headers."""
+    """Return the route, or None if the publish is rejected or its route depends on its headers."""
     caller, (exchange, key) = command.caller, command.destination(0)
     if isinstance(queues := find_queues(state, caller, key, action_of(command), exchange), Rejected):
         return None
@@ -192,7 +192,7 @@ class Appender:
 
 
 def _find_room(route: _Route) -> tuple[int, int, int]:
-    """Return the messages and the body bytes that each queue takes, and its part of the virtual host's free bytes."""
+    """Return how many messages and bytes each queue accepts, and its part of the virtual host's free bytes."""
     messages = body_bytes = _NO_LIMIT
     for queue in route.queues:
         config = queue.config

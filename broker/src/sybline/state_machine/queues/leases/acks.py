@@ -98,7 +98,7 @@ class _Classification:
                 former(span)
             if not is_final:
                 state.retries.remember(self._consumer, self._scope, self._named, state.now_ms)
-            dead_letters.room_made(state, queue)
+            dead_letters.on_space_freed(state, queue)
             return reply
 
         return change
@@ -157,7 +157,7 @@ def _ack_leased(state: State, queue: Queue, spans: list[MessageRange]) -> AnyRep
         messages += span.count
         queue.end_lease(span)
         removal.remove(state, queue, span, removal.ACKED)
-    dead_letters.room_made(state, queue)
+    dead_letters.on_space_freed(state, queue)
     return AckResult(messages, ())
 
 

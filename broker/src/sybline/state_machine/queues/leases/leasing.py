@@ -1,7 +1,7 @@
 """Leases: what a lease command grants and renews, and how leases end without an ack or nack.
 
-Fetching follows L-1, L-2, L-5, O-2 and Z-3, and lease expiry follows L-4, S-4 and S-5. `requeuing.fail` handles a
-failed attempt.
+A fetch leases ready messages in order, as many as fit into one response (L-1, L-2, L-5, O-2, Z-3). A lease ends at its
+deadline or with its session (L-4, S-4, S-5). `requeuing.fail` handles a failed attempt.
 """
 
 from array import array
@@ -41,7 +41,7 @@ _SMALLER_GROUPS: Final = 10  # Messages that expired together are redelivered in
 
 @lru_cache(maxsize=4096)
 def encoded_bytes(size_bytes: int) -> int:
-    """Return what one message adds to an encoded MessageCollection (Z-3)."""
+    """Return the bytes that one message adds to an encoded MessageCollection (Z-3)."""
     body = 1 + _varint_bytes(size_bytes) + size_bytes if size_bytes else 0  # Protobuf omits an empty body.
     inner = _ID_FIELD_BYTES + body
     return 1 + _varint_bytes(inner) + inner
@@ -174,7 +174,7 @@ def _plan(now_ms: int, queue: Queue, command: LeaseMessages, *, is_repeated: boo
         _plan_ready(plan, queue, queue.returned, capacity, consumer, now_ms)
     if not capacity.is_full:
         for span in queue.fresh.iterate():
-            _put(plan.fresh, queue, span, capacity)
+            _plan_range(plan.fresh, queue, span, capacity)
             if capacity.is_full:
                 break
     return plan
@@ -192,7 +192,7 @@ def _plan_ready(
             capacity.shrink(span.batch_max - capacity.taken)
             if capacity.is_full:
                 break
-        _put(plan.ready, queue, span, capacity)
+        _plan_range(plan.ready, queue, span, capacity)
 
 
 def _plan_renewals(
@@ -203,7 +203,7 @@ def _plan_renewals(
             break
         if _renewed_until(span, lease_ms, now_ms) <= now_ms:
             continue  # It cannot be renewed any more (L-5), so the next tick requeues it.
-        _put(plan.renewed, queue, span, capacity)
+        _plan_range(plan.renewed, queue, span, capacity)
 
 
 def decide_renew(state: State, meta: Meta, command: Renew) -> Decision:
@@ -267,7 +267,7 @@ def decide_announce_consumers(state: State, meta: Meta, command: AnnounceConsume
 def holdings_of_process(
     state: State, process: bytes, between: tuple[bytes, bytes] | None = None
 ) -> Iterator[tuple[Session, Queue, Holding]]:
-    """Yield what the consumers of one member process lease, in no particular order. `between` limits their ids."""
+    """Yield the leases of one member process's consumers, unordered. `between` limits the consumer ids."""
     consumers: Iterable[bytes] = state.holders
     if between is not None:  # Comparing SESSIONS_MAX ids takes a few milliseconds.
         first, last = between
@@ -288,7 +288,7 @@ def _renew(state: State, queue: Queue, keys: list[int], lease_ms: int, *, is_end
         queue.renew(span, span.count, max(span.deadline_ms, until_ms))
 
 
-def _put(into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _Capacity) -> None:
+def _plan_range(into: list[tuple[MessageRange, int]], queue: Queue, span: MessageRange, capacity: _Capacity) -> None:
     """Plan as many messages of a range as fit."""
     if span.size_bytes < OWN_SIZES:
         fits = capacity.take(span.count, span.size_bytes)
@@ -332,7 +332,7 @@ def _grant_leases(state: State, queue: Queue, caller: Caller, plan: _Plan, lease
 
 
 def _take_in_turns(queue: Queue, capacity: _Capacity, consumer: bytes, now_ms: int) -> Iterator[MessageRange]:
-    """Take messages out of their lists: by priority, first the requeued ones, and then one for each turn (F-17)."""
+    """Take messages by priority: requeued ones first, and then round-robin across groups (F-17)."""
     turns, skips_left = queue.turns, _SKIPPED_GROUPS_MAX
     assert turns is not None
     for priority, (fresh, returned) in zip(queue.priorities[::-1], queue.levels[::-1], strict=True):
@@ -392,7 +392,7 @@ def _fit(queue: Queue, span: MessageRange, messages: int, capacity: _Capacity) -
     """Shorten a range to as many of its first `messages` as fit, and return whether any do."""
     fitting: list[tuple[MessageRange, int]] = []
     span.count = messages
-    _put(fitting, queue, span, capacity)
+    _plan_range(fitting, queue, span, capacity)
     span.count = fitting[0][1] if fitting else 0
     return span.count > 0
 
@@ -414,7 +414,7 @@ def _grant(
 
 
 def transfer(state: State, queue: Queue, spans: list[MessageRange], consumer: bytes, lease_ms: int) -> Leased:
-    """Give leases another holder, and renew them. That is no delivery, and they keep their age (L-5)."""
+    """Give leases another holder, and renew them. That does not count as a delivery, and they keep their age (L-5)."""
     deadlines = [_renewed_until(span, lease_ms, state.now_ms) for span in spans]
     holding = holding_of(state, queue, consumer, min(deadlines))
     for span, deadline_ms in zip(spans, deadlines, strict=True):
@@ -444,7 +444,7 @@ def _deliveries(queue: Queue, spans: list[MessageRange]) -> list[Delivery]:
 
 # --- lease expiry ---
 def holding_of(state: State, queue: Queue, consumer: bytes, deadline_ms: int) -> Holding:
-    """Return the consumer's holding, creating it if needed, and schedule a check no later than the deadline."""
+    """Return the consumer's lease record, creating it if needed, and schedule an expiry check by the deadline."""
     queue.changes()
     holding = queue.holdings.get(consumer)
     if holding is None:
@@ -546,7 +546,7 @@ def _fail_unacked(
             return used, False
         span = queue.leased.at(key)
         assert span is not None
-        used += _cut(state, queue, span, budget - used) if together == 1 else 1
+        used += _limit_to_budget(state, queue, span, budget - used) if together == 1 else 1
         queue.end_lease(span)
         span.holder = former
         batch_max = _batch_max(state, queue, together)
@@ -567,8 +567,8 @@ def _batch_max(state: State, queue: Queue, unacked: int) -> int:
     return max(1, unacked // _SMALLER_GROUPS)
 
 
-def _cut(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
-    """Shorten the range to what this command may still fail, and return the cost. The rest stays leased."""
+def _limit_to_budget(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
+    """Shorten a range to this command's remaining budget, and return the cost. The rest stays leased."""
     limit = requeuing.delivery_limit(state, queue)
     if not queue.has_dead_letter_target or limit is None or span.failures + 1 < limit:
         return 1

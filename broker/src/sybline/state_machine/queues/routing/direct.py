@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.queues.queue import Queue
 
 _KEYS_PER_PAGE: Final = 256
@@ -52,7 +52,7 @@ class Routing:
             self.unbind(key, queue)
 
     # --- checkpoints ---
-    def dump(self, expand: Expand = in_full) -> object:
+    def dump(self, expand: Expand = expand_rows) -> object:
         """Return the keys and the names of their queues, in order."""
         return expand(self.keys)
 

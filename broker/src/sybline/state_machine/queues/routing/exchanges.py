@@ -14,7 +14,7 @@ from sybline import limits
 from sybline.exchange_kinds import FIRST_PREDECLARED, PREDECLARED, ExchangeKind
 from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.declared.arguments import HASH_HEADER, HASH_PROPERTY, hashed_value
 from sybline.state_machine.declared.declarations import read_declaration
 from sybline.state_machine.metadata.header_values import read_copies, read_values
@@ -411,7 +411,7 @@ class Exchanges:
         self._cache.clear()
 
     # --- checkpoints ---
-    def dump(self, expand: Expand = in_full) -> bytes:
+    def dump(self, expand: Expand = expand_rows) -> bytes:
         """Return everything, in order."""
         return msgpack.encode((expand(self.named), expand(self.bindings)))
 

@@ -109,7 +109,7 @@ class KeyTable:
             start = rest.stop
 
     def _extended(self) -> None:
-        """Take note of further rows in the last chunk."""
+        """Handle rows that were appended to the last chunk."""
 
     def _insert_chunk(self, number: int, columns: list[Any]) -> None:
         self._chunks.insert(number, _Chunk(columns))

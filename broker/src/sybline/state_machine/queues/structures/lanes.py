@@ -14,7 +14,7 @@ from msgspec import msgpack
 
 from sybline import limits
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader, Table
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES, Causes
 from sybline.state_machine.versions import Stored
 
@@ -142,7 +142,7 @@ class Lanes:
         self._index_causes(number)
 
     def split(self, end: int, key: int) -> None:
-        """Split a range before a key. Both parts have its ticket, and so its place."""
+        """Split a range before a key. Both parts keep its ticket, and so its position in the retry order."""
         self._owner.changes()
         number = self._rows[end].lane
         self._unindex_causes(number)
@@ -220,7 +220,7 @@ class Lanes:
     def _with_tables(self, lanes: bytes, rows: bytes) -> LanesPages:
         return LanesPages(lanes, rows, self._last_ticket, self._sweep_from, list(self._due))
 
-    def dump(self, expand: Expand = in_full) -> LanesPages:
+    def dump(self, expand: Expand = expand_rows) -> LanesPages:
         """Return everything as a value to compare."""
         return self._with_tables(expand(self._lanes), expand(self._rows))
 

@@ -1,4 +1,4 @@
-"""What a queue keeps for messages with a delay, a TTL, a priority or a group (ADR-0020).
+"""Marks: the per-message attributes for a delay, a TTL, a priority or a group (ADR-0020).
 
 Marks are stored by key beside the lists, so they stay while a message is leased and requeued. A queue that never had a
 marked message has none of these tables.
@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
-from sybline.state_machine.checkpoints.rows import Expand, in_full
+from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.queues.structures.groups import Groups
 from sybline.state_machine.queues.structures.key_table import END, OBJECTS, KeyTable, Timetable
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
@@ -121,6 +121,6 @@ class MarkTables:
         for part, column in zip((*self._parts, self.header_sizes)[: len(pages)], pages, strict=True):
             part.load_pages(column, reader)
 
-    def dump(self, expand: Expand = in_full) -> list[list[object]]:
+    def dump(self, expand: Expand = expand_rows) -> list[list[object]]:
         """Return everything as values to compare."""
         return [expand(part) for part in self._parts]

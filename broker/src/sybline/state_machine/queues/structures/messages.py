@@ -123,7 +123,7 @@ class QueueMessages(Paged):
             self.range_sets += (self.marked.blocked,)
         return self.marked
 
-    def disown_lists(self) -> None:
+    def break_reference_cycles(self) -> None:
         """Drop the references from the lists to a deleted queue, which would wait for the garbage collector."""
         self.changes()
         self.turns = None
@@ -178,7 +178,7 @@ class QueueMessages(Paged):
         return self.total - self.excluded, self.bytes - self.excluded_bytes
 
     def count_header_bytes(self) -> int:
-        """Return what the headers of all messages add to `shared`."""
+        """Return the header bytes that all messages add to `shared`."""
         retained = 0 if self.history is None else self.history.count_header_bytes()
         return retained + (
             0
@@ -329,7 +329,7 @@ class QueueMessages(Paged):
 
     # --- blocked ---
     def update_turn(self, number: int, group: MessageGroup) -> None:
-        """Put a group into the line of its next message, or take it out, after its messages or its limit changed."""
+        """Add a group to the round-robin order or remove it, after its messages or its limit changed."""
         turns = self.turns
         assert turns is not None
         if group.slots < turns.limit and group.blocked:
@@ -448,7 +448,7 @@ class QueueMessages(Paged):
 
     # --- out ---
     def take(self, span: MessageRange) -> None:
-        """Remove messages of one range that is neither leased nor parked. The caller gives them another state."""
+        """Remove messages of one range that is neither leased nor parked. The caller moves them to another state."""
         level, tables = self.level_of(span.key), self.marked
         for spans in (level.returned, self.delayed):
             if spans.messages and spans.at(span.key) is not None:

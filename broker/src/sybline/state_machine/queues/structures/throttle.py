@@ -15,7 +15,7 @@ _BATCHES_PER_BURST: Final = 4
 
 
 class Throttle(Stored, frozen=True):
-    """What a queue with flow control stores besides its options. All times are log time."""
+    """The flow-control state of a queue. All times are log time."""
 
     spent: int = 0  # The tokens missing from the bucket at `at_ms`, times the period, which keeps them whole numbers.
     at_ms: int = 0

@@ -1,4 +1,4 @@
-"""The lines in which the groups of a queue with `group_max_unacked` take turns (F-17, ADR-0041).
+"""Round-robin scheduling of the groups of a queue with `group_max_unacked` (F-17, ADR-0041).
 
 A group is in a line while it has a free slot and a blocked message. The lines have only the numbers of groups. Their
 messages stay in the list `blocked` until they are leased.
@@ -34,7 +34,7 @@ class TurnsPages(Stored, frozen=True):
 
 
 class GroupTurns:
-    """One line for each priority. A ticket is a place in a line, and the lowest one is served next."""
+    """One FIFO of groups (a line) for each priority. A ticket is a position in it; the lowest is served next."""
 
     __slots__ = ("_issued", "_owner", "deliverable", "limit", "lines", "sweep", "ungrouped")
 
