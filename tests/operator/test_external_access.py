@@ -55,3 +55,12 @@ def test_a_service_stays_until_its_replacement_is_accepted(kube: Kube) -> None:
 def test_a_field_that_cannot_take_effect_is_rejected(service: Json, words: str) -> None:
     with pytest.raises(SpecError, match=words):
         parse_spec({"externalService": service})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("service", [{"rest": False}, {"type": "LoadBalancer", "rest": True}], ids=str)
+def test_no_http_service_if_rest_is_turned_off_inside_or_exposed_outside(kube: Kube, service: Json) -> None:
+    kube.objects[CLUSTER]["spec"] = {"service": service}
+    settle(kube)
+    assert f"{ROOT}/services/orders" in kube.objects
+    assert f"{ROOT}/services/orders-http" not in kube.objects

@@ -231,6 +231,7 @@ async def test_stop_check_uses_the_leaders_view(api: Api, call: Call) -> None:
     assert (verdict.allowed, verdict.reason) == (True, pb.STOP_REASON_ALLOWED)
     assert list(verdict.evidence.fit_without_it) == [1, 3]
     assert (verdict.evidence.voters, verdict.evidence.quorum) == (3, 2)
+    assert verdict.evidence.hand_over_to == 0, "a follower has no leadership to transfer"
     assert verdict.evidence.membership.confirmed
     assert verdict.evidence.heard_age_ms_max == 1000
     assert verdict.evidence.lag_entries_max == limits.CAUGHT_UP_LAG_ENTRIES_MAX

@@ -11,6 +11,7 @@ import pytest
 import sybline
 from sybline.cli.main import main
 from sybline.client import login
+from sybline.client.access import read_token_file
 from sybline.state_machine.commands import AssignRole, SetClock
 from tests.broker.login.login_site import WORKER, Site, serving_logins
 from tests.support.amqp import Channel
@@ -317,3 +318,10 @@ async def test_celery_treats_a_late_token_refresh_as_an_outage(site: Site, tmp_p
     site.api.log.advance(3)
     with pytest.raises(sybline.UnavailableError, match="waiting for a renewal"):
         await asyncio.to_thread(connect)
+
+
+def test_token_file_without_a_jwt_is_rejected_by_the_client(tmp_path: Path) -> None:
+    (path := tmp_path / "token").write_text("a-password\n")
+    with pytest.raises(ValueError, match="JWT") as raised:
+        read_token_file(path)
+    assert "a-password" not in str(raised.value)

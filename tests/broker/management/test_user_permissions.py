@@ -14,6 +14,7 @@ from sybline.state_machine.replies import Done
 from tests.broker.management.management_site import Site, serving_management
 from tests.support.api_server import serving_api
 from tests.support.rabbitmq_exports import EMPTY, imported
+from tests.support.refusals import refused
 from tests.support.tenants import call
 
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
@@ -146,3 +147,9 @@ async def test_the_topic_permissions_in_a_translated_role_last_until_the_next_im
         (),
     )
     assert not await may_publish(old_site, "pay.1")
+
+
+async def test_setting_permissions_of_an_unknown_user_over_grpc_is_not_found(site: Site) -> None:
+    async with site.api.client() as client:
+        with refused("NOT_FOUND", "nobody"):
+            await call(client, "", "SetPermissions", username="nobody", permissions=ALL)

@@ -7,9 +7,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sybline.state_machine.checkpoints.pages import Capture, PageReader
+from sybline.state_machine.commands import PutVhost, RaiseVersion, VhostSettings
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.queues.structures import moves, parking, ranges, runs
 from tests.support.command_log import Log, build_log
+from tests.support.queue_definitions import stream_declaration
+from tests.support.replicas import Replicas, frame, header_set
 
 pytestmark = pytest.mark.slow
 
@@ -128,3 +132,16 @@ def test_discarded_pages_are_rewritten() -> None:
     capture_whole(restored, disk)
     assert disk.written == pages
     assert disk.load().dump() == machine.dump()
+
+
+def test_incremental_checkpoint_keeps_the_grace_period_that_an_upgrade_starts() -> None:
+    log, disk, headers = Replicas(version=5), Disk(), header_set({"h": "x" * 100})
+    log.apply(PutVhost(log.root, "", VhostSettings(max_bytes=10 * len(headers)), max_share=50))
+    log.apply(stream_declaration(log.root, "s", retention_bytes=len(headers)))
+    for _ in range(3):
+        log.apply(frame(log.root, ("s", b""), headers=join_headers([(1, headers)])))
+    capture_whole(log.machine, disk)
+    log.apply(RaiseVersion(6))
+    capture_whole(log.machine, disk)
+    restored = disk.load()
+    assert restored.stream(restored.queue_number("s")).pending_deletion(log.now_ms) == (2, None)

@@ -18,6 +18,7 @@ from sybline.state_machine.commands import (
     ReleaseUser,
     RenewPasswordHash,
     ResetAccess,
+    SetClaim,
     SetPassword,
     SetQueueOwner,
 )
@@ -232,3 +233,10 @@ def test_every_command_of_a_controller_needs_its_permissions(replicas: Replicas)
     ):
         assert isinstance(reply, Rejected)
         assert reply.reason is Reason.FORBIDDEN
+
+
+def test_setting_and_releasing_a_claim_are_idempotent() -> None:
+    replicas = Replicas()
+    for owner in ("controller", ""):
+        command = SetClaim(replicas.root, "exchange/x", Owner(owner, ""), "" if owner else "controller")
+        assert [replicas.apply(command), replicas.apply(command)] == [Done(), Done(changed=False)]

@@ -48,3 +48,17 @@ def test_header_bytes_count_toward_the_quota_until_the_ack(version: int) -> None
         assert replicas.machine.vhost(0).usage().body_bytes == left * each_bytes
         replicas.settle(root, "q", replicas.fetch(root, "q", 1))
     assert replicas.machine.vhost(0).usage().body_bytes == 0
+
+
+def test_deleted_virtual_hosts_are_all_cleared_and_leave_no_due_work() -> None:
+    replicas = Replicas()
+    for name in ("east", "west"):
+        replicas.apply(c.PutVhost(replicas.root, name, c.VhostSettings()))
+        caller = replicas.root.in_vhost(replicas.machine.vhost_number(name))
+        replicas.apply(c.DeclareQueue(caller, "q", "q", 10, -1, dead_letter=False))
+        replicas.apply(c.DeleteVhost(replicas.root, name))
+    assert replicas.machine.queue_count() == 2
+    for _ in range(4):
+        replicas.apply(c.Tick())
+    assert replicas.machine.queue_count() == 0
+    assert replicas.machine.next_due_ms() > replicas.now_ms

@@ -336,3 +336,10 @@ def test_existing_objects_are_not_changed() -> None:
     assert wanted.exchanges == {"e": {"kind": "direct", "bindings": [own, {"routing_key": "new", "queue": "q"}]}}
     assert "max_messages is 5" in reasons["queue q"]
     assert "as a fanout exchange" in reasons["exchange f"]
+
+
+def test_invalid_routing_key_of_a_queue_is_reported_and_left_out() -> None:
+    export = {"queues": [{"name": "q"}], "bindings": [binding("sybline", "a\tb"), binding("sybline", "valid")]}
+    wanted, reasons = imported(export)
+    assert wanted.queues["q"]["routing_keys"] == ["q", "valid"]
+    assert any("control" in reason for reason in reasons.values())

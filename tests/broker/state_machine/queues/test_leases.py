@@ -7,7 +7,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import DeleteQueue, LeaseMessages, Nack
-from sybline.state_machine.replies import AckResult, Delivery, Done, Leased, Reason
+from sybline.state_machine.replies import AckFailure, AckResult, Delivery, Done, Leased, Reason
 from tests.support.replicas import LEASE_MS, Replicas, failures_of, ranges_of
 
 
@@ -243,3 +243,15 @@ def test_batch_ack_applies_valid_ids_despite_invalid_ones(replicas: Replicas) ->
     assert replicas.stats("q").counters.settled == 5
     assert replicas.fetch(replicas.root, "q") == [sent[3], *sent[8:]]
     assert replicas.settle(other, "q", sent[6:8]) == AckResult(2)
+
+
+def test_ack_of_a_range_reports_the_unleased_message_before_a_repeated_ack() -> None:
+    replicas = Replicas()
+    replicas.declare("q")
+    replicas.publish("q", 2)
+    worker = replicas.session("worker")
+    [of_another] = replicas.fetch(replicas.root, "q", 1)
+    [own] = replicas.fetch(worker, "q", 1)
+    replicas.settle(worker, "q", [own])
+    reply = replicas.settle(worker, "q", [of_another, own])
+    assert reply == AckResult(settled=1, failed=(AckFailure(of_another, 1, Reason.LEASE_LOST),))
