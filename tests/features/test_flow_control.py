@@ -63,7 +63,7 @@ async def test_a_small_group_does_not_wait_behind_a_large_one(broker: Broker) ->
     assert [each.group for each in await take(broker, "q", 3)] == ["large", "small", "large"]
 
 
-async def test_a_stream_rejects_the_options_by_name(broker: Broker) -> None:
+async def test_stream_rejects_flow_control_options(broker: Broker) -> None:
     with pytest.raises(BrokerError, match="max_unacked cannot be set on a stream"):
         await broker.create_queue("s", queue_type="stream", max_unacked=1)
     with pytest.raises(BrokerError, match="'x-paused': a stream has no flow control"):
@@ -106,7 +106,7 @@ async def test_an_amqp_consumer_sees_the_group_of_a_grpc_publish(amqp) -> None:
 @pytest.mark.parametrize(
     "header", [True, 1.5, ["a"], "x" * 256, bytearray(b"\xff")], ids=lambda each: type(each).__name__
 )
-async def test_an_invalid_group_is_rejected_by_name(amqp, header) -> None:
+async def test_invalid_group_is_named_in_the_error(amqp, header) -> None:
     channel = await confirming(amqp, "q")
     channel.publish("q", b"job", headers={"x-sybline-group": header})
     assert "invalid header x-sybline-group" in (await channel.receive())["reply_text"]
@@ -116,7 +116,7 @@ async def test_an_invalid_group_is_rejected_by_name(amqp, header) -> None:
     ("name", "value"),
     [("x-paused", 1), ("x-rate-limit", "0/s"), ("x-rate-limit", "5/week"), ("x-rate-burst", 3), ("x-max-unacked", -1)],
 )
-async def test_an_invalid_argument_is_rejected_by_name(amqp, name, value) -> None:
+async def test_invalid_argument_is_named_in_the_error(amqp, name, value) -> None:
     reply = await (await amqp.channel()).ask("queue.declare", queue="q", arguments={name: value})
     assert f"invalid arg '{name}'" in reply["reply_text"]
 
