@@ -38,3 +38,12 @@ async def test_a_changed_queue_ttl_spares_the_ready_messages(broker: Broker) -> 
     await broker.publish("q", b"later")
     assert [each.body for each in await take(broker, "q-dlq")] == [b"later"]
     assert await drain(broker, "q") == [b"earlier"]
+
+
+async def test_expiry_spares_a_later_message_without_a_ttl(broker: Broker) -> None:
+    await broker.create_queue("q", max_attempts=3, dead_letters=True)
+    async with broker.publisher() as publisher:  # One frame, so both are stored before the first expires.
+        await publisher.send("q", b"stale", ttl=0.1)
+        await publisher.send("q", b"lasting")
+    assert [each.body for each in await take(broker, "q-dlq")] == [b"stale"]
+    assert await drain(broker, "q") == [b"lasting"]

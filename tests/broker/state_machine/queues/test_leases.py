@@ -245,13 +245,14 @@ def test_batch_ack_applies_valid_ids_despite_invalid_ones(replicas: Replicas) ->
     assert replicas.settle(other, "q", sent[6:8]) == AckResult(2)
 
 
-def test_ack_of_a_range_reports_the_unleased_message_before_a_repeated_ack() -> None:
+def test_repeated_ack_of_a_range_fails_for_the_part_that_another_session_acked() -> None:
     replicas = Replicas()
     replicas.declare("q")
     replicas.publish("q", 2)
     worker = replicas.session("worker")
     [of_another] = replicas.fetch(replicas.root, "q", 1)
     [own] = replicas.fetch(worker, "q", 1)
+    replicas.settle(replicas.root, "q", [of_another])
     replicas.settle(worker, "q", [own])
     reply = replicas.settle(worker, "q", [of_another, own])
-    assert reply == AckResult(settled=1, failed=(AckFailure(of_another, 1, Reason.LEASE_LOST),))
+    assert reply == AckResult(settled=1, failed=(AckFailure(of_another, 1, Reason.MESSAGE_NOT_FOUND),))
