@@ -98,7 +98,8 @@ async def import_export(client: MemberClient, arguments: Namespace) -> CommandRe
 
 
 async def _print_effects(client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool) -> None:
-    lines = await describe_effects(_build_caller(client, arguments), plan, CommandFailed, with_matches=with_matches)
+    call = _build_caller(client, arguments, extra_s=max(map(extra_timeout_s, plan.previews), default=0))
+    lines = await describe_effects(call, plan, CommandFailed, with_matches=with_matches)
     print_lines(map(escape_controls, lines))
 
 
@@ -114,9 +115,9 @@ async def _apply_changes(client: MemberClient, arguments: Namespace, plan: Chang
         done += change.parts
 
 
-def _build_caller(client: MemberClient, arguments: Namespace) -> VhostCalling:
+def _build_caller(client: MemberClient, arguments: Namespace, *, extra_s: int = 0) -> VhostCalling:
     async def call(method: str, request: Any, *, vhost: str = "") -> Any:
-        client.extend(arguments.timeout)
+        client.extend(arguments.timeout + extra_s)
         return await client.call(method, request, vhost=vhost)
 
     return call
