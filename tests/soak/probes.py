@@ -295,6 +295,7 @@ class Probes:
         def abandon() -> None:
             with programs.build_celery(self._url, str(self._ca)) as app, app.connection() as connection:
                 kombu.Consumer(connection, [queue]).consume()
+                connection.default_channel._delete_on_cancel.clear()  # A process that dies deletes nothing.
 
         queue = kombu.Queue(str(uuid.uuid5(uuid.NAMESPACE_OID, name)), auto_delete=True, expires=86_400)
         async with lasting("ABANDONED_MS"):
