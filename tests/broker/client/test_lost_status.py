@@ -12,16 +12,16 @@ from tests.support.api_server import Api
 from tests.support.python_client import connect
 
 
-@pytest.mark.parametrize(("has_ended", "code"), [(True, "UNAUTHENTICATED"), (False, "INTERNAL")])
-async def test_an_ended_session_is_not_taken_for_a_broken_connection(api: Api, has_ended: bool, code: str) -> None:
+async def test_neither_an_aged_rpc_nor_an_ended_session_counts_as_an_outage(api: Api) -> None:
     async def read() -> None:
         nothing = grpc.aio.Metadata()
         raise grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, nothing, nothing, details="Internal error from Core")
 
     async with connect(api) as broker:
         session = await broker._connection.session()
-        if has_ended:
-            await broker._connection.call("LogOut", mq_pb2.LogOutRequest())
-        with pytest.raises(grpc.aio.AioRpcError) as raised:
+        await run_duplex(session, Mock(), read(), asyncio.sleep(0))
+        await broker._connection.call("LogOut", mq_pb2.LogOutRequest())
+        with pytest.raises(grpc.aio.AioRpcError, match="UNAUTHENTICATED"):
             await run_duplex(session, Mock(), read(), asyncio.sleep(0))
-        assert raised.value.code().name == code
+    with pytest.raises(grpc.aio.AioRpcError, match="INTERNAL"):
+        await run_duplex(session, Mock(), read(), asyncio.sleep(0))

@@ -34,9 +34,8 @@ async def run_duplex(
             raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, details="the connection broke")
         reader.result()
     except grpc.aio.AioRpcError as error:
-        if error.details() == _LOST_STATUS:
-            await _check_session(session)
-        raise
+        if error.details() != _LOST_STATUS or not await _is_served(session):
+            raise
     finally:
         reader.cancel()
         writer.cancel()
@@ -44,13 +43,17 @@ async def run_duplex(
         await asyncio.gather(reader, writer, return_exceptions=True)
 
 
-async def _check_session(session: SessionChannel) -> None:
-    """Raise the member's error if a session has expired. That needs a new login, and a failover would not help."""
+async def _is_served(session: SessionChannel) -> bool:
+    """Return whether the member still serves a session. Then an RPC has ended without an outage, as an aged one does.
+
+    Raises:
+        AioRpcError: The session has expired. That needs a new login, and a failover would not help.
+    """
     try:
         who_am_i: Any = session.channel.unary_unary("/sybline.v1.Accounts/WhoAmI")
         await who_am_i(b"", metadata=session.metadata, timeout=_SESSION_CHECK_S)
-    except grpc.aio.AioRpcError as error:
-        if error.code() is grpc.StatusCode.UNAUTHENTICATED:
+    except (grpc.aio.AioRpcError, grpc.aio.UsageError) as error:  # The latter means that the channel is closed.
+        if isinstance(error, grpc.aio.AioRpcError) and error.code() is grpc.StatusCode.UNAUTHENTICATED:
             raise
-    except grpc.aio.UsageError:  # The channel is closed, which the caller's own error covers.
-        pass
+        return False
+    return True
