@@ -180,6 +180,8 @@ async def million(directory: Path) -> bool:
         async with broker.publisher() as publisher:
             for number in range(MILLION):
                 await publisher.send("tenants", b"job", group=str(number))
+                if number % 10_000 == 0:  # The buffer would take so many small messages that the last ones time out.
+                    await publisher.flush()
         term, began_s = await read_metric(cluster, "sybline_raft_term"), time.monotonic()
         await broker.update_queue("tenants", group_max_unacked=2)
         await wait_until(has_swept, what="the end of the sweep", deadline_s=DEADLINE_S)
