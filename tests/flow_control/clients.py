@@ -12,10 +12,12 @@ from pathlib import Path
 
 import pytest
 
+import sybline
 from tests.amqp_suites.programs import building
 from tests.flow_control.bounds import needed_burst, peak_concurrency
 from tests.flow_control.jobs import JOBS
-from tests.support.cluster import ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
+from tests.support.releases import FIFTH, installed
 from tests.support.transcripts import is_as_shown, read_blocks
 from tests.support.waiting import wait_for, wait_until
 
@@ -134,3 +136,19 @@ async def test_the_tutorial_prints_what_it_shows(shell: Shell) -> None:
     unlimited_s, limited_s, _, unfair_s, _, fair_s = waits_s
     assert unlimited_s < 10 <= limited_s
     assert fair_s < unfair_s / 4
+
+
+async def test_beside_a_member_of_the_last_release_limits_are_rejected_and_defaults_are_harmless(
+    tmp_path: Path,
+) -> None:
+    with Cluster(tmp_path, members=3, settings=STEADY) as cluster:
+        cluster[3].program = (await asyncio.to_thread(installed, FIFTH)).program
+        await cluster.start_and_wait()
+        new, old = (sybline.connect(cluster[each].address, username=ADMIN, password=ADMIN_PASSWORD) for each in (1, 3))
+        async with new, old:
+            await new.create_queue("q", paused=False, max_unacked=0)
+            await new.update_queue("q", paused=False, rate_limit=0, message_ttl_ms=5_000)
+            with pytest.raises(sybline.BrokerError) as rejected:
+                await new.update_queue("q", paused=True)
+            assert rejected.value.reason == "MEMBERS_TOO_OLD"
+            assert (await old.queue_info("q")).options.message_ttl_ms == 5_000

@@ -16,6 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from charts import dashboards
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import QueueCounters
+from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.telemetry.amqp_metrics import AmqpCounts
 from sybline.telemetry.metrics import Metrics
 from tests.broker.telemetry.test_metrics import Machine, Member, queue
@@ -56,7 +57,8 @@ def member_page() -> str:
     reasons = {"any": 1}
     counted = queue("q", vhost=1, counters=QueueCounters(dead_lettered=reasons, removed=reasons, refused=reasons))
     stream = queue("stream", vhost=1, stream=Mock(is_held=False, messages=0))
-    metrics.watch(Member(TwoVhosts(counted, stream, queue("skipping", options=QueueFeatures(overflow="skip")))))
+    paused = queue("paused", vhost=1, options=QueueFeatures(paused=True), throttle=Throttle())
+    metrics.watch(Member(TwoVhosts(counted, paused, stream, queue("skipping", options=QueueFeatures(overflow="skip")))))
     certificate = Mock(serial="1", not_after_s=1.0)
     usage = Mock(material=Mock(certificate=certificate, trusted=[certificate]), replaced=0, refused=0)
     metrics.watch_tls([usage])

@@ -207,7 +207,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The dead letters of {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay in the queue itself, because their target is full or missing"
-          runbook_url: docs/administration.md#dead-letters
+          runbook_url: docs/dead-letters.md#parked-dead-letters
       - alert: SyblineFileDamaged
         expr: max by (namespace, pod) (sybline_damaged_files) > 0
         labels: {severity: critical}

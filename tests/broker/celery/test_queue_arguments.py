@@ -13,6 +13,7 @@ from sybline.errors import MembersTooOld
 from sybline.state_machine import versions
 from tests.support.api_server import Api, serving_api
 from tests.support.kombu_programs import advance, info, receive, use
+from tests.support.tenants import put_policy
 from tests.support.waiting import HANG_S
 
 pytestmark = pytest.mark.slow
@@ -190,3 +191,16 @@ async def test_a_short_countdown_is_scheduled_under_flow_control_or_with_the_hoo
         return info(connection, "tasks").scheduled
 
     assert await use(api, program) == scheduled
+
+
+async def test_a_running_sender_notices_a_new_limit(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    def program(connection: Connection) -> int:
+        headers = {"task": "t", "eta": datetime.fromtimestamp(api.clock.wall_ms() / 1000 + 300, UTC).isoformat()}
+        Producer(connection).publish(1, routing_key="tasks", headers=headers, declare=[Queue("tasks")])
+        put_policy(api, {"max-unacked": 1})
+        advance(api, 30)
+        Producer(connection).publish(1, routing_key="tasks", headers=headers)
+        return info(connection, "tasks").scheduled
+
+    monkeypatch.setattr(countdowns, "clock", api.clock)
+    assert await use(api, program) == 1

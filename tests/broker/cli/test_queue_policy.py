@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -155,12 +155,13 @@ async def test_plain_queues_work_before_all_members_are_upgraded_and_a_policy_fa
 
 
 async def test_old_member_accepts_limits_and_never_silently_ignores_options(monkeypatch: pytest.MonkeyPatch) -> None:
-    all_methods = service._queue_methods
+    build_service = service.Service
 
-    def released_methods(*handlers: Any) -> Iterator[Method[Any]]:
-        return (each for each in all_methods(*handlers) if each.name not in ("DeclareQueue", "ConfigureQueue"))
+    def released_service(name: str, dispatcher: Any, methods: list[Method[Any]]) -> Any:
+        released = [each for each in methods if each.name not in ("DeclareQueue", "ConfigureQueue")]
+        return build_service(name, dispatcher, released)
 
-    monkeypatch.setattr(service, "_queue_methods", released_methods)
+    monkeypatch.setattr(service, "Service", released_service)
     async with serving_api() as api, connect(api) as broker:
         await broker.create_queue("q", max_bytes=9)
         await broker.update_queue("q", max_attempts=2)

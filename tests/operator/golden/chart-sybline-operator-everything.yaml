@@ -492,7 +492,7 @@ spec:
         severity: warning
     - alert: SyblineDeadLettersWait
       annotations:
-        runbook_url: https://git.example/sybline/docs/administration.md#dead-letters
+        runbook_url: https://git.example/sybline/docs/dead-letters.md#parked-dead-letters
         summary: The dead letters of {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{
           $labels.namespace }}/{{ $labels.sybline_io_cluster }} stay in the queue itself, because their target is full or
           missing

@@ -1,6 +1,7 @@
 """The queues and bindings that a kombu connection has declared, and their creation in the cluster."""
 
 import logging
+import math
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ TEMPORARY: Final = "temporary/"  # The prefix of auto-delete queues.
 QUEUE_SIZE: Final = 1_000_000  # Unless `queue_size` or the cluster sets one. Released programs rely on it.
 # Of auto-delete queues, except for results. Release 0.2.0 cannot declare one that exists with another size.
 TEMPORARY_QUEUE_SIZE: Final = 10_000
+_OPTIONS_CACHED_S: Final = 30.0  # A sender notices a changed queue after this time.
 _FIXED: Final = {each.name for each in FEATURE_FIELDS if each.is_fixed}
 
 
@@ -26,7 +28,8 @@ class KombuDeclaration:
     is_auto_delete: bool = False
     is_durable: bool = True
     options: dict[str, Any] = field(default_factory=dict)  # from its arguments
-    can_hold: bool | None = None  # as `countdowns.can_hold` says; None: not looked up yet
+    can_hold: bool = True  # as `countdowns.can_hold` says
+    checked_s: float = -math.inf  # when that was looked up
 
     @property
     def name(self) -> str:
@@ -99,13 +102,14 @@ class Declarations:
 
 
 def _can_hold(broker: BlockingBroker, declared: KombuDeclaration) -> bool:
-    if declared.can_hold is None:
+    if (now_s := countdowns.clock.monotonic_s()) >= declared.checked_s + _OPTIONS_CACHED_S:
         try:
             declared.can_hold = countdowns.can_hold(broker.queue_info(declared.name))
         except BrokerError as error:
             if error.reason not in ("QUEUE_NOT_FOUND", "FORBIDDEN"):  # publishing may work all the same
                 raise
             declared.can_hold = True
+        declared.checked_s = now_s
     return declared.can_hold
 
 
