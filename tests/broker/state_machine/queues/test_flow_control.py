@@ -131,3 +131,15 @@ def test_autoscaling_keeps_one_worker_while_a_group_awaits_a_retry() -> None:
     replicas = filled("a")
     replicas.give_back(replicas.root, "q", replicas.fetch(replicas.root, "q"), delays_ms=[5_000])
     assert count_backlog(replicas.stats("q")) == 1
+
+
+def test_ungrouped_messages_keep_their_turn_between_two_groups_that_share_a_range() -> None:
+    replicas = filled(group_max_unacked=1)
+    root = replicas.root
+    frames = [frame(root, ("q", b"job"), delivery_options=(c.DeliveryOptions(group=group),)) for group in "abab"]
+    replicas.apply(c.EnqueueBatch(tuple(frames)))
+    ungrouped, of_a, of_b = replicas.fetch(root, "q", 3)
+    replicas.settle(root, "q", [of_a])
+    assert replicas.fetch(root, "q", 1) == [ungrouped + 1]
+    replicas.settle(root, "q", [of_b])
+    assert replicas.fetch(root, "q", 3) == [of_a + 2, ungrouped + 2, of_b + 2]
